@@ -1,5 +1,5 @@
-//! Checks rules of the source tree that the compiler does not check: which crate may depend on which, which module may use
-//! which library, and the form of files. `tests/tidy/rules.rs` has the rules. Each is tested here with a sample that breaks it.
+//! Checks the rules of the source tree that neither clippy nor cargo-deny can check: imports between modules, translations,
+//! links, and the form of files. `tests/tidy/rules.rs` has the rules. Each is tested here with a sample that breaks it.
 
 #[path = "tidy/circles.rs"]
 mod circles;
@@ -15,11 +15,11 @@ use std::path::Path;
 
 use circles::Sources;
 use pages::dead_references;
-use rules::{check_manifest, check_rust, check_text, same_names};
+use rules::{check_rust, check_text, same_names};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// Folders and files of the project.
-const OWN: [&str; 10] = [
+const OWN: [&str; 13] = [
     "src",
     "tests",
     "sim",
@@ -27,9 +27,12 @@ const OWN: [&str; 10] = [
     "doc",
     ".cargo",
     ".ci",
+    ".config",
     "README.md",
     "Cargo.toml",
     "clippy.toml",
+    "deny.toml",
+    "justfile",
 ];
 
 /// Adds every file under `path`, as a path relative to the root with `/` as separator.
@@ -95,8 +98,14 @@ fn texts(roots: &[&str], extension: &str) -> Vec<(String, String)> {
 
 #[test]
 fn every_text_for_people_has_its_translation_and_none_is_left_over() {
-    check_catalog("src/dashboard/zh.tsv", |path| path.starts_with("src/dashboard/"));
-    check_catalog("src/types/language/zh.tsv", |path| !path.starts_with("src/dashboard/"));
+    const DASHBOARD: &str = "src/dashboard/";
+    const PROBLEMS: &str = "src/types/cluster/problem";
+
+    check_catalog("src/dashboard/zh.tsv", |path| path.starts_with(DASHBOARD));
+    check_catalog("src/types/cluster/problem/zh.tsv", |path| path.starts_with(PROBLEMS));
+    check_catalog("src/types/language/zh.tsv", |path| {
+        !path.starts_with(DASHBOARD) && !path.starts_with(PROBLEMS)
+    });
 }
 
 #[test]
@@ -117,24 +126,6 @@ fn chinese_has_one_word_for_each_thing() {
             assert!(!text.contains(wrong), "{path}: write {right}, not {wrong}");
         }
         assert!(!text.replace("限流", "").contains('流'), "{path}: a flow is 限流组");
-    }
-}
-
-/// The dashboard translates the cluster's problems by their wording.
-#[test]
-fn every_translated_problem_is_still_worded_so() {
-    let sources = texts(&["src/cluster", "src/core/directory"], "rs");
-    let words = sources.iter().flat_map(|(_, text)| text.split_whitespace());
-    let sources = words.filter(|word| *word != "\\").collect::<Vec<_>>().join(" ");
-    let (_, table) = texts(&["src/dashboard/problems.zh.tsv"], "tsv").remove(0);
-    for (clause, _) in table.lines().filter_map(|line| line.split_once('\t')) {
-        // Some clauses are put together from two texts.
-        let pieces = clause
-            .split("{}")
-            .flat_map(|piece| piece.split(" in the ").flat_map(|piece| piece.split(" among ")));
-        for piece in pieces {
-            assert!(sources.contains(piece.trim()), "{clause}: no problem has {piece:?}");
-        }
     }
 }
 
@@ -162,22 +153,6 @@ fn check_catalog(catalog: &str, is_user: fn(&str) -> bool) {
     let unused: Vec<_> = known.iter().filter(|text| !is_used(text)).collect();
     let least = if catalog.contains("dashboard") { 100 } else { 50 };
     assert!(translated.len() > least && unused.is_empty(), "{unused:#?}");
-}
-
-#[test]
-fn crates_keep_their_layers() {
-    let manifests = texts(&["src"], "toml")
-        .into_iter()
-        .filter(|(path, _)| path.ends_with("/Cargo.toml"));
-    let wrong: Vec<_> = manifests
-        .flat_map(|(path, text)| check_manifest(&path, &text))
-        .collect();
-    assert!(wrong.is_empty(), "{wrong:#?}");
-    let sample = "xcron-client.workspace = true\nxcron-core = { workspace = true }\n[dev-dependencies]\nxcron-server.workspace = true";
-    assert_eq!(
-        check_manifest("src/dashboard/Cargo.toml", sample),
-        ["src/dashboard/Cargo.toml: dashboard may not depend on core"]
-    );
 }
 
 #[test]
@@ -227,6 +202,30 @@ fn files_have_no_circular_dependencies() {
 }
 
 #[test]
+fn core_has_no_circle_through_a_parent_module() {
+    let texts = texts(&["src/core"], "rs");
+    let sources = Sources::new(
+        "src/core/",
+        texts.iter().map(|(path, text)| (path.as_str(), text.as_str())),
+    );
+
+    let circles = sources.circles_with_parents();
+    assert!(circles.is_empty(), "{circles:#?}");
+}
+
+#[test]
+fn a_parent_depends_on_the_names_that_it_uses_but_not_on_its_re_exports() {
+    let child = ("src/a/b.rs", "use crate::a::A;\npub struct B(A);");
+    for (parent, circles) in [
+        ("pub use b::B;\npub struct A;", 0),
+        ("pub use b::B;\npub struct A(Box<B>);", 1),
+    ] {
+        let sources = Sources::new("src/", [("src/a.rs", parent), child].into_iter());
+        assert_eq!(sources.circles_with_parents().len(), circles, "{parent}");
+    }
+}
+
+#[test]
 fn the_modules_of_the_simulation_have_no_circular_dependencies() {
     let texts = texts(&["sim/src"], "rs");
     let sources = Sources::new(
@@ -249,6 +248,8 @@ fn no_two_public_types_have_one_name() {
         "src/server",
         "src/storage",
         "src/bench",
+        "src/backup",
+        "src/worker",
         "src/cli",
     ];
     // A type of `v1` has the name of the released type that it succeeds.
@@ -268,25 +269,6 @@ fn no_two_public_types_have_one_name() {
         same_names([("src/a.rs", a), ("src/b.rs", b)].into_iter()),
         ["Parts: src/a.rs, src/b.rs"]
     );
-}
-
-/// The types that `client.tasks()` takes and returns must be able to gain members.
-#[test]
-fn the_types_of_tasks_are_non_exhaustive() {
-    for (path, text) in texts(&["src/types/v1"], "rs") {
-        let mut is_open = false;
-        for line in text.lines() {
-            let item = line.trim_start();
-            is_open |= item == "#[non_exhaustive]";
-
-            // `object!` adds the attribute to the structs that it declares, which are indented.
-            let has_members = item.starts_with("pub enum ") || line.starts_with("pub struct ");
-            if has_members && item.ends_with('{') {
-                assert!(is_open, "{path}: {item}");
-            }
-            is_open &= !item.starts_with("pub ");
-        }
-    }
 }
 
 #[test]
@@ -416,39 +398,15 @@ fn code_after_a_test_module_is_checked() {
 }
 
 #[test]
-fn a_crate_without_a_row_is_found() {
-    assert!(check_manifest("src/extra/Cargo.toml", "")[0].contains("no row in LAYERS"));
-}
-
-#[test]
 fn each_limited_crate_is_found_outside_its_place() {
-    for (name, identity_store) in [
+    for (name, allowed_file) in [
         ("fjall", "src/storage/store/fjall_kv/a.rs"),
         ("lsm_tree", "src/storage/store/fjall_kv/a.rs"),
         ("raft_rs", "src/cluster/raft/log.rs"),
-        ("slog", "src/cluster/raft/library.rs"),
         ("chitchat", "src/cluster/gossip/driver.rs"),
-        ("axum", "src/server/a.rs"),
-        ("schemars", "src/types/task.rs"),
-        ("reqwest", "src/outbound/deliver.rs"),
-        ("hickory_proto", "src/outbound/deliver/names/system.rs"),
-        ("rustls", "src/outbound/deliver/tls.rs"),
-        ("ring", "src/runtime/secret.rs"),
-        ("snow", "src/cluster/net/session.rs"),
-        ("hashring", "src/core/plan/ring.rs"),
-        ("saffron", "src/schedule/lib.rs"),
-        ("jiff", "src/schedule/zone.rs"),
-        ("prometheus_client", "src/runtime/metrics.rs"),
-        ("clap", "src/server/config.rs"),
-        ("toml", "src/server/config/load.rs"),
-        ("tracing_subscriber", "src/cli/logging.rs"),
-        ("anyhow", "src/main.rs"),
-        ("rand", "src/runtime/entropy.rs"),
         ("std::env", "src/cli/a.rs"),
         ("std::fs", "src/storage/wal/files.rs"),
         ("std::process", "src/cli/a.rs"),
-        ("std::time::SystemTime", "src/runtime/clock.rs"),
-        ("std::time::Instant", "src/runtime/clock.rs"),
     ] {
         for sample in [
             format!("use {name}::X;"),
@@ -460,29 +418,19 @@ fn each_limited_crate_is_found_outside_its_place() {
                 &sample,
                 &format!("{name} may be named only in "),
             );
-            passes(identity_store, &sample);
+            passes(allowed_file, &sample);
         }
     }
-    breaks(
-        "src/cluster/raft/library.rs",
-        "use protobuf::Message;",
-        "protobuf may be named",
-    );
     breaks(
         "src/server/node/recover.rs",
         "use xcron_cluster::format1::X;",
         "xcron_cluster::format1 may be named",
     );
-    assert_eq!(rules::ONLY.len(), 28, "each row has its sample above");
+    assert_eq!(rules::ONLY.len(), 8, "each row has its sample above");
     breaks(
         "src/server/a.rs",
         "use std::{collections::BTreeMap, fs::File};",
         "std::fs may be named only in",
-    );
-    breaks(
-        "src/core/task.rs",
-        "use jiff::Zoned;",
-        "jiff may be named only in src/cli/, src/schedule/, src/dashboard/, src/types/",
     );
     passes(
         "src/cluster/raft/a.rs",
@@ -505,21 +453,9 @@ fn core_neither_awaits_nor_does_io() {
 }
 
 #[test]
-fn unwrap_is_found_only_in_the_product() {
-    breaks("src/types/id.rs", "fn f() { g().unwrap(); }", ".unwrap()");
-    passes(
-        "src/types/id.rs",
-        "fn f() { g().unwrap_or(1); }\n/// `.unwrap()` in a comment.\n#[cfg(test)]\nmod t { fn f() { g().unwrap() } }",
-    );
-}
-
-#[test]
 fn unfinished_work_is_found() {
     breaks("tests/it/a.rs", "#[ignore = \"slow\"]", "no test");
     breaks("src/types/id.rs", "#[ignore]", "no test");
-    for sample in ["todo!()", "unimplemented!()", "dbg!(1)"] {
-        breaks("src/types/id.rs", &format!("fn f() {{ {sample} }}"), "unfinished");
-    }
     for note in [concat!("TO", "DO"), concat!("FIX", "ME")] {
         breaks("src/types/id.rs", &format!("// {note}: later"), "a note to self");
         assert_eq!(check_text("scripts/a.sh", &format!("# {note}\n")).len(), 1);

@@ -1,7 +1,7 @@
 //! Finds circular dependencies between files, by the names that they import.
 //!
 //! A name belongs to the file that defines it, even if another file re-exports it. A module's own file and the files below it
-//! may depend on each other. Tests do not count. Used by `tests/tidy.rs`.
+//! may depend on each other, except in `core`. Tests do not count. Used by `tests/tidy.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -15,7 +15,7 @@ type Module = Vec<String>;
 struct Source {
     path: String,
     defined: BTreeSet<String>,
-    /// Paths in its code.
+    /// Paths in its code, except those that it only re-exports.
     paths: Vec<Vec<String>>,
     /// Re-exported names, and imported modules by the last part of their path.
     uses: BTreeMap<String, Vec<String>>,
@@ -28,7 +28,7 @@ impl Sources {
     /// Reads the files below `root`, given as path and text.
     pub fn new<'a>(root: &str, files: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         let inside = files.filter_map(|(path, text)| Some((path, path.strip_prefix(root)?, text)));
-        let product = inside.filter(|(_, relative, _)| !relative.contains("tests"));
+        let product = inside.filter(|(_, relative, _)| !relative.contains("tests") && !relative.contains("testing"));
         Self(
             product
                 .map(|(path, relative, text)| (module(relative), read(path, text)))
@@ -39,6 +39,11 @@ impl Sources {
     /// The circles between files: for each, its dependencies.
     pub fn circles(&self) -> Vec<Vec<String>> {
         self.circles_in(&self.0.keys().map(|from| (from, self.needs(from))).collect())
+    }
+
+    /// Like [`Self::circles`], but also counts the dependencies between a module's own file and the files below it.
+    pub fn circles_with_parents(&self) -> Vec<Vec<String>> {
+        self.circles_in(&self.0.keys().map(|from| (from, self.all_needs(from))).collect())
     }
 
     /// The circles between top-level modules, each taken together with the files below it.
@@ -72,13 +77,17 @@ impl Sources {
         circles.iter().map(arrows).collect()
     }
 
+    /// The modules that `from` depends on, except those above and below it.
     fn needs(&self, from: &Module) -> BTreeSet<&Module> {
-        let source = &self.0[from];
-        let found = source.paths.iter().filter_map(|path| self.definer(from, path, 0));
-        // A module's own file and the files below it may depend on each other.
-        found
-            .filter(|to| !to.starts_with(from) && !from.starts_with(to))
-            .collect()
+        let mut needs = self.all_needs(from);
+        needs.retain(|to| !to.starts_with(from) && !from.starts_with(to));
+        needs
+    }
+
+    fn all_needs(&self, from: &Module) -> BTreeSet<&Module> {
+        let paths = self.0[from].paths.iter();
+        let definers = paths.filter_map(|path| self.definer(from, path, 0));
+        definers.filter(|to| *to != from).collect()
     }
 
     /// The module that defines the name of a path, as seen from `from`.
@@ -91,7 +100,9 @@ impl Sources {
                 continue;
             }
             let (module, source) = self.0.get_key_value(&at)?;
-            if source.defined.contains(part) || depth > 8 {
+            // An imported name is defined elsewhere, even if a method here has the same name.
+            let is_defined = source.defined.contains(part) && !source.uses.contains_key(part);
+            if is_defined || depth > 8 {
                 return Some(module);
             }
             let passed_on = source.uses.get(part)?;
@@ -145,10 +156,7 @@ fn module(relative: &str) -> Module {
 fn read(path: &str, text: &str) -> Source {
     let code = code::without_tests(&code::without_comments_and_literals(text));
     let defines = ["struct", "enum", "trait", "type", "const", "static", "fn"];
-    let words: Vec<&str> = code
-        .split(|c: char| !c.is_alphanumeric() && c != '_')
-        .filter(|word| !word.is_empty())
-        .collect();
+    let words: Vec<&str> = words(&code).collect();
     let defined = words
         .windows(2)
         .filter(|pair| defines.contains(&pair[0]))
@@ -158,7 +166,40 @@ fn read(path: &str, text: &str) -> Source {
     Source {
         path: path.to_owned(),
         defined: defined.collect(),
-        paths: code::paths(&code).into_iter().map(|(_, path)| path).collect(),
+        paths: needed_paths(&code),
         uses: used.into_iter().filter_map(last).collect(),
     }
+}
+
+/// The paths that the code depends on. A re-export counts only if the rest of the code mentions its name.
+fn needed_paths(code: &str) -> Vec<Vec<String>> {
+    let mut re_exports = String::new();
+    let mut rest = String::new();
+    let mut is_re_export = false;
+    for line in code.split_inclusive('\n') {
+        is_re_export |= line.trim_start().starts_with("pub") && line.contains(" use ");
+        if is_re_export {
+            re_exports.push_str(line);
+            is_re_export = !line.contains(';');
+        } else {
+            rest.push_str(line);
+        }
+    }
+
+    let mentioned: BTreeSet<&str> = words(&rest).collect();
+    let is_used = |name: &String| {
+        // A field may have the name of a function, so only a call counts.
+        let is_function = name.starts_with(char::is_lowercase);
+        mentioned.contains(name.as_str()) && (!is_function || rest.contains(&format!("{name}(")))
+    };
+
+    let mut paths = code::uses(&re_exports);
+    paths.retain(|(_, path)| path.last().is_some_and(is_used));
+    paths.extend(code::paths(&rest));
+    paths.into_iter().map(|(_, path)| path).collect()
+}
+
+fn words(code: &str) -> impl Iterator<Item = &str> {
+    code.split(|c: char| !c.is_alphanumeric() && c != '_')
+        .filter(|word| !word.is_empty())
 }

@@ -1,7 +1,6 @@
 //! The rules of the source tree, as tables and as functions over the path and text of one file.
 //!
-//! A new crate of the workspace needs a row in [`LAYERS`]. A library that only one part may use needs a row in [`ONLY`]. Used by
-//! `tests/tidy.rs`, which reads the files.
+//! Used by `tests/tidy.rs`, which reads the files. Rules about whole crates are in `deny.toml`.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +9,6 @@ use crate::code::{self, PathAt};
 /// Longest file in lines, with its tests.
 const LINES_MAX: usize = 600;
 
-/// The engine's crates, each of which may depend on those before it. The compiler holds the code to the manifests.
-const ENGINE: &str = "types schedule core runtime storage";
-
-/// Each other crate below `src/`, whether it may depend on all of [`ENGINE`], and on which further crates.
-const LAYERS: &[(&str, bool, &str)] = &[
-    ("client", false, "types"),
-    ("dashboard", false, "client types"),
-    ("bench", false, "client runtime types"),
-    ("cluster", true, ""),
-    ("outbound", true, ""),
-    ("fire", true, "cluster outbound"),
-    ("server", true, "client cluster dashboard fire outbound"),
-    ("cli", true, "bench client cluster fire outbound server"),
-];
-
 /// A path that only some files of the product may use.
 pub struct Only {
     path: &'static str,
@@ -32,7 +16,7 @@ pub struct Only {
     within: &'static [&'static str],
 }
 
-/// Crates and modules that only one part may use, so that they can be replaced there.
+/// Crates and modules that only one part of a crate may use, so that they can be replaced there.
 pub const ONLY: &[Only] = &[
     Only {
         path: "fjall",
@@ -58,107 +42,14 @@ pub const ONLY: &[Only] = &[
             "src/cluster/raft/replica",
         ],
     },
-    // The protobuf crate's parser has a security advisory; see doc/design/replication.md#the-raft-engine.
-    Only {
-        path: "protobuf",
-        within: &[],
-    },
-    Only {
-        path: "slog",
-        within: &["src/cluster/raft/library.rs"],
-    },
-    Only {
-        path: "axum",
-        within: &["src/dashboard/", "src/server/"],
-    },
-    Only {
-        path: "schemars",
-        within: &["src/cli/apply/manifest", "src/server/", "src/types/"],
-    },
-    Only {
-        path: "reqwest",
-        within: &["src/client/transport", "src/outbound/deliver"],
-    },
-    Only {
-        path: "hickory_proto",
-        within: &["src/outbound/deliver/names/"],
-    },
-    Only {
-        path: "rustls",
-        within: &[
-            "src/server/http/tls",
-            "src/cli/",
-            "src/client/",
-            "src/outbound/deliver",
-            "src/server/node/certificate",
-            "src/runtime/trust",
-        ],
-    },
-    Only {
-        path: "ring",
-        // core/plan has a module with this name.
-        within: &[
-            "src/core/plan/",
-            "src/storage/header_keys",
-            "src/cluster/gossip/seal",
-            "src/runtime/secret",
-            "src/cli/backup/key",
-            "src/types/signature",
-        ],
-    },
-    Only {
-        path: "snow",
-        within: &["src/cluster/net/session"],
-    },
-    Only {
-        path: "hashring",
-        within: &["src/core/plan/"],
-    },
-    Only {
-        path: "saffron",
-        within: &["src/schedule/"],
-    },
-    Only {
-        path: "jiff",
-        within: &["src/cli/", "src/schedule/", "src/dashboard/", "src/types/"],
-    },
-    Only {
-        path: "prometheus_client",
-        within: &["src/runtime/metrics"],
-    },
-    Only {
-        path: "clap",
-        within: &["src/bench/", "src/cli/", "src/server/config"],
-    },
-    Only {
-        path: "toml",
-        within: &[
-            "src/cli/apply/document",
-            "src/cli/import/worker",
-            "src/cli/setup",
-            "src/cli/worker/config",
-            "src/server/config",
-            "src/outbound/deliver/credentials",
-        ],
-    },
-    Only {
-        path: "tracing_subscriber",
-        within: &["src/cli/", "src/server/config"],
-    },
-    Only {
-        path: "anyhow",
-        within: &["src/bench/", "src/cli/", "src/main.rs", "src/cluster/gossip/transport"],
-    },
-    Only {
-        path: "rand",
-        within: &["src/runtime/entropy.rs"],
-    },
     Only {
         path: "std::env",
         // The resolver reads the two variables that glibc's reads.
         within: &[
+            "src/backup/",
             "src/bench/",
             "src/cli/",
+            "src/worker/",
             "src/client/instance.rs",
             "src/client/test_node.rs",
             "src/outbound/deliver/names/system.rs",
@@ -169,8 +60,10 @@ pub const ONLY: &[Only] = &[
     Only {
         path: "std::fs",
         within: &[
+            "src/backup/",
             "src/bench/",
             "src/cli/",
+            "src/worker/",
             "src/client/instance.rs",
             "src/server/config",
             "src/outbound/deliver/credentials",
@@ -188,27 +81,15 @@ pub const ONLY: &[Only] = &[
     Only {
         path: "std::process",
         within: &[
+            "src/backup/",
             "src/bench/",
             "src/cli/",
+            "src/worker/",
             "src/client/instance.rs",
             "src/client/test_node.rs",
             "src/main.rs",
             "src/runtime/build.rs",
         ],
-    },
-    Only {
-        path: "std::time::SystemTime",
-        within: &[
-            "src/bench/",
-            "src/client/examples/",
-            "src/client/receiver.rs",
-            "src/client/signature.rs",
-            "src/runtime/clock.rs",
-        ],
-    },
-    Only {
-        path: "std::time::Instant",
-        within: &["src/bench/", "src/runtime/clock.rs"],
     },
 ];
 
@@ -243,12 +124,6 @@ pub fn check_rust(path: &str, text: &str) -> Vec<String> {
     only(path, &paths, &mut found);
     core(path, &product, &paths, &mut found);
     words(
-        &product,
-        &[".unwrap()"],
-        "say with expect() why it holds, or return the error",
-        &mut found,
-    );
-    words(
         &code,
         &["#[ignore", "#![ignore"],
         "a test that does not run is no test",
@@ -259,7 +134,6 @@ pub fn check_rust(path: &str, text: &str) -> Vec<String> {
     if path.starts_with("src/") {
         node_ids(&product, &mut found);
     }
-    words(&code, &["todo!", "unimplemented!", "dbg!"], "unfinished", &mut found);
     words(
         text,
         &[concat!("println!(\"NOT", " RUN")],
@@ -322,23 +196,6 @@ fn module(path: &str) -> Option<&str> {
     let path = path.strip_prefix("src/")?;
     let module = path.split('/').next()?.trim_end_matches(".rs");
     (module != "lib" && module != "main").then_some(module)
-}
-
-/// The dependencies in the manifest of a crate below `src/` that its layer does not allow.
-pub fn check_manifest(path: &str, text: &str) -> Vec<String> {
-    let own = module(path).unwrap_or_default();
-    let row = LAYERS.iter().find(|(name, ..)| *name == own);
-    let listed = row.map(|(_, has_engine, further)| format!("{} {further}", if *has_engine { ENGINE } else { "" }));
-    let Some(allowed) = listed.or(ENGINE.split_once(own).map(|(before, _)| before.to_owned())) else {
-        return vec![format!("{path}: the crate has no row in LAYERS (tests/tidy/rules.rs)")];
-    };
-    let product = text.split("[dev-dependencies]").next().unwrap_or_default();
-    let used = product
-        .lines()
-        .filter_map(|line| line.strip_prefix("xcron-")?.split(['.', ' ']).next());
-    used.filter(|used| !allowed.contains(used))
-        .map(|used| format!("{path}: {own} may not depend on {used}"))
-        .collect()
 }
 
 fn only(file: &str, paths: &[PathAt], found: &mut Vec<(usize, String)>) {
