@@ -46,12 +46,15 @@ impl DayChoice {
             Self::Next => calendar.nearest(date, 1),
             Self::Previous => calendar.nearest(date, -1),
             Self::Nth(nth) => {
-                let ((first, end), before) = (date.month(), usize::from(nth.unsigned_abs()).checked_sub(1)?);
-                let mut days = (first..end).map(Day).filter(|day| calendar.has(*day));
+                let (first, end) = date.month();
+                let mut business_days = (first..end).map(Day).filter(|day| calendar.has(*day));
+
+                // 1 is the month's first business day, and -1 is its last.
+                let index = usize::from(nth.unsigned_abs()).checked_sub(1)?;
                 if nth > 0 {
-                    days.nth(before)
+                    business_days.nth(index)
                 } else {
-                    days.nth_back(before)
+                    business_days.nth_back(index)
                 }
             }
         }
@@ -88,12 +91,16 @@ impl Business {
     /// Restricts the cron expressions of `mixed` to business days. Intervals and one-off times are dropped, because
     /// they do not select dates.
     pub fn new(mixed: Mixed, choice: DayChoice, calendar: Arc<Calendar>, created_ms: u64) -> Result<Self, CronError> {
-        let lines = mixed.series.into_iter().filter_map(|series| match series {
-            Series::Cron(line) => Some(line.daily().map(|daily| (line, daily))),
-            Series::Every { .. } | Series::Once { .. } => None,
-        });
+        let mut lines = Vec::new();
+        for series in mixed.series {
+            if let Series::Cron(line) = series {
+                let daily = line.daily()?;
+                lines.push((line, daily));
+            }
+        }
+
         Ok(Self {
-            lines: lines.collect::<Result<_, _>>()?,
+            lines,
             excluded: mixed.excluded,
             choice,
             calendar,
@@ -124,44 +131,63 @@ impl Business {
 
     /// Counts the due times after `due_ms` up to `now_ms`, and finds the latest, like [`Cron::missed`].
     pub(super) fn missed(&self, due_ms: u64, now_ms: u64) -> Missed {
-        let mut all = Missed {
+        let mut total = Missed {
             latest_ms: due_ms,
             skipped: 0,
         };
-        for (due, after_ms, end_ms) in self.periods(due_ms, now_ms.saturating_add(1)) {
-            let Missed { latest_ms, skipped } = due.missed(after_ms, end_ms - 1);
-            if skipped > 0 {
-                all = Missed {
-                    latest_ms,
-                    skipped: all.skipped + skipped,
-                };
+
+        for (schedule, after_ms, end_ms) in self.periods(due_ms, now_ms.saturating_add(1)) {
+            let missed = schedule.missed(after_ms, end_ms - 1);
+            if missed.skipped > 0 {
+                total.latest_ms = missed.latest_ms;
+                total.skipped += missed.skipped;
             }
         }
-        all
+
+        total
     }
 
     /// Splits the time between `after_ms` and `end_ms` into intervals, within each of which the calendar lets the same
     /// cron expressions run. Yields those expressions with each interval's exclusive start and end, skipping intervals
     /// that have none.
     fn periods(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = (Mixed, u64, u64)> {
-        let mut from = (after_ms / 1_000).cast_signed() + 1;
-        let period = move || {
-            (from <= LAST_SECOND && in_ms(from) < end_ms).then(|| steps::spend(PERIOD_STEPS))??;
-            let (start, mut series, mut end) = (from, Vec::new(), LAST_SECOND + 1);
-            for (line, daily) in &self.lines {
-                let (is_due, until) = self.period_of(line, daily, start);
-                series.extend(is_due.then(|| Series::Cron(daily.clone())));
-                end = end.min(until);
+        let mut next_start = (after_ms / 1_000).cast_signed() + 1;
+
+        let intervals = std::iter::from_fn(move || {
+            let start = next_start;
+            if start > LAST_SECOND || in_ms(start) >= end_ms {
+                return None;
             }
-            from = end;
-            let excluded = if series.is_empty() {
-                Vec::new()
-            } else {
-                self.excluded.clone()
-            };
-            Some((Mixed { series, excluded }, in_ms(start) - 1, in_ms(end).min(end_ms)))
+            steps::spend(PERIOD_STEPS)?;
+
+            let (schedule, end) = self.schedule_at(start);
+            next_start = end;
+            Some((schedule, in_ms(start) - 1, in_ms(end).min(end_ms)))
+        });
+
+        intervals.filter(|(schedule, ..)| !schedule.series.is_empty())
+    }
+
+    /// Returns the cron expressions that the calendar lets run at the Unix second `start`, and a later second before
+    /// which that set does not change.
+    fn schedule_at(&self, start: i64) -> (Mixed, i64) {
+        let mut series = Vec::new();
+        let mut end = LAST_SECOND + 1;
+
+        for (line, daily) in &self.lines {
+            let (is_due, until) = self.period_of(line, daily, start);
+            if is_due {
+                series.push(Series::Cron(daily.clone()));
+            }
+            end = end.min(until);
+        }
+
+        let excluded = if series.is_empty() {
+            Vec::new()
+        } else {
+            self.excluded.clone()
         };
-        std::iter::from_fn(period).filter(|(due, ..)| !due.series.is_empty())
+        (Mixed { series, excluded }, end)
     }
 
     /// Returns whether the calendar lets the cron expression `line` run at the Unix second `at`, and a later second
@@ -169,36 +195,46 @@ impl Business {
     fn period_of(&self, line: &Cron, daily: &Cron, at: i64) -> (bool, i64) {
         let stretch = line.zone.stretch(at);
         let (day, second) = local(at + stretch.offset);
-        let chain = self.chain(line, Day(day.0 - 1));
+        let previous_day = Day(day.0 - 1);
+        let chain = self.chain(line, previous_day);
+
         // If the clocks jump forward to midnight, the skipped times belong to the previous day, so check whether runs
         // are due on that day.
         if second == 0 && daily.is_due_for_gap(&stretch, at) && !daily.pattern.matches(at + stretch.offset) {
-            return (chain.is_due(Day(day.0 - 1), DAY - 1), at + 1);
+            return (chain.is_due(previous_day, DAY - 1), at + 1);
         }
+
         let is_due = chain.is_due(day, second);
-        let seconds = chain.ends.iter().map(|(_, last)| last + 1).filter(|end| *end > second);
-        let end = match seconds.min() {
-            Some(end) => end,
+
+        // The result can change at midnight, and at any time of day at which the calendar was edited.
+        let edit_times = chain.ends.iter().map(|(_, last_second)| last_second + 1);
+        let seconds_from_midnight = match edit_times.filter(|time| *time > second).min() {
+            Some(next_edit_time) => next_edit_time,
             None if is_due || !chain.ends.is_empty() => DAY,
             None => {
-                DAY * (1..MOVE_DAYS_MAX)
-                    .find(|ahead| chain.is_due(Day(day.0 + ahead), 0))
-                    .unwrap_or(MOVE_DAYS_MAX)
+                let days_to_next_run = (1..MOVE_DAYS_MAX).find(|ahead| chain.is_due(Day(day.0 + ahead), 0));
+                DAY * days_to_next_run.unwrap_or(MOVE_DAYS_MAX)
             }
         };
-        (is_due, (at + end - second).min(stretch.end))
+
+        let until = at + seconds_from_midnight - second;
+        (is_due, until.min(stretch.end))
     }
 
+    /// Selects the calendar versions that can affect the runs of `line` from the day `from` on.
     fn chain<'b>(&'b self, line: &'b Cron, from: Day) -> Chain<'b> {
+        // Skip the versions that ended before the schedule was created, or that affect only earlier days.
         let earlier = &self.calendar.earlier;
         let first = earlier
             .iter()
-            .position(|version| version.until_ms > self.created_ms && version.last_day >= from.0);
-        let first = first.unwrap_or(earlier.len());
+            .position(|version| version.until_ms > self.created_ms && version.last_day >= from.0)
+            .unwrap_or(earlier.len());
+
         let ends = earlier[first..]
             .iter()
             .map(|version| line.local(version.until_ms))
             .collect();
+
         Chain {
             business: self,
             line,
@@ -228,16 +264,19 @@ impl Business {
     /// The original date of the run due at `due_ms`, before the calendar moved it; the latest, if there are several.
     /// `None` unless this schedule moves runs to the next or previous business day.
     pub fn unmoved_date(&self, due_ms: u64) -> Option<Day> {
-        let date = |(line, _): &(Cron, Cron)| {
+        if !matches!(self.choice, DayChoice::Next | DayChoice::Previous) {
+            return None;
+        }
+
+        let mut latest = None;
+        for (line, _) in &self.lines {
             let (day, second) = line.local(due_ms);
             let chain = self.chain(line, day);
-            chain
-                .dates(day)
-                .filter(|date| chain.day(*date, second) == Some(day))
-                .max()
-        };
-        let is_moved = matches!(self.choice, DayChoice::Next | DayChoice::Previous);
-        self.lines.iter().filter(|_| is_moved).filter_map(date).max()
+            let original_dates = chain.dates(day).filter(|date| chain.day(*date, second) == Some(day));
+            latest = latest.max(original_dates.max());
+        }
+
+        latest
     }
 
     /// If a cron expression matches `at_ms`, returns that local date and the day on which the calendar makes the run
@@ -259,35 +298,63 @@ impl Business {
         dates: &'b BTreeSet<Day>,
         (after_ms, end_ms): (u64, u64),
     ) -> impl Iterator<Item = DateChange> {
-        let change = move |date: Day, (line, daily): &(Cron, Cron)| {
-            steps::spend(DAY_STEPS)?;
-            let is_identity = !matches!(self.choice, DayChoice::Nth(_)) || date.month().0 == date.0;
-            let second = line
-                .pattern
-                .times()
-                .last_before(DAY)
-                .filter(|_| is_identity && line.pattern.has_day(date.0))?;
-            let first_on = |day: Option<Day>| {
-                let [from_ms, to_ms] =
-                    [day?.0, day?.0 + 1].map(|day| LocalClock::of(line).instant_ms(in_ms(day * DAY)));
-                let (series, excluded) = (vec![Series::Cron(daily.clone())], self.excluded.clone());
-                Mixed { series, excluded }.next_between(from_ms.saturating_sub(1).max(after_ms), to_ms.min(end_ms))
-            };
-            let [from, to] = [self, new].map(|version| first_on(version.chain(line, date).day(date, second)));
-            let [was, is] = [self, new].map(|version| self.choice.day(date, version.calendar.as_of(u64::MAX)));
-            let kind = match (from, to) {
-                (None, None) => return None,
-                (None, Some(_)) => RunChangeKind::Added,
-                (Some(_), None) => RunChangeKind::Removed,
-                _ if from != to => RunChangeKind::Moved,
-                _ if was != is && first_on(is).is_none() => RunChangeKind::Kept,
-                _ => return None,
-            };
-            Some((date, kind, from, to))
+        dates.iter().flat_map(move |date| {
+            self.lines
+                .iter()
+                .filter_map(move |(line, daily)| self.change_of(new, *date, line, daily, after_ms, end_ms))
+        })
+    }
+
+    /// Describes how the run that the cron expression `line` has on `date` changes under the schedule `new`. `None` if
+    /// there is no such run, or if it is unaffected.
+    fn change_of(
+        &self,
+        new: &Self,
+        date: Day,
+        line: &Cron,
+        daily: &Cron,
+        after_ms: u64,
+        end_ms: u64,
+    ) -> Option<DateChange> {
+        steps::spend(DAY_STEPS)?;
+
+        // A run on the nth business day of a month is identified by the first of that month.
+        let identifies_run = !matches!(self.choice, DayChoice::Nth(_)) || date.month().0 == date.0;
+        let last_second = line.pattern.times().last_before(DAY)?;
+        if !identifies_run || !line.pattern.has_day(date.0) {
+            return None;
+        }
+
+        let first_due_on = |day| self.first_due_on(daily, day, after_ms, end_ms);
+        let old_due_ms = self.chain(line, date).day(date, last_second).and_then(first_due_on);
+        let new_due_ms = new.chain(line, date).day(date, last_second).and_then(first_due_on);
+
+        // These are the days that each calendar would choose if a run could move into the past.
+        let old_day = self.choice.day(date, self.calendar.as_of(u64::MAX));
+        let new_day = self.choice.day(date, new.calendar.as_of(u64::MAX));
+
+        let kind = match (old_due_ms, new_due_ms) {
+            (None, None) => return None,
+            (None, Some(_)) => RunChangeKind::Added,
+            (Some(_), None) => RunChangeKind::Removed,
+            _ if old_due_ms != new_due_ms => RunChangeKind::Moved,
+            _ if old_day != new_day && new_day.and_then(first_due_on).is_none() => RunChangeKind::Kept,
+            _ => return None,
         };
-        dates
-            .iter()
-            .flat_map(move |date| self.lines.iter().filter_map(move |line| change(*date, line)))
+        Some((date, kind, old_due_ms, new_due_ms))
+    }
+
+    /// The first due time of `daily` on the local `day` that is after `after_ms`, before `end_ms` and not excluded.
+    fn first_due_on(&self, daily: &Cron, day: Day, after_ms: u64, end_ms: u64) -> Option<u64> {
+        let clock = LocalClock::of(daily);
+        let day_start_ms = clock.instant_ms(in_ms(day.0 * DAY));
+        let day_end_ms = clock.instant_ms(in_ms((day.0 + 1) * DAY));
+
+        let schedule = Mixed {
+            series: vec![Series::Cron(daily.clone())],
+            excluded: self.excluded.clone(),
+        };
+        schedule.next_between(day_start_ms.saturating_sub(1).max(after_ms), day_end_ms.min(end_ms))
     }
 }
 
@@ -300,32 +367,46 @@ impl Chain<'_> {
     /// the calendar allows no day for the run, so that it does not happen.
     fn day(&self, date: Day, second: i64) -> Option<Day> {
         steps::count(DAY_STEPS * (1 + self.ends.len() as u64));
+
         let mut days = self.versions().map(|version| self.business.choice.day(date, version));
         let mut due = days.next()?;
+
+        // A calendar change neither moves a run that has happened, nor moves one into the past.
         for (end, new) in self.ends.iter().zip(days) {
             let has_passed = |day: Day| (day, second) <= *end;
             if !due.is_some_and(has_passed) && !new.is_some_and(has_passed) {
                 due = new;
             }
         }
+
         due
     }
 
     /// The original dates of the runs that some calendar version may schedule on `day`.
     fn dates(&self, day: Day) -> impl Iterator<Item = Day> {
+        // Search against the direction in which runs move.
         let (first, direction) = match self.business.choice {
             DayChoice::Same => (day, 0),
             DayChoice::Next => (day, -1),
             DayChoice::Previous => (day, 1),
             DayChoice::Nth(_) => (Day(day.month().0), 0),
         };
-        let further = move |date: &Day| {
+
+        let candidates = successors(Some(first), move |date| {
             steps::count(DAY_STEPS);
             let next = Day(date.0 + direction);
-            let may_move = direction != 0 && (next.0 - day.0).abs() <= MOVE_DAYS_MAX;
-            (may_move && !self.versions().all(|version| version.has(next))).then_some(next)
-        };
-        successors(Some(first), further).filter(|date| self.line.pattern.has_day(date.0))
+            if direction == 0 || (next.0 - day.0).abs() > MOVE_DAYS_MAX {
+                return None;
+            }
+
+            // No run moves across a day that is a business day in every version.
+            if self.versions().all(|version| version.has(next)) {
+                return None;
+            }
+            Some(next)
+        });
+
+        candidates.filter(|date| self.line.pattern.has_day(date.0))
     }
 
     fn is_due(&self, day: Day, second: i64) -> bool {
@@ -338,17 +419,18 @@ impl Chain<'_> {
 impl Cron {
     /// A copy of this expression that keeps the times of day but matches every date.
     fn daily(&self) -> Result<Self, CronError> {
-        let every = |field: Field| Parsed {
+        let wildcard = |field: Field| Parsed {
             bits: field.full(),
             sign: None,
             starred: true,
         };
         let fields = Fields {
-            day_of_month: every(Field::DayOfMonth),
-            month: every(Field::Month),
-            day_of_week: every(Field::DayOfWeek),
+            day_of_month: wildcard(Field::DayOfMonth),
+            month: wildcard(Field::Month),
+            day_of_week: wildcard(Field::DayOfWeek),
             ..self.fields
         };
+
         Ok(Self {
             pattern: Pattern::new(&fields, None)?,
             zone: self.zone.clone(),

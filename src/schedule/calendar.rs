@@ -96,15 +96,21 @@ impl BusinessDays {
     fn bits(&self, first: i64) -> u64 {
         /// Multiplying a week's seven bits by this number repeats them eleven times.
         const WEEKS: u128 = ((1 << 77) - 1) / 0x7f;
+
         let weekends = (u128::from(self.weekend & 0x7f) * WEEKS) >> Day(first).weekday();
         let weekends = u64::try_from(weekends & u128::from(u64::MAX)).expect("masked to 64 bits");
+
+        // Holidays and workdays count only as far as the calendar is valid.
         let last = self.valid_until.map_or(i64::MAX, |last| last.0).min(first + 63);
-        let listed = |list: &[Day]| {
-            let list = &list[..list.partition_point(|day| day.0 <= last)];
-            let list = &list[list.partition_point(|day| day.0 < first)..];
-            list.iter().fold(0_u64, |bits, day| bits | 1 << (day.0 - first))
+        let mask_of = |days: &[Day]| {
+            let days = &days[..days.partition_point(|day| day.0 <= last)];
+            let days = &days[days.partition_point(|day| day.0 < first)..];
+            days.iter().fold(0_u64, |bits, day| bits | 1 << (day.0 - first))
         };
-        (weekends & listed(&self.workdays)) | !(weekends | listed(&self.holidays))
+
+        let working_weekends = weekends & mask_of(&self.workdays);
+        let days_off = weekends | mask_of(&self.holidays);
+        working_weekends | !days_off
     }
 
     pub fn is_weekend(&self, day: Day) -> bool {
@@ -120,20 +126,31 @@ impl BusinessDays {
     /// picks its business day.
     pub fn affected_by(&self, new: &Self, today: Day) -> BTreeSet<Day> {
         let end = self.last_listed().max(new.last_listed()).max(today.0) + MOVE_DAYS_MAX;
-        let (mut affected, mut stretch, mut differs) = (BTreeSet::new(), Vec::new(), false);
-        // No run moves across a day that is a business day in both versions, so such days end each affected stretch.
+        let mut affected = BTreeSet::new();
+        let mut stretch = Vec::new();
+        let mut stretch_differs = false;
+
         for day in (today.0 - MOVE_DAYS_MAX..=end).map(Day) {
-            let (old, new) = (self.has(day), new.has(day));
-            differs |= old != new;
-            if old != new {
+            stretch.push(day);
+
+            let was_business_day = self.has(day);
+            let is_business_day = new.has(day);
+            if was_business_day != is_business_day {
+                stretch_differs = true;
+                // A run on the nth business day of a month is identified by the first of that month.
                 affected.insert(Day(day.month().0));
             }
-            stretch.push(day);
-            if (old && new) || day.0 == end {
-                affected.extend(stretch.drain(..).filter(|_| differs));
-                differs = false;
+
+            // No run moves across a day that is a business day in both versions, so such a day ends the stretch.
+            if (was_business_day && is_business_day) || day.0 == end {
+                if stretch_differs {
+                    affected.extend(stretch.iter().copied());
+                }
+                stretch.clear();
+                stretch_differs = false;
             }
         }
+
         affected
     }
 }
@@ -188,16 +205,17 @@ impl Calendar {
     #[must_use]
     pub fn changed(&self, version: u64, at_ms: u64, days: BusinessDays) -> Self {
         let since_ms = at_ms.max(self.since_ms + 1);
-        let recent = self
-            .earlier
-            .iter()
-            .filter(|earlier| earlier.is_recent(since_ms))
-            .cloned();
-        let mut earlier: Vec<Earlier> = recent.chain(self.ending(&days, since_ms)).collect();
+
+        let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(since_ms));
+        let mut earlier: Vec<Earlier> = recent.cloned().collect();
+        earlier.extend(self.ending(&days, since_ms));
+
         // Keep more versions than `CALENDAR_VERSIONS_MAX`. That limit is checked on the directory (the Raft group that
         // stores cluster settings). Other groups apply the same changes to their copies at different times, and so may
         // need a few more versions.
-        earlier.drain(..earlier.len().saturating_sub(2 * CALENDAR_VERSIONS_MAX));
+        let excess = earlier.len().saturating_sub(2 * CALENDAR_VERSIONS_MAX);
+        earlier.drain(..excess);
+
         Self {
             version,
             since_ms,
@@ -211,21 +229,37 @@ impl Calendar {
     fn ending(&self, new: &BusinessDays, until_ms: u64) -> Option<Earlier> {
         let today = Day::at(until_ms).0;
         let differs = |day: i64| self.days.has(Day(day)) != new.has(Day(day));
-        let common = |direction: i64| {
-            let mut days = (NEAR_DAYS..KEPT_DAYS).map(|distance| today + direction * distance);
-            let found = days.find(|day| self.days.has(Day(*day)) && new.has(Day(*day)));
-            found.unwrap_or(today + direction * KEPT_DAYS)
-        };
-        let (first_day, last_day) = (common(-1), common(1));
+
+        let first_day = self.common_business_day(new, today, -1);
+        let last_day = self.common_business_day(new, today, 1);
         let moves_runs = (first_day..=last_day).any(differs);
-        let bits = |first: i64| (0..8).fold(0, |bits, bit| bits | u8::from(self.days.has(Day(first + bit))) << bit);
+
         // Keep the version even if no run moves, because a date placeholder in a callback can add or subtract business
         // days, and so reach dates further away than a run is moved.
-        (moves_runs || (today - RECENT_DAYS..=today + RECENT_DAYS).any(differs)).then(|| Earlier {
+        if !moves_runs && !(today - RECENT_DAYS..=today + RECENT_DAYS).any(differs) {
+            return None;
+        }
+
+        let kept_days = today - KEPT_DAYS..=today + KEPT_DAYS;
+        Some(Earlier {
             until_ms,
             last_day: if moves_runs { last_day } else { 0 },
-            days: (today - KEPT_DAYS..=today + KEPT_DAYS).step_by(8).map(bits).collect(),
+            days: kept_days.step_by(8).map(|first| self.eight_days(first)).collect(),
         })
+    }
+
+    /// The nearest day, at least `NEAR_DAYS` after (1) or before (-1) `today`, that is a business day both now and in
+    /// `new`. No run moves across such a day. The search stops `KEPT_DAYS` away.
+    fn common_business_day(&self, new: &BusinessDays, today: i64, direction: i64) -> i64 {
+        (NEAR_DAYS..KEPT_DAYS)
+            .map(|distance| today + direction * distance)
+            .find(|day| self.days.has(Day(*day)) && new.has(Day(*day)))
+            .unwrap_or(today + direction * KEPT_DAYS)
+    }
+
+    /// A bit for each business day among the eight days from `first` on, the earliest in bit 0.
+    fn eight_days(&self, first: i64) -> u8 {
+        (0..8).fold(0, |bits, bit| bits | u8::from(self.days.has(Day(first + bit))) << bit)
     }
 
     /// The version that was in force for a run at this instant.
@@ -280,31 +314,47 @@ impl CalendarVersion<'_> {
     /// The date `count` business days after `day`, or before it if `count` is negative. Where no business day follows
     /// within a year, calendar days are counted instead.
     pub fn shifted(self, day: Day, count: i64) -> Day {
-        let (direction, mut day, mut left) = (count.signum(), day.0, count.abs());
-        while left > 0 {
-            let closed = self.closed_days(day + direction, direction, MOVE_DAYS_MAX + left);
+        let direction = count.signum();
+        let mut day = day.0;
+        let mut steps_left = count.abs();
+
+        while steps_left > 0 {
+            let closed_days = self.closed_days(day + direction, direction, MOVE_DAYS_MAX + steps_left);
+
             // Days that are more than a year from the next business day each count as one step.
-            let counted = (closed - MOVE_DAYS_MAX).max(0);
-            if counted >= left {
-                return Day(day + direction * left);
+            let counted_days = (closed_days - MOVE_DAYS_MAX).max(0);
+            if counted_days >= steps_left {
+                return Day(day + direction * steps_left);
             }
-            (day, left) = (day + direction * (closed + 1), left - counted - 1);
+
+            day += direction * (closed_days + 1);
+            steps_left -= counted_days + 1;
         }
+
         Day(day)
     }
 
     /// Counts consecutive non-business days from `from`, forwards (1) or backwards (-1). Examines 64 days at a time,
     /// and may stop once the count reaches `enough`.
     fn closed_days(self, from: i64, direction: i64, enough: i64) -> i64 {
-        let (mut closed, mut is_found) = (0, self.has(Day(from)));
-        while !is_found && closed < enough {
-            let more = if direction > 0 {
+        if self.has(Day(from)) {
+            return 0;
+        }
+
+        let mut closed = 0;
+        while closed < enough {
+            let closed_in_block = if direction > 0 {
                 self.bits(from + closed).trailing_zeros()
             } else {
                 self.bits(from - closed - 63).leading_zeros()
             };
-            (closed, is_found) = (closed + i64::from(more), more < 64);
+
+            closed += i64::from(closed_in_block);
+            if closed_in_block < 64 {
+                break;
+            }
         }
+
         closed
     }
 

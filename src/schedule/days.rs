@@ -25,6 +25,7 @@ pub(super) struct Month {
 /// The months that overlap `day..=last_day`, up to the end of the year 9999.
 pub(super) fn months(mut day: i64, last_day: i64) -> Vec<Month> {
     let mut months = Vec::new();
+
     while day <= last_day
         && let Ok(midnight) = Timestamp::from_second(day * DAY)
     {
@@ -34,9 +35,11 @@ pub(super) fn months(mut day: i64, last_day: i64) -> Vec<Month> {
             days: date.days_in_month().into(),
             number: date.month(),
         };
+
         day = month.first_day + month.days;
         months.push(month);
     }
+
     months
 }
 
@@ -45,33 +48,47 @@ impl Cron {
     /// days.
     pub(super) fn days_from(&self, day: i64, months: &[Month]) -> Bits {
         let mut days = 0;
+
         for month in months {
-            if self.fields.month.bits >> month.number & 1 == 1 && self.pattern.has_year_of(month.first_day) {
-                days |= match month.first_day - day {
-                    ahead @ 0..64 => self.days_of(month) << ahead,
-                    ahead @ -63..0 => self.days_of(month) >> -ahead,
-                    _ => 0,
-                };
+            let matches_month = self.fields.month.bits >> month.number & 1 == 1;
+            if !matches_month || !self.pattern.has_year_of(month.first_day) {
+                continue;
             }
+
+            // Shift the month's mask so that bit 0 stands for `day`.
+            days |= match month.first_day - day {
+                ahead @ 0..64 => self.days_of(month) << ahead,
+                ahead @ -63..0 => self.days_of(month) >> -ahead,
+                _ => 0,
+            };
         }
+
         days
     }
 
     /// A bit mask of the days in `month` that the expression matches. Bit 0 is the first of the month.
     fn days_of(&self, month: &Month) -> Bits {
-        let (dates, weekdays) = (self.fields.day_of_month, self.fields.day_of_week);
+        let dates = self.fields.day_of_month;
+        let weekdays = self.fields.day_of_week;
+
+        // A sign such as `L` (last) has no fixed mask, so test each day.
         if dates.sign.is_some() || weekdays.sign.is_some() {
             steps::count(SIGN_STEPS);
             let matching = (0..month.days).filter(|day| self.pattern.has_day(month.first_day + day));
             return matching.fold(0, |days, day| days | 1 << day);
         }
-        // 1970-01-01 was a Thursday.
-        let first = (month.first_day + 4).rem_euclid(7);
-        let week = (weekdays.bits >> first | weekdays.bits << (7 - first)) & 0x7f;
+
+        // Rotate the week so that it starts on the first of the month, and repeat it. 1970-01-01 was a Thursday.
+        let first_weekday = (month.first_day + 4).rem_euclid(7);
+        let week = (weekdays.bits >> first_weekday | weekdays.bits << (7 - first_weekday)) & 0x7f;
+        let by_weekday = week * WEEKS;
+        let by_date = dates.bits >> 1;
+
         let days = match self.fields.day_rule() {
-            DayRule::Both => (dates.bits >> 1) & (week * WEEKS),
-            DayRule::Either => (dates.bits >> 1) | (week * WEEKS),
+            DayRule::Both => by_date & by_weekday,
+            DayRule::Either => by_date | by_weekday,
         };
-        days & ((1 << month.days) - 1)
+        let whole_month = (1 << month.days) - 1;
+        days & whole_month
     }
 }

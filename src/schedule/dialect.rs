@@ -20,107 +20,149 @@ const OTHERS: [(Dialect, &str); 3] = [
 /// Like [`line::parse`], but if the Linux dialect rejects an expression that other dialects accept, the error says what
 /// it means in those. The error suggests no edit, because an edit could change that meaning.
 pub(super) fn parse(expression: &str, dialect: Dialect, seed: Seed) -> Result<Line, CronError> {
-    line::parse(expression, dialect, seed).map_err(|error| {
-        let cause = match &error {
-            _ if dialect != Dialect::Linux => return error,
-            CronError::Field { field, item, .. } => format!("{field}: {item:?}"),
-            CronError::FieldCount { found } => format!("it has {found} fields"),
-            _ => return error,
-        };
-        let reading = |(dialect, name): (Dialect, &str)| {
-            let meaning = meaning(expression, dialect)?;
-            Some(format!("In {name} (\"{dialect}\") it runs {meaning}."))
-        };
-        let readings = OTHERS.into_iter().filter_map(reading).collect::<Vec<_>>().join(" ");
-        if readings.is_empty() {
-            error
-        } else {
-            CronError::OtherDialect { cause, readings }
+    let error = match line::parse(expression, dialect, seed) {
+        Err(error) if dialect == Dialect::Linux => error,
+        result => return result,
+    };
+
+    let cause = match &error {
+        CronError::Field { field, item, .. } => format!("{field}: {item:?}"),
+        CronError::FieldCount { found } => format!("it has {found} fields"),
+        _ => return Err(error),
+    };
+
+    let mut readings = Vec::new();
+    for (dialect, name) in OTHERS {
+        if let Some(meaning) = meaning(expression, dialect) {
+            readings.push(format!("In {name} (\"{dialect}\") it runs {meaning}."));
         }
+    }
+    if readings.is_empty() {
+        return Err(error);
+    }
+
+    Err(CronError::OtherDialect {
+        cause,
+        readings: readings.join(" "),
     })
 }
 
 /// Describes in English when `expression` runs in `dialect`, without the time zone. `None` if the expression is invalid
 /// there.
 fn meaning(expression: &str, dialect: Dialect) -> Option<String> {
-    let cron = Cron::of_line(&line::parse(expression, dialect, Seed::default()).ok()?, "UTC").ok()?;
-    Some(cron.phrase(Language::English).rsplit_once(" (")?.0.to_owned())
+    let line = line::parse(expression, dialect, Seed::default()).ok()?;
+    let cron = Cron::of_line(&line, "UTC").ok()?;
+    Some(cron.phrase_without_zone())
 }
 
 /// Returns warnings for a valid expression that is often misunderstood, or that other schedulers read differently.
 pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) -> Vec<String> {
-    let mut notes = Vec::new();
     let text = plain(expression);
-    let fields: Vec<&str> = split_timezone(text.trim_ascii()).1.split_ascii_whitespace().collect();
-    let is_step_after_name = |item: &&str| {
-        item.contains('/')
-            && item
-                .get(..3)
-                .is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_alphabetic()))
-    };
+    let (_, text) = split_timezone(text.trim_ascii());
+    let fields: Vec<&str> = text.split_ascii_whitespace().collect();
+    let mut notes = Vec::new();
+
     if dialect == Dialect::Quartz
-        && let Some(item) = fields
-            .iter()
-            .flat_map(|field| field.split(','))
-            .find(is_step_after_name)
+        && let Some(item) = step_after_name(&fields)
     {
-        notes.push(language.t("The step in {} applies here, but Quartz ignores a step after a name. To keep Quartz's runs, remove the step.").with(item).into());
+        let note = language.t("The step in {} applies here, but Quartz ignores a step after a name. To keep Quartz's runs, remove the step.");
+        notes.push(note.with(item).into());
     }
-    if let Some(item) = long_step(split_timezone(text.trim_ascii()).1, dialect) {
-        notes.push(language.t("The step in {} is longer than its field, so only the first value matches. For a fixed interval, use `every`.").with(item).into());
+
+    if let Some(item) = long_step(text, dialect) {
+        let note = language.t("The step in {} is longer than its field, so only the first value matches. For a fixed interval, use `every`.");
+        notes.push(note.with(item).into());
     }
+
     if dialect != Dialect::Linux || fields.len() < 5 {
         return notes;
     }
-    let is_choice_of_days = |item: &&str| item.len() > 1 && item.contains('~');
-    if let Some(item) = fields[fields.len() - 3..].iter().copied().find(is_choice_of_days) {
+
+    let date_fields = &fields[fields.len() - 3..];
+    if let Some(&item) = date_fields.iter().find(|item| item.len() > 1 && item.contains('~')) {
         let note = language.t("{} picks one value for this task. For all of them, write {}.");
         notes.push(note.with(item).with(item.replace('~', "-")).into());
     }
-    let read = |dialect| Some(line::parse(expression, dialect, Seed::default()).ok()?.fields);
-    if let [_, _, dates, _, weekdays] = fields[..]
-        && dates != "*"
-        && weekdays != "*"
-        && let Some(linux) = read(Dialect::Linux)
-    {
-        // Kubernetes (robfig/cron) requires both day fields to match if any of their items is a star without a step.
-        // Linux cron requires that if either field's first character is a star.
-        let needs_both = dates
-            .split(',')
-            .chain(weekdays.split(','))
-            .any(|item| matches!(item, "*" | "?" | "*/1"));
-        match (linux.day_rule(), needs_both) {
-            (DayRule::Both, false) => notes.push(language.t("The task runs only on days that match both day fields, as in Linux cron. Kubernetes runs this line on days that match either: for that, write a range such as 1-31/2 instead of */2.").into()),
-            (DayRule::Either, true) => notes.push(language.t("The task runs on days that match either day field, as in Linux cron. Kubernetes runs this line only on days that match both: for that, replace the list that contains * with a single *.").into()),
-            _ => {}
-        }
-    }
-    // Most expressions do not restrict the day of the week, so check that before parsing again.
-    if fields.len() == 6
-        && fields[5] != "*"
-        && let Some((linux, spring)) = read(Dialect::Linux).zip(read(Dialect::Spring))
-    {
-        if linux.day_rule() == DayRule::Either {
-            let note = language.t("It runs on days that match either day field. In Spring both must match: for that, set `dialect` to `spring`.");
-            notes.push(note.into());
-        } else if linux.day_of_week.bits != spring.day_of_week.bits {
-            let note = language.t("The step in the day of the week counts from Sunday. In Spring it counts from Monday: for that, set `dialect` to `spring`.");
-            notes.push(note.into());
-        }
-    }
+
+    notes.extend(kubernetes_warning(expression, &fields, language));
+    notes.extend(spring_warning(expression, &fields, language));
     notes
+}
+
+/// The first item that has a step after a name, such as `MON/2`.
+fn step_after_name<'t>(fields: &[&'t str]) -> Option<&'t str> {
+    let is_name = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphabetic());
+    fields
+        .iter()
+        .flat_map(|field| field.split(','))
+        .find(|item| item.contains('/') && item.get(..3).is_some_and(is_name))
+}
+
+/// Warns if Kubernetes combines the two day fields of a five-field expression differently from Linux cron.
+fn kubernetes_warning(expression: &str, fields: &[&str], language: Language) -> Option<String> {
+    let [_, _, dates, _, weekdays] = *fields else {
+        return None;
+    };
+    if dates == "*" || weekdays == "*" {
+        return None;
+    }
+
+    // Kubernetes (robfig/cron) requires both day fields to match if any of their items is a star without a step.
+    // Linux cron requires that if either field's first character is a star.
+    let linux = line::parse(expression, Dialect::Linux, Seed::default()).ok()?.fields;
+    let mut items = dates.split(',').chain(weekdays.split(','));
+    let kubernetes_needs_both = items.any(|item| matches!(item, "*" | "?" | "*/1"));
+
+    let warning = match (linux.day_rule(), kubernetes_needs_both) {
+        (DayRule::Both, false) => language.t("The task runs only on days that match both day fields, as in Linux cron. Kubernetes runs this line on days that match either: for that, write a range such as 1-31/2 instead of */2."),
+        (DayRule::Either, true) => language.t("The task runs on days that match either day field, as in Linux cron. Kubernetes runs this line only on days that match both: for that, replace the list that contains * with a single *."),
+        _ => return None,
+    };
+    Some(warning.into())
+}
+
+/// Warns if Spring runs a six-field expression on other days than the Linux dialect does.
+fn spring_warning(expression: &str, fields: &[&str], language: Language) -> Option<String> {
+    // Most expressions do not restrict the day of the week, so check that before parsing again.
+    if fields.len() != 6 || fields[5] == "*" {
+        return None;
+    }
+
+    let linux = line::parse(expression, Dialect::Linux, Seed::default()).ok()?.fields;
+    let spring = line::parse(expression, Dialect::Spring, Seed::default()).ok()?.fields;
+
+    let warning = if linux.day_rule() == DayRule::Either {
+        language.t("It runs on days that match either day field. In Spring both must match: for that, set `dialect` to `spring`.")
+    } else if linux.day_of_week.bits != spring.day_of_week.bits {
+        language.t("The step in the day of the week counts from Sunday. In Spring it counts from Monday: for that, set `dialect` to `spring`.")
+    } else {
+        return None;
+    };
+    Some(warning.into())
 }
 
 /// The first item of a valid expression whose step is longer than its field.
 fn long_step(expression: &str, dialect: Dialect) -> Option<&str> {
     use Field::{DayOfMonth, DayOfWeek, Hour, Minute, Month, Second};
-    let (expression, dialect) =
-        argument_of("cron", expression).map_or((expression, dialect), |inner| (inner, Dialect::Aws));
+
+    // The wrapper `cron(...)` always means the AWS dialect.
+    let (expression, dialect) = match argument_of("cron", expression) {
+        Some(inner) => (inner, Dialect::Aws),
+        None => (expression, dialect),
+    };
+
     let texts = expression.split_ascii_whitespace();
     let lacks_seconds = dialect == Dialect::Aws || texts.clone().count() == 5;
-    let fields = [Second, Minute, Hour, DayOfMonth, Month, DayOfWeek].into_iter();
-    let mut fields = fields.skip(lacks_seconds.into()).zip(texts);
-    fields.find_map(|(field, text)| text.split(',').find(|item| field.has_long_step(item)))
+    let fields: &[Field] = if lacks_seconds {
+        &[Minute, Hour, DayOfMonth, Month, DayOfWeek]
+    } else {
+        &[Second, Minute, Hour, DayOfMonth, Month, DayOfWeek]
+    };
+
+    fields
+        .iter()
+        .zip(texts)
+        .find_map(|(field, text)| text.split(',').find(|item| field.has_long_step(item)))
 }
 
 /// Whether a valid expression uses only Vixie cron syntax and the extensions that xcron 0.1.0 and the original API (the
@@ -143,38 +185,46 @@ impl Series {
     ) -> Result<Self, CronError> {
         let text = plain(expression);
         let (own_zone, text) = split_timezone(text.trim_ascii());
-        let refuse = |problem| CronError::Interval {
+        let zone = own_zone.unwrap_or(timezone);
+        let invalid = |problem| CronError::Interval {
             text: text.to_owned(),
             problem,
         };
-        let clock = || LocalClock::new(own_zone.unwrap_or(timezone));
+
         if let Some(interval) = argument_of("rate", text).or(text.strip_prefix("@every ")) {
-            let interval_ms = read_duration(interval.trim()).map_err(refuse)?;
+            let interval_ms = read_duration(interval.trim()).map_err(invalid)?;
             if !(INTERVAL_MS_MIN..=CRON_MS_MAX / 100).contains(&interval_ms) || !interval_ms.is_multiple_of(1_000) {
-                return Err(refuse("must be whole seconds, from 1 second to 80 years"));
+                return Err(invalid("must be whole seconds, from 1 second to 80 years"));
             }
-            return clock().map(|_| Self::Every {
+
+            // An interval does not use the time zone, but an unknown zone is still an error.
+            LocalClock::new(zone)?;
+            return Ok(Self::Every {
                 interval_ms,
                 anchor_ms: created_ms,
             });
         }
-        let Some(at) = argument_of("at", text) else {
-            return Cron::in_dialect(expression, timezone, dialect, seed).map(Self::Cron);
-        };
-        let at_ms = match (read_instant(at).map_err(refuse)?, clock()?) {
-            (Written::Absolute(at_ms), _) => at_ms,
-            (Written::Local(local_ms), clock) => clock.instant_ms(local_ms),
-        };
-        Ok(Self::Once {
-            at_ms: at_ms.next_multiple_of(1_000),
-        })
+
+        if let Some(at) = argument_of("at", text) {
+            let time = read_instant(at).map_err(invalid)?;
+            let clock = LocalClock::new(zone)?;
+            let at_ms = match time {
+                Written::Absolute(at_ms) => at_ms,
+                Written::Local(local_ms) => clock.instant_ms(local_ms),
+            };
+            return Ok(Self::Once {
+                at_ms: at_ms.next_multiple_of(1_000),
+            });
+        }
+
+        Cron::in_dialect(expression, timezone, dialect, seed).map(Self::Cron)
     }
 }
 
 impl Cron {
     /// Whether the expression allows every day of the month and every day of the week.
     pub fn has_every_day(&self) -> bool {
-        let (dates, weekdays) = (self.fields.day_of_month, self.fields.day_of_week);
-        dates.bits == Field::DayOfMonth.full() && weekdays.bits == Field::DayOfWeek.full()
+        let fields = &self.fields;
+        fields.day_of_month.bits == Field::DayOfMonth.full() && fields.day_of_week.bits == Field::DayOfWeek.full()
     }
 }

@@ -14,19 +14,17 @@ use xcron_types::instant::rfc3339_ms;
 /// Formats a time for people, such as `2027-01-05 01:00:00 +08:00 (Asia/Shanghai)`. Without a known zone, the form is
 /// `2027-01-04 17:00:00 UTC`.
 pub fn local_time(ms: u64, timezone: Option<&str>) -> String {
-    let Some(instant) = i64::try_from(ms)
-        .ok()
-        .and_then(|ms| Timestamp::from_millisecond(ms).ok())
-    else {
+    let Ok(Ok(instant)) = i64::try_from(ms).map(Timestamp::from_millisecond) else {
         return rfc3339_ms(ms);
     };
+
     let zone = timezone.and_then(|name| TimeZoneDatabase::bundled().get(name).ok());
-    match zone.filter(|zone| zone.iana_name().is_some_and(|name| name != "UTC")) {
-        Some(zone) => instant
-            .to_zoned(zone)
-            .strftime("%Y-%m-%d %H:%M:%S %:z (%Q)")
-            .to_string(),
-        None => instant.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
+    match zone {
+        Some(zone) if zone.iana_name().is_some_and(|name| name != "UTC") => {
+            let local = instant.to_zoned(zone);
+            local.strftime("%Y-%m-%d %H:%M:%S %:z (%Q)").to_string()
+        }
+        _ => instant.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
     }
 }
 
@@ -87,33 +85,38 @@ impl LocalClock {
         if calendar.is_some() {
             steps::spend(1).ok_or("the budget for searches is used up")?;
         }
-        let shift = |at: Zoned, shift: &Shift| {
-            let span = match *shift {
-                Shift::Seconds(count) => Span::new().try_seconds(count),
-                Shift::Days(count) => Span::new().try_days(count),
-                Shift::Months(count) => Span::new().try_months(count),
-                Shift::BusinessDays(count) => {
-                    let day = Day::of(at.date());
-                    let days = calendar.map_or(count, |calendar| {
-                        let days = calendar.shifted(day, count).0 - day.0;
-                        // Count this work against the budget in `steps`, at one step per four days. Add a year to the
-                        // days, because `shifted` may have looked that far beyond its result.
-                        steps::count((days.abs() + MOVE_DAYS_MAX).unsigned_abs() / 4);
-                        days
-                    });
-                    Span::new().try_days(days)
-                }
-            };
-            at.checked_add(span?)
+
+        let mut at = self.zoned(at_ms);
+        for shift in shifts {
+            at = Self::shifted(&at, *shift, calendar).map_err(|error| error.to_string())?;
+        }
+
+        let format = match format {
+            Some(format) => format,
+            None if self.0.name() == "UTC" => "%Y-%m-%dT%H:%M:%S%.fZ",
+            None => "%Y-%m-%dT%H:%M:%S%.f%:z",
         };
-        let at = shifts.iter().try_fold(self.zoned(at_ms), shift);
-        let rfc3339 = if self.0.name() == "UTC" {
-            "%Y-%m-%dT%H:%M:%S%.fZ"
-        } else {
-            "%Y-%m-%dT%H:%M:%S%.f%:z"
+        strtime::format(format, &at).map_err(|error| error.to_string())
+    }
+
+    /// Moves `at` by `shift`. Without a calendar, every day is a business day.
+    fn shifted(at: &Zoned, shift: Shift, calendar: Option<CalendarVersion<'_>>) -> Result<Zoned, jiff::Error> {
+        let span = match (shift, calendar) {
+            (Shift::Seconds(count), _) => Span::new().try_seconds(count)?,
+            (Shift::Months(count), _) => Span::new().try_months(count)?,
+            (Shift::Days(count), _) | (Shift::BusinessDays(count), None) => Span::new().try_days(count)?,
+            (Shift::BusinessDays(count), Some(calendar)) => {
+                let day = Day::of(at.date());
+                let days = calendar.shifted(day, count).0 - day.0;
+
+                // Count this work against the budget in `steps`, at one step per four days. Add a year to the days,
+                // because the calendar may have looked that far beyond its result.
+                steps::count((days.abs() + MOVE_DAYS_MAX).unsigned_abs() / 4);
+                Span::new().try_days(days)?
+            }
         };
-        let written = at.and_then(|at| strtime::format(format.unwrap_or(rfc3339), &at));
-        written.map_err(|error| error.to_string())
+
+        at.checked_add(span)
     }
 
     fn zoned(&self, at_ms: u64) -> Zoned {

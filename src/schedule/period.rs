@@ -36,8 +36,9 @@ impl Unit {
             Self::Day | Self::BusinessDay => Day(index.into()),
             Self::Week => Day(i64::from(index) * 7 - 3),
             Self::Month => {
-                let (year, month) = (i16::try_from(1970 + index / 12), i8::try_from(index % 12 + 1));
-                Day::of(Date::new(year.unwrap_or(i16::MAX), month.unwrap_or(1), 1).unwrap_or(Date::MAX))
+                let year = i16::try_from(1970 + index / 12).unwrap_or(i16::MAX);
+                let month = i8::try_from(index % 12 + 1).unwrap_or(1);
+                Day::of(Date::new(year, month, 1).unwrap_or(Date::MAX))
             }
         }
     }
@@ -55,31 +56,33 @@ impl Unit {
     /// as "must be a month such as 2027-03", to follow the field's name.
     pub fn parse(self, label: &str) -> Result<u32, String> {
         let label = plain(label).trim().to_ascii_lowercase();
-        let week = |(year, week): (&str, &str)| {
-            ISOWeekDate::new(
-                year.trim_end_matches(['-', ' ']).parse().ok()?,
-                week.parse().ok()?,
-                Weekday::Monday,
-            )
-            .ok()
-        };
-        let (date, what) = match self {
+
+        let (date, expected) = match self {
             Self::Day | Self::BusinessDay => (read_date(&label).ok(), "a date such as 2027-03-02"),
-            Self::Week => (
-                label.split_once('w').and_then(week).map(ISOWeekDate::date),
-                "a week such as 2027-W09",
-            ),
-            Self::Month => {
-                let first_days = [format!("{label}-01"), format!("{label}01"), format!("1 {label}")];
-                (
-                    first_days.iter().find_map(|day| read_date(day).ok()),
-                    "a month such as 2027-03",
-                )
-            }
+            Self::Week => (Self::parse_week(&label), "a week such as 2027-W09"),
+            Self::Month => (Self::parse_month(&label), "a month such as 2027-03"),
         };
-        date.filter(|date| date.year() < 9_000 && Day::of(*date) >= self.first_day(0))
-            .map(|date| self.index(Day::of(date)))
-            .ok_or_else(|| format!("must be {what}"))
+
+        match date {
+            Some(date) if date.year() < 9_000 && Day::of(date) >= self.first_day(0) => Ok(self.index(Day::of(date))),
+            _ => Err(format!("must be {expected}")),
+        }
+    }
+
+    /// The Monday of a week such as `2027-w09`.
+    fn parse_week(label: &str) -> Option<Date> {
+        let (year, week) = label.split_once('w')?;
+        let year = year.trim_end_matches(['-', ' ']).parse().ok()?;
+        let week = week.parse().ok()?;
+
+        let monday = ISOWeekDate::new(year, week, Weekday::Monday).ok()?;
+        Some(monday.date())
+    }
+
+    /// The first day of a month such as `2027-03`, `202703` or `march 2027`.
+    fn parse_month(label: &str) -> Option<Date> {
+        let spellings = [format!("{label}-01"), format!("{label}01"), format!("1 {label}")];
+        spellings.iter().find_map(|day| read_date(day).ok())
     }
 }
 

@@ -49,30 +49,39 @@ impl Shape {
     /// Returns two bit masks over the units of `level` (days, hours, minutes or seconds), counted from the second
     /// `start`: the units that contain any second of this shape, and those known to be covered completely.
     fn units(&self, level: usize, start: i64) -> (Bits, Bits) {
-        let length = LENGTH[level];
+        let unit_seconds = LENGTH[level];
+
         match *self {
-            Self::Fields { bits, whole_from } => (bits[level], if level >= whole_from { bits[level] } else { 0 }),
-            Self::Every { interval, .. } if interval <= length => (ALL[level], 0),
+            Self::Fields { bits, whole_from } => {
+                let covered = if level >= whole_from { bits[level] } else { 0 };
+                (bits[level], covered)
+            }
+            // An interval no longer than a unit is due in every unit.
+            Self::Every { interval, .. } if interval <= unit_seconds => (ALL[level], 0),
             Self::Every { interval, phase, .. } => {
-                let mut at = (phase - start).rem_euclid(interval);
+                let mut due_offset = (phase - start).rem_euclid(interval);
                 if level == SECONDS {
-                    return (repeated(at, interval) & ALL[level], 0);
+                    return (repeated(due_offset, interval) & ALL[level], 0);
                 }
+
                 let mut touched = 0;
-                while at < length * UNITS[level] {
-                    touched |= 1 << (at / length);
-                    at += interval;
+                while due_offset < unit_seconds * UNITS[level] {
+                    touched |= 1 << (due_offset / unit_seconds);
+                    due_offset += interval;
                 }
                 (touched, 0)
             }
             Self::Span { from, end } => {
-                let within = |second: i64| (second - start).clamp(0, length * UNITS[level]);
-                let (from, end) = (within(from), within(end));
-                let (down, up) = (
-                    |at: i64| below(at / length),
-                    |at: i64| below((at + length - 1) / length),
-                );
-                (up(end) & !down(from), down(end) & !up(from))
+                let total_seconds = unit_seconds * UNITS[level];
+                let from = (from - start).clamp(0, total_seconds);
+                let end = (end - start).clamp(0, total_seconds);
+
+                let units_ended_by = |second: i64| below(second / unit_seconds);
+                let units_begun_before = |second: i64| below((second + unit_seconds - 1) / unit_seconds);
+
+                let touched = units_begun_before(end) & !units_ended_by(from);
+                let covered = units_ended_by(end) & !units_begun_before(from);
+                (touched, covered)
             }
         }
     }
@@ -97,7 +106,7 @@ pub(super) enum Role {
 
 /// Summarises a non-empty set of due seconds.
 #[derive(Clone, Copy)]
-pub(super) struct Found {
+pub(super) struct DueSeconds {
     pub(super) count: u64,
     pub(super) first: i64,
     pub(super) last: i64,
@@ -105,7 +114,7 @@ pub(super) struct Found {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// Stop at the first due time. Only [`Found::first`] is valid in the result.
+    /// Stop at the first due time. Only [`DueSeconds::first`] is valid in the result.
     First,
     All,
 }
@@ -145,6 +154,7 @@ impl Shapes {
     /// shift is applied to the seconds, then the minutes, hours and days, as in long addition. Values with and without
     /// a carry become separate shapes (sets of seconds).
     fn add_shifted(&mut self, role: Role, mut bits: [Bits; LEVELS], level: usize, ahead: i64) {
+        // Only whole days remain to be shifted, and they have no carry.
         if level == 0 || ahead == 0 {
             bits[0] = (bits[0] >> ahead) & ALL[0];
             let whole_from = (1..LEVELS).rfind(|level| bits[*level] != ALL[*level]).unwrap_or(0);
@@ -153,17 +163,22 @@ impl Shapes {
             }
             return;
         }
-        let (shown, digit, rest) = (bits[level], ahead % UNITS[level], ahead / UNITS[level]);
-        for (units, carry) in [(shown >> digit, 0), ((shown << (UNITS[level] - digit)) & ALL[level], 1)] {
+
+        let shift_here = ahead % UNITS[level];
+        let shift_above = ahead / UNITS[level];
+        let without_carry = bits[level] >> shift_here;
+        let with_carry = (bits[level] << (UNITS[level] - shift_here)) & ALL[level];
+
+        for (units, carry) in [(without_carry, 0), (with_carry, 1)] {
             if units != 0 {
                 bits[level] = units;
-                self.add_shifted(role, bits, level - 1, rest + carry);
+                self.add_shifted(role, bits, level - 1, shift_above + carry);
             }
         }
     }
 
     /// Finds the due seconds. `None` if nothing is due, or if the budget of search steps is used up.
-    pub(super) fn find(&self, wanted: Wanted) -> Option<Found> {
+    pub(super) fn find(&self, wanted: Wanted) -> Option<DueSeconds> {
         let mut stack = (0..self.0.len()).map(|place| (place, 0)).collect();
         self.search(&mut stack, 0, 0, 0, wanted)
     }
@@ -177,49 +192,61 @@ impl Shapes {
         level: usize,
         start: i64,
         wanted: Wanted,
-    ) -> Option<Found> {
+    ) -> Option<DueSeconds> {
         let top = stack.len();
-        let taking = (top - bottom) as u64;
-        steps::spend(taking)?;
-        let (mut due, mut excluded) = (0, 0);
-        for (place, touched) in &mut stack[bottom..] {
-            let (shape, role) = &self.0[*place];
-            let (some, whole) = shape.units(level, start);
-            *touched = some;
+        let shape_count = (top - bottom) as u64;
+        steps::spend(shape_count)?;
+
+        // A unit is a candidate if a due shape touches it, and no exclusion covers all of it.
+        let mut due = 0;
+        let mut excluded = 0;
+        for (shape_index, touched_units) in &mut stack[bottom..] {
+            let (shape, role) = &self.0[*shape_index];
+            let (touched, covered) = shape.units(level, start);
+            *touched_units = touched;
             match role {
-                Role::Due => due |= some,
-                Role::Excluded => excluded |= whole,
+                Role::Due => due |= touched,
+                Role::Excluded => excluded |= covered,
             }
         }
-        let mut open: Bits = due & !excluded;
+
+        let mut candidates: Bits = due & !excluded;
         if level == SECONDS {
-            return Found::of(open, 1, Found::ONE);
+            return DueSeconds::of(candidates, 1, DueSeconds::ONE);
         }
-        let mut found: Option<Found> = None;
-        while open != 0 && (found.is_none() || wanted == Wanted::All) {
-            steps::spend(taking)?;
-            let (unit, mut alike) = (i64::from(open.trailing_zeros()), open);
-            for at in bottom..top {
-                let (place, touched) = stack[at];
+
+        let mut total: Option<DueSeconds> = None;
+        while candidates != 0 && (total.is_none() || wanted == Wanted::All) {
+            steps::spend(shape_count)?;
+
+            // Push the shapes that touch the earliest candidate, and find the candidates that look the same inside.
+            let unit = i64::from(candidates.trailing_zeros());
+            let mut alike = candidates;
+            for position in bottom..top {
+                let (shape_index, touched) = stack[position];
                 if touched >> unit & 1 == 1 {
-                    alike &= self.0[place].0.alike(level, unit);
-                    stack.push((place, 0));
+                    alike &= self.0[shape_index].0.alike(level, unit);
+                    stack.push((shape_index, 0));
                 } else {
                     alike &= !touched;
                 }
             }
-            if let Some(each) = self.search(stack, top, level + 1, start + unit * LENGTH[level], wanted) {
-                let more = Found::of(alike, LENGTH[level], each)?;
-                found = Some(found.map_or(more, |found| found.and(more)));
+
+            // One search of this unit gives the result for all units that are alike.
+            if let Some(in_unit) = self.search(stack, top, level + 1, start + unit * LENGTH[level], wanted) {
+                let in_alike = DueSeconds::of(alike, LENGTH[level], in_unit)?;
+                total = Some(total.map_or(in_alike, |total| total.and(in_alike)));
             }
+
             stack.truncate(top);
-            open &= !alike;
+            candidates &= !alike;
         }
-        found
+
+        total
     }
 }
 
-impl Found {
+impl DueSeconds {
     const ONE: Self = Self {
         count: 1,
         first: 0,
@@ -252,7 +279,8 @@ const fn below(end: i64) -> Bits {
 
 /// A mask with bit `first` set, and every `period`-th bit after it.
 fn repeated(first: i64, period: i64) -> Bits {
-    let (mut bits, mut width) = (if first < 64 { 1 << first } else { 0 }, period);
+    let mut bits = if first < 64 { 1 << first } else { 0 };
+    let mut width = period;
     while width < 64 {
         bits |= bits << width;
         width *= 2;

@@ -3,7 +3,7 @@
 
 use crate::days::{Month, months};
 use crate::series::Series;
-use crate::shape::{Found, Role, Shapes, WINDOW_DAYS, Wanted};
+use crate::shape::{DueSeconds, Role, Shapes, WINDOW_DAYS, Wanted};
 use crate::times::DAY;
 use crate::zone::{LAST_SECOND, Stretch};
 use crate::{Cron, OFFSETS_APART_MAX, steps};
@@ -29,14 +29,19 @@ impl Window {
     /// `line`, so that expressions in that zone need no shifting.
     pub(super) fn new(from: i64, end: i64, line: Option<&Cron>) -> Self {
         steps::count(WINDOW_STEPS);
+
         let offset = line.map_or(0, |line| line.zone.offset(from));
         let day = (from + offset).div_euclid(DAY);
-        let (origin, margin) = (day * DAY - offset, OFFSETS_APART_MAX / DAY);
+        let origin = day * DAY - offset;
+
+        // Expressions in other time zones may be on another date.
+        let margin_days = OFFSETS_APART_MAX / DAY;
+
         Self {
             origin,
             from,
             end: end.min(origin + WINDOW_DAYS * DAY).min(LAST_SECOND + 1),
-            months: months(day - margin, day + WINDOW_DAYS + margin),
+            months: months(day - margin_days, day + WINDOW_DAYS + margin_days),
             shapes: Shapes::default(),
         }
     }
@@ -63,27 +68,33 @@ impl Window {
     }
 
     /// Searches the window. Returns the due times found, and the first second after the window.
-    pub(super) fn find(mut self, wanted: Wanted) -> (Option<Found>, i64) {
+    pub(super) fn find(mut self, wanted: Wanted) -> (Option<DueSeconds>, i64) {
+        // Shapes cover whole days, counted from the origin, so exclude the seconds outside the window.
         let origin = self.origin;
         self.shapes.add_span(Role::Excluded, 0, self.from - origin);
         self.shapes
             .add_span(Role::Excluded, self.end - origin, WINDOW_DAYS * DAY);
-        let found = self.shapes.find(wanted).map(|found| Found {
-            first: origin + found.first,
-            last: origin + found.last,
-            ..found
+
+        let due = self.shapes.find(wanted).map(|relative| DueSeconds {
+            first: origin + relative.first,
+            last: origin + relative.last,
+            ..relative
         });
-        (found, self.end)
+        (due, self.end)
     }
 
     fn add_dues(&mut self, cron: &Cron) {
-        let (from, stretch) = (self.from, self.stretch_of(cron));
+        let from = self.from;
+        let stretch = self.stretch_of(cron);
         if cron.is_due_for_gap(&stretch, from) {
             self.add_span(Role::Due, from, from + 1);
         }
-        match cron.start_of_first_pass(from) {
-            start if start > from => self.end = self.end.min(start),
-            _ => self.add_line(Role::Due, cron, stretch),
+
+        let start = cron.start_of_first_pass(from);
+        if start > from {
+            self.end = self.end.min(start);
+        } else {
+            self.add_line(Role::Due, cron, stretch);
         }
     }
 
@@ -97,14 +108,17 @@ impl Window {
     }
 
     fn add_line(&mut self, role: Role, cron: &Cron, stretch: Stretch) {
-        let (local, times) = (self.origin + stretch.offset, cron.pattern.times());
-        let days = cron.days_from(local.div_euclid(DAY), &self.months);
+        let local_origin = self.origin + stretch.offset;
+        let times = cron.pattern.times();
+        let days = cron.days_from(local_origin.div_euclid(DAY), &self.months);
+
         let bits = [days, times.hours, times.minutes, times.seconds];
-        self.shapes.add_fields(role, bits, local.rem_euclid(DAY));
+        self.shapes.add_fields(role, bits, local_origin.rem_euclid(DAY));
     }
 
     fn add_span(&mut self, role: Role, from: i64, end: i64) {
-        let (from, end) = (from.max(self.from), end.min(self.end));
+        let from = from.max(self.from);
+        let end = end.min(self.end);
         self.shapes.add_span(role, from - self.origin, end - self.origin);
     }
 }

@@ -57,12 +57,20 @@ impl Cron {
 
     /// The schedule as part of a sentence, such as `daily at 02:30 (UTC)`.
     pub fn phrase(&self, language: Language) -> String {
-        let fields = &self.fields;
-        let years = self.pattern.years.as_ref().map(|years| year_spans(&years.0));
-        if language == Language::Chinese {
-            let years = years.map(|years| format!("{} 年，", years.join("、").replace(" to ", " 至 ")));
-            return years.unwrap_or_default() + &chinese::describe(fields, self.timezone());
+        match language {
+            Language::English => format!("{} ({})", self.phrase_without_zone(), self.timezone()),
+            Language::Chinese => {
+                let years = self.pattern.years.as_ref().map(|years| year_spans(&years.0, "至"));
+                let years = years.map(|years| format!("{} 年，", years.join("、")));
+                years.unwrap_or_default() + &chinese::describe(&self.fields, self.timezone())
+            }
         }
+    }
+
+    /// The English [phrase](Self::phrase) without the time zone, such as `daily at 02:30`.
+    pub(crate) fn phrase_without_zone(&self) -> String {
+        let fields = &self.fields;
+        let years = self.pattern.years.as_ref().map(|years| year_spans(&years.0, "to"));
         let years = years.map_or(String::new(), |years| format!(", in {}", joined(years, "and")));
         let months = if fields.month.bits == Field::Month.full() {
             String::new()
@@ -75,7 +83,7 @@ impl Cron {
             (None, None) => times(fields),
             (named, Some(days)) => format!("{}, {days}", named.unwrap_or_else(|| times(fields))),
         };
-        format!("{when}{months}{years} ({})", self.timezone())
+        format!("{when}{months}{years}")
     }
 }
 
@@ -264,9 +272,9 @@ fn spans(bits: Bits, word: impl Fn(usize) -> String) -> Vec<String> {
     spans.collect()
 }
 
-fn year_spans(years: &[i16]) -> Vec<String> {
+fn year_spans(years: &[i16], to: &str) -> Vec<String> {
     let span = |run: &[i16]| match run {
-        [first, .., last] => format!("{first} to {last}"),
+        [first, .., last] => format!("{first} {to} {last}"),
         _ => run[0].to_string(),
     };
     years.chunk_by(|year, next| year + 1 == *next).map(span).collect()

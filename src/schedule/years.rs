@@ -18,11 +18,13 @@ impl Years {
         if text == "*" {
             return Ok(None);
         }
+
         let mut years = Vec::new();
         for item in text.split(',') {
-            let found = item_years(item).ok_or_else(|| CronError::Year { item: item.to_owned() })?;
-            years.extend(found.filter_map(|year| i16::try_from(year).ok()));
+            let matching = item_years(item).ok_or_else(|| CronError::Year { item: item.to_owned() })?;
+            years.extend(matching.filter_map(|year| i16::try_from(year).ok()));
         }
+
         years.sort_unstable();
         years.dedup();
         Ok(Some(Self(years.into())))
@@ -34,16 +36,22 @@ impl Years {
     }
 }
 
+/// The years that an item such as `2030`, `2030-2040` or `*/2` matches. `None` if the item is invalid.
 fn item_years(item: &str) -> Option<impl Iterator<Item = usize>> {
-    let (range, step) = item
-        .split_once('/')
-        .map_or((item, None), |(range, step)| (range, Some(step)));
+    let (range, step) = match item.split_once('/') {
+        Some((range, step)) => (range, Some(number(step)?)),
+        None => (item, None),
+    };
+
     let (low, high) = match range.split_once('-') {
-        _ if range == "*" => (FIRST, LAST),
         Some((low, high)) => (number(low)?, number(high)?),
+        None if range == "*" => (FIRST, LAST),
         None if step.is_some() => (number(range)?, LAST),
         None => (number(range)?, number(range)?),
     };
-    let step = step.map_or(Some(1), number).filter(|step| *step > 0)?;
-    (FIRST <= low && low <= high && high <= LAST).then(|| (low..=high).step_by(step))
+
+    if step == Some(0) || low < FIRST || low > high || high > LAST {
+        return None;
+    }
+    Some((low..=high).step_by(step.unwrap_or(1)))
 }

@@ -40,35 +40,35 @@ pub(super) fn advice(name: &str) -> String {
     }
 }
 
+/// Guesses which IANA time zone a user meant by the unknown `name`.
 fn suggestion(name: &str) -> Option<String> {
     if let Ok(windows) = WindowsTimezone::from_str(name) {
         return Some(windows.tzdb_id().to_owned());
     }
-    let city = |name: &str| {
-        name.rsplit('/')
-            .next()
-            .unwrap_or_default()
-            .replace(' ', "_")
-            .to_lowercase()
-    };
-    let wanted = city(name);
-    if let Some((_, zone)) = KNOWN.iter().find(|(names, _)| names.contains(&wanted.as_str())) {
+
+    let city = city_of(name);
+    if let Some((_, zone)) = KNOWN.iter().find(|(names, _)| names.contains(&city.as_str())) {
         return Some((*zone).to_owned());
     }
     if name.contains(|c: char| c.is_ascii_digit()) {
-        return for_offset(&wanted);
+        return for_offset(&city);
     }
-    let zones = TimeZoneDatabase::bundled()
+
+    // Assume a typing error, and pick the zone with the most similar city.
+    let database = TimeZoneDatabase::bundled();
+    let (_, closest) = database
         .available()
         .map(|zone| zone.to_string())
-        .collect::<Vec<_>>();
-    let scored = zones
-        .into_iter()
-        .map(|zone| (strsim::jaro(&wanted, &city(&zone)), zone));
-    let best = scored
-        .filter(|(score, _)| *score >= SIMILAR)
-        .max_by(|a, b| a.0.total_cmp(&b.0));
-    best.map(|(_, zone)| zone)
+        .map(|zone| (strsim::jaro(&city, &city_of(&zone)), zone))
+        .filter(|(similarity, _)| *similarity >= SIMILAR)
+        .max_by(|a, b| a.0.total_cmp(&b.0))?;
+    Some(closest)
+}
+
+/// The last part of a zone's name, normalised for comparison: `America/New York` gives `new_york`.
+fn city_of(name: &str) -> String {
+    let city = name.rsplit('/').next().unwrap_or_default();
+    city.replace(' ', "_").to_lowercase()
 }
 
 /// Suggests a zone for a UTC offset such as `gmt+8`, `utc+08:00` or `+0800`.
@@ -77,12 +77,18 @@ fn for_offset(name: &str) -> Option<String> {
         .trim_start_matches("gmt")
         .trim_start_matches("utc")
         .replace(':', "");
-    let number: i32 = offset.parse().ok().filter(|_| offset.starts_with(['+', '-']))?;
-    let (hours, minutes) = if offset.len() > 3 {
+    if !offset.starts_with(['+', '-']) {
+        return None;
+    }
+
+    let number: i32 = offset.parse().ok()?;
+    let has_minutes = offset.len() > 3;
+    let (hours, minutes) = if has_minutes {
         (number / 100, number % 100)
     } else {
         (number, 0)
     };
+
     let city = match (hours, minutes) {
         (5, 30) => return Some("Asia/Kolkata".to_owned()),
         (8, 0) => "Asia/Shanghai, or ",
