@@ -213,18 +213,17 @@ impl ResolveRequest {
             page_token,
             dry_run,
         } = self;
-        (
-            RedriveRequest {
-                fires,
-                since,
-                label,
-                target,
-                limit,
-                page_token,
-                dry_run,
-            },
-            note,
-        )
+
+        let selection = RedriveRequest {
+            fires,
+            since,
+            label,
+            target,
+            limit,
+            page_token,
+            dry_run,
+        };
+        (selection, note)
     }
 }
 

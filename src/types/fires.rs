@@ -274,19 +274,18 @@ impl Attempt {
     /// Returns the most informative text about the attempt: the job's message and last line of output, or else the
     /// response's body, or else the error.
     pub fn summary(&self) -> String {
-        let report = self.report.iter().flat_map(|report| {
-            [
-                report.message.as_deref(),
-                report.output.as_deref().map(crate::text::last_line),
-            ]
-        });
-        let reported: Vec<&str> = report.flatten().collect();
-        if !reported.is_empty() {
-            return reported.join("\n");
+        if let Some(report) = &self.report {
+            let mut lines: Vec<&str> = Vec::new();
+            lines.extend(report.message.as_deref());
+            lines.extend(report.output.as_deref().map(crate::text::last_line));
+            if !lines.is_empty() {
+                return lines.join("\n");
+            }
         }
-        let body = self.response.as_ref().and_then(|response| response.body.clone());
-        body.or_else(|| self.error.as_ref()?.message.clone())
-            .unwrap_or_default()
+
+        let body = self.response.as_ref().and_then(|response| response.body.as_ref());
+        let error = self.error.as_ref().and_then(|error| error.message.as_ref());
+        body.or(error).cloned().unwrap_or_default()
     }
 }
 

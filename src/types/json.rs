@@ -51,16 +51,22 @@ pub fn from_members<'a, T: Deserialize<'a>>(members: JsonMembers<'a>) -> Result<
 /// Rejects unknown and duplicate fields of a `T`, without looking at their values. `parent` is the field that holds the object.
 pub fn check_fields<T: DeserializeOwned>(members: &JsonMembers<'_>, parent: Option<&str>) -> Result<(), Invalid> {
     let known = query::names::<T>();
-    for (at, (name, _)) in members.0.iter().enumerate() {
-        let error = if !known.contains(&&**name) {
+
+    for (index, (name, _)) in members.0.iter().enumerate() {
+        let mut error = if !known.contains(&&**name) {
             Error::unknown_field(name, known)
-        } else if members.0[..at].iter().any(|(other, _)| other == name) {
+        } else if members.0[..index].iter().any(|(earlier, _)| earlier == name) {
             Error::duplicate(name)
         } else {
             continue;
         };
-        return Err(parent.into_iter().fold(error, Error::in_member).into());
+
+        if let Some(parent) = parent {
+            error = error.in_member(parent);
+        }
+        return Err(error.into());
     }
+
     Ok(())
 }
 

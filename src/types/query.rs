@@ -33,6 +33,7 @@ pub fn encode(parameters: &impl Serialize) -> String {
             Value::Bool(_) | Value::Number(_) => _ = query.append_pair(name, &value.to_string()),
         }
     }
+
     let mut query = form_urlencoded::Serializer::new(String::new());
     let value = serde_json::to_value(parameters).expect("a flat struct encodes");
     append(&mut query, "", &value);
@@ -121,15 +122,18 @@ impl<'de> Deserializer<'de> for Parameters<'_> {
         visitor: V,
     ) -> Result<V::Value, QueryError> {
         *self.names = names;
-        let mut given: Vec<Parameter<'_>> = Vec::new();
+
+        // Group the values by name, because a parameter may be repeated. Unknown names are ignored here.
+        let mut parameters: Vec<Parameter<'_>> = Vec::new();
         for (name, value) in form_urlencoded::parse(self.query.as_bytes()) {
-            if let Some(parameter) = given.iter_mut().find(|parameter| parameter.name == name) {
+            if let Some(parameter) = parameters.iter_mut().find(|parameter| parameter.name == name) {
                 parameter.further.push(value);
             } else if let Some(name) = names.iter().find(|known| **known == name) {
-                given.push(Parameter::new(name, value, self.takes_first));
+                parameters.push(Parameter::new(name, value, self.takes_first));
             }
         }
-        visitor.visit_map(Remaining(given.into_iter().peekable()))
+
+        visitor.visit_map(Remaining(parameters.into_iter().peekable()))
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, QueryError> {

@@ -24,6 +24,7 @@ pub fn escaped_except<'t>(text: &'t str, kept: &[char]) -> Cow<'t, str> {
     if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
+
     let mut escaped = String::with_capacity(text.len() + 16);
     for c in text.chars() {
         match c {
@@ -48,6 +49,7 @@ pub fn shell_word(text: &str) -> String {
     if !text.contains(is_control) {
         return format!("'{}'", text.replace('\'', r"'\''"));
     }
+
     // Use `printf`, because some shells still lack `$'...'`. That syntax is used only for trailing line feeds, which a
     // command substitution would drop.
     let start = text.trim_end_matches('\n');
@@ -64,7 +66,9 @@ pub fn shell_word(text: &str) -> String {
             word.push(c);
         }
     }
-    word + "')\"" + &r"$'\n'".repeat(text.len() - start.len())
+
+    let trailing_line_feeds = text.len() - start.len();
+    word + "')\"" + &r"$'\n'".repeat(trailing_line_feeds)
 }
 
 /// Returns the last line that is not blank, which is usually where a command prints why it failed.

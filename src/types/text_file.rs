@@ -53,16 +53,21 @@ pub fn bytes_of(input: impl Read) -> io::Result<Vec<u8>> {
 /// Decodes UTF-8 or UTF-16 text, and converts every line ending to a line feed.
 pub fn decode(bytes: &[u8], comments: Comments) -> Result<String, NotText> {
     let mut text = String::with_capacity(bytes.len());
+
     for (number, line) in (1..).zip(lines(&as_utf8(bytes))) {
-        let valid = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-        if line.contains(&0) || (valid.len() < line.len() && !comments.begin_in(valid)) {
+        // Bytes in another encoding are tolerated inside a comment.
+        let valid_start = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        let is_readable = valid_start.len() == line.len() || comments.begin_in(valid_start);
+        if line.contains(&0) || !is_readable {
             return Err(NotText { line: number });
         }
+
         if number > 1 {
             text.push('\n');
         }
         text += &String::from_utf8_lossy(line);
     }
+
     Ok(text)
 }
 
@@ -79,21 +84,23 @@ pub fn decode_exact(bytes: &[u8]) -> Result<String, NotText> {
 }
 
 impl Comments {
+    /// Whether a comment begins somewhere in `start_of_line`.
     fn begin_in(self, start_of_line: &str) -> bool {
-        let is_unquoted = |before: &str| {
-            ['"', '\'']
-                .iter()
-                .all(|quote| before.matches(*quote).count().is_multiple_of(2))
-        };
         start_of_line
             .match_indices('#')
-            .map(|(at, _)| &start_of_line[..at])
-            .any(|before| match self {
-                Self::None => false,
-                _ if before.trim().is_empty() => true,
-                Self::Lines => false,
-                Self::Trailing => before.ends_with([' ', '\t']) && is_unquoted(before),
-            })
+            .any(|(at, _)| self.may_follow(&start_of_line[..at]))
+    }
+
+    /// Whether a `#` starts a comment when `before` precedes it on its line.
+    fn may_follow(self, before: &str) -> bool {
+        let is_blank = before.trim().is_empty();
+        let is_closed = |quote: char| before.matches(quote).count().is_multiple_of(2);
+
+        match self {
+            Self::None => false,
+            Self::Lines => is_blank,
+            Self::Trailing => is_blank || (before.ends_with([' ', '\t']) && is_closed('"') && is_closed('\'')),
+        }
     }
 }
 
@@ -128,15 +135,21 @@ fn as_utf8(bytes: &[u8]) -> Vec<u8> {
     utf8
 }
 
+/// Converts UTF-16 to UTF-8. Invalid input becomes the byte 0xff, so that the output is invalid at the same place.
 fn transcoded(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u8> {
-    let ((units, odd), mut utf8) = (bytes.as_chunks(), Vec::with_capacity(bytes.len()));
+    let (units, odd_byte) = bytes.as_chunks();
+    let mut utf8 = Vec::with_capacity(bytes.len());
+
     for decoded in char::decode_utf16(units.iter().copied().map(unit)) {
         match decoded {
             Ok(c) => utf8.extend(c.encode_utf8(&mut [0; 4]).bytes()),
             Err(_) => utf8.push(0xff),
         }
     }
-    utf8.extend(odd.iter().map(|_| 0xff));
+
+    if !odd_byte.is_empty() {
+        utf8.push(0xff);
+    }
     utf8
 }
 
@@ -169,32 +182,37 @@ impl<R: BufRead> Utf8Stream<R> {
         }
     }
 
+    /// Reads the next chunk of the input, and converts it to UTF-8 whose lines end with line feeds.
     fn next_chunk(&mut self) -> io::Result<Vec<u8>> {
         let mut chunk = Vec::new();
         self.input.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)?;
+
+        // The first chunk determines the encoding.
         let form = self.form.get_or_insert(StreamForm {
             unit: utf16_unit(&chunk),
             ends_with_cr: None,
         });
         if let Some(unit) = form.unit {
             // If the chunk ends inside a surrogate pair, read the pair's second half too.
-            if chunk
-                .last_chunk()
-                .is_some_and(|last| (0xd800..0xdc00).contains(&unit(*last)))
-            {
+            let last_unit = chunk.last_chunk().copied().map(unit);
+            if matches!(last_unit, Some(0xd800..0xdc00)) {
                 self.input.by_ref().take(2).read_to_end(&mut chunk)?;
             }
             chunk = transcoded(&chunk, unit);
         }
+
+        // The first chunk with a line break determines the line ending. Skip its last byte, which may be half a CRLF.
         if form.ends_with_cr.is_none() && chunk.iter().rev().skip(1).any(|byte| b"\r\n".contains(byte)) {
             form.ends_with_cr = Some(!chunk.contains(&b'\n'));
         }
         if form.ends_with_cr == Some(true) {
-            chunk
-                .iter_mut()
-                .filter(|byte| **byte == b'\r')
-                .for_each(|byte| *byte = b'\n');
+            for byte in &mut chunk {
+                if *byte == b'\r' {
+                    *byte = b'\n';
+                }
+            }
         }
+
         Ok(chunk)
     }
 }

@@ -8,20 +8,32 @@ use crate::text::plain;
 /// (`GiB`, `Gi`, `G`) are powers of 1,024.
 pub fn read_bytes(text: &str) -> Result<u64, &'static str> {
     let text = plain(text).trim().to_ascii_lowercase();
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let (whole, fraction) = number.trim_end().split_once('.').unwrap_or((number.trim_end(), ""));
-    let bytes = || {
-        let power = |prefix| u32::try_from("kmgt".find(prefix)? + 1).ok();
-        let factor: u128 = match unit.split_at_checked(1) {
-            _ if matches!(unit, "" | "b") && fraction.is_empty() => 1,
-            Some((prefix, "b")) => 1_000_u128.pow(power(prefix)?),
-            Some((prefix, "" | "i" | "ib")) => 1_024_u128.pow(power(prefix)?),
+    let unit_start = text.find(char::is_alphabetic).unwrap_or(text.len());
+    let (number, unit) = text.split_at(unit_start);
+
+    in_bytes(number.trim_end(), unit).ok_or("must be a number of bytes, or a size such as 512MiB or 2GB")
+}
+
+/// Multiplies a decimal `number` by a lower-case `unit` such as `gib`. `None` if either is invalid, or on overflow.
+fn in_bytes(number: &str, unit: &str) -> Option<u64> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+
+    let bytes_per_unit = if matches!(unit, "" | "b") && fraction.is_empty() {
+        1
+    } else {
+        let (prefix, suffix) = unit.split_at_checked(1)?;
+        let power = u32::try_from("kmgt".find(prefix)? + 1).ok()?;
+        match suffix {
+            "b" => 1_000_u128.pow(power),
+            "" | "i" | "ib" => 1_024_u128.pow(power),
             _ => return None,
-        };
-        let digits: u64 = format!("{whole}{fraction}").parse().ok()?;
-        u64::try_from(u128::from(digits) * factor / 10_u128.checked_pow(fraction.len().try_into().ok()?)?).ok()
+        }
     };
-    bytes().ok_or("must be a number of bytes, or a size such as 512MiB or 2GB")
+
+    // Calculate with integers, so that the result is exact: 1.5 is 15 / 10.
+    let numerator: u64 = format!("{whole}{fraction}").parse().ok()?;
+    let denominator = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    u64::try_from(u128::from(numerator) * bytes_per_unit / denominator).ok()
 }
 
 /// Reads a number of milliseconds, or a duration such as `10s`.
@@ -31,12 +43,15 @@ pub fn read_millis(text: &str) -> Result<u64, &'static str> {
 
 /// Reads a number of seconds, or a duration such as `7d`.
 pub fn read_secs(text: &str) -> Result<u64, &'static str> {
-    text.parse().or_else(|_| {
-        let ms = read_duration(text)?;
-        ms.is_multiple_of(1_000)
-            .then_some(ms / 1_000)
-            .ok_or("must be whole seconds")
-    })
+    if let Ok(seconds) = text.parse() {
+        return Ok(seconds);
+    }
+
+    let ms = read_duration(text)?;
+    if !ms.is_multiple_of(1_000) {
+        return Err("must be whole seconds");
+    }
+    Ok(ms / 1_000)
 }
 
 #[cfg(test)]

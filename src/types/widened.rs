@@ -64,14 +64,14 @@ impl<T: JsonSchema, F> JsonSchema for Widened<T, F> {
 /// Copies the listed `fields` from the schema of `F` into each of the named `schemas`. Skips schemas that the generator
 /// does not have.
 pub fn widen<F: JsonSchema>(generator: &mut SchemaGenerator, schemas: &[&str], fields: &[&str]) {
-    let more = F::json_schema(generator).to_value();
-    for (_, schema) in generator
-        .definitions_mut()
-        .iter_mut()
-        .filter(|(name, _)| schemas.contains(&name.as_str()))
-    {
+    let source = F::json_schema(generator).to_value();
+
+    for (name, schema) in generator.definitions_mut() {
+        if !schemas.contains(&name.as_str()) {
+            continue;
+        }
         for field in fields {
-            schema["properties"][field] = more["properties"][field].clone();
+            schema["properties"][field] = source["properties"][field].clone();
         }
     }
 }

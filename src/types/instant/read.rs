@@ -52,13 +52,21 @@ pub fn read_instant(text: &str) -> Result<Written, &'static str> {
     if let Some(ms) = rest.unix_ms()? {
         return Ok(Written::Absolute(ms));
     }
+
     let midnight = rest.date(NOT_AN_INSTANT)?.to_datetime(Time::midnight());
     let time_ms = if rest.0.is_empty() { 0 } else { rest.time_ms()? };
-    let local_ms = midnight.duration_since(EPOCH).as_millis() + i128::from(time_ms);
     let offset_minutes = rest.offset_minutes()?;
-    let ms = u64::try_from(local_ms - i128::from(offset_minutes.unwrap_or(0)) * 60_000);
-    let ms = ms.ok().filter(|ms| *ms <= INSTANT_MS_MAX).ok_or(NOT_AN_INSTANT)?;
-    Ok(offset_minutes.map_or(Written::Local(ms), |_| Written::Absolute(ms)))
+
+    let local_ms = midnight.duration_since(EPOCH).as_millis() + i128::from(time_ms);
+    let offset_ms = i128::from(offset_minutes.unwrap_or(0)) * 60_000;
+    let Ok(ms @ ..=INSTANT_MS_MAX) = u64::try_from(local_ms - offset_ms) else {
+        return Err(NOT_AN_INSTANT);
+    };
+
+    match offset_minutes {
+        Some(_) => Ok(Written::Absolute(ms)),
+        None => Ok(Written::Local(ms)),
+    }
 }
 
 /// Parses a date that starts with the year or has an English month name. A trailing 00:00 is accepted, because
@@ -82,30 +90,37 @@ pub fn read_duration(text: &str) -> Result<u64, &'static str> {
     ms.filter(|ms| *ms <= INSTANT_MS_MAX).ok_or(NOT_A_DURATION)
 }
 
+/// Reads the spellings of a duration that jiff's own parser rejects, such as `1d12h`, `1w` or `2 Hours`.
 fn loose_duration(text: &str) -> Result<SignedDuration, &'static str> {
     let is_number = |text: &str| text.trim_end().parse::<f64>().is_ok_and(f64::is_finite);
     if is_number(text) {
         return Err(NO_UNIT);
     }
+
     // Reject `1M` instead of reading it as a minute, because many tools use it for a month.
     if text.strip_suffix('M').is_some_and(is_number) {
         return Err(MONTHS);
     }
-    let text = text.to_ascii_lowercase();
-    let (days, rest) = text.split_once('d').unwrap_or_default();
+
     // jiff does not accept days followed by a clock-style time, so parse the two parts separately.
-    if let (Ok(days), Ok(rest)) = (days.parse::<u32>(), rest.parse::<SignedDuration>()) {
+    let text = text.to_ascii_lowercase();
+    if let Some((days, time)) = text.split_once('d')
+        && let Ok(days) = days.parse::<u32>()
+        && let Ok(time) = time.parse::<SignedDuration>()
+    {
+        if time.is_negative() {
+            return Err(NOT_A_DURATION);
+        }
         let days = SignedDuration::from_secs(i64::from(days) * (DAY_MS / 1_000).cast_signed());
-        return days
-            .checked_add(rest)
-            .filter(|_| !rest.is_negative())
-            .ok_or(NOT_A_DURATION);
+        return days.checked_add(time).ok_or(NOT_A_DURATION);
     }
+
     let span: Span = text.parse().map_err(|_| NOT_A_DURATION)?;
     if span.get_years() != 0 || span.get_months() != 0 {
         return Err(MONTHS);
     }
-    (span.to_duration(SpanRelativeTo::days_are_24_hours())).map_err(|_| NOT_A_DURATION)
+    span.to_duration(SpanRelativeTo::days_are_24_hours())
+        .map_err(|_| NOT_A_DURATION)
 }
 
 /// A parser's cursor, which holds the text that has not been consumed yet.
@@ -128,8 +143,12 @@ impl<'t> Rest<'t> {
     fn unix_ms(mut self) -> Result<Option<u64>, &'static str> {
         let whole = self.digits();
         let fraction_ms = self.fraction_ms();
+        if whole.is_empty() || !self.0.is_empty() {
+            return Ok(None);
+        }
+
+        // The number of digits tells seconds from milliseconds.
         match (whole.len(), whole.parse::<u64>(), fraction_ms) {
-            _ if whole.is_empty() || !self.0.is_empty() => Ok(None),
             (10, Ok(seconds), Some(ms)) => Ok(Some(seconds * 1_000 + ms)),
             (13, Ok(ms), Some(0)) => Ok(Some(ms)),
             _ => Err(BAD_NUMBER),
@@ -158,64 +177,93 @@ impl<'t> Rest<'t> {
     /// Reads the next number or word, after any separators.
     fn token(&mut self) -> &'t str {
         self.0 = self.0.trim_start_matches([' ', ',', '-', '/', '.']);
-        let mut token = self.digits();
-        if token.is_empty() {
-            (token, self.0) = self
-                .0
-                .split_at(self.0.bytes().take_while(u8::is_ascii_alphabetic).count());
-        } else if let Some(rest) = ["st", "nd", "rd", "th"].iter().find_map(|end| self.0.strip_prefix(end)) {
-            self.0 = rest;
+
+        let number = self.digits();
+        if !number.is_empty() {
+            // Skip the suffix of an ordinal such as `5th`.
+            if let Some(rest) = ["st", "nd", "rd", "th"].iter().find_map(|end| self.0.strip_prefix(end)) {
+                self.0 = rest;
+            }
+            return number;
         }
-        token
+
+        let letter_count = self.0.bytes().take_while(u8::is_ascii_alphabetic).count();
+        let (word, rest) = self.0.split_at(letter_count);
+        self.0 = rest;
+        word
     }
 
     /// Reads a date with an English month name, such as `Tue, 5 Jan 2027`. `None` if the text has another form.
     fn named_date(&mut self) -> Option<Result<Date, &'static str>> {
-        let number_in = |names: &str, word: &str| {
-            let word = word.to_ascii_lowercase();
-            (1..)
-                .zip(names.split(' '))
-                .find_map(|(number, name)| (word.len() >= 3 && name.starts_with(&word)).then_some(number))
-        };
-        let first = self.token();
-        let weekday = number_in(WEEKDAY_NAMES, first);
-        let [year, month, day] = match [weekday.map_or(first, |_| self.token()), self.token(), self.token()] {
+        let mut first = self.token();
+        let weekday = Self::number_of_name(WEEKDAY_NAMES, first);
+        if weekday.is_some() {
+            first = self.token();
+        }
+
+        // The lengths of the three tokens reveal their order.
+        let [year, month, day] = match [first, self.token(), self.token()] {
             [year, month, day] | [day, month, year] | [month, day, year] if year.len() == 4 && day.len() <= 2 => {
                 [year, month, day]
             }
             _ => return None,
         };
-        Some(
-            match Date::new(year.parse().ok()?, number_in(MONTH_NAMES, month)?, day.parse().ok()?) {
-                Ok(date) if weekday.is_some_and(|weekday| weekday != date.weekday().to_monday_one_offset()) => {
-                    Err(WRONG_WEEKDAY)
-                }
-                date => date.map_err(|_| NO_SUCH_DATE),
-            },
-        )
+
+        let year = year.parse().ok()?;
+        let month = Self::number_of_name(MONTH_NAMES, month)?;
+        let day = day.parse().ok()?;
+        let Ok(date) = Date::new(year, month, day) else {
+            return Some(Err(NO_SUCH_DATE));
+        };
+
+        if weekday.is_some_and(|weekday| weekday != date.weekday().to_monday_one_offset()) {
+            return Some(Err(WRONG_WEEKDAY));
+        }
+        Some(Ok(date))
     }
 
+    /// The position, from 1, of `word` among the space-separated `names`. Three letters of a name are enough.
+    fn number_of_name(names: &str, word: &str) -> Option<i8> {
+        if word.len() < 3 {
+            return None;
+        }
+
+        let word = word.to_ascii_lowercase();
+        let index = names.split(' ').position(|name| name.starts_with(&word))?;
+        i8::try_from(index + 1).ok()
+    }
+
+    /// Reads a date such as `2027-01-05`, `20270105` or `2027年1月5日`. `malformed` is the error for any other form.
     fn numeric_date(&mut self, malformed: &'static str) -> Result<Date, &'static str> {
         let first = self.digits();
         let [year, month, day] = if first.len() == 8 {
             [&first[..4], &first[4..6], &first[6..]]
         } else {
-            let month = self.skip(&['-', '/', '.', '年']).then(|| self.digits());
-            let day = self.skip(&['-', '/', '.', '月']).then(|| self.digits());
+            let month = self.digits_after(&['-', '/', '.', '年']);
+            let day = self.digits_after(&['-', '/', '.', '月']);
             self.skip(&['日']);
             [first, month.ok_or(malformed)?, day.ok_or(malformed)?]
         };
-        match (
-            year.len(),
-            month.len(),
-            day.len(),
-            year.parse(),
-            month.parse(),
-            day.parse(),
-        ) {
-            (4, ..=2, ..=2, Ok(year), Ok(month), Ok(day)) => Date::new(year, month, day).map_err(|_| NO_SUCH_DATE),
-            (1..=2, 1.., 1.., ..) => Err(YEAR_NOT_FIRST),
-            _ => Err(malformed),
+
+        match (year.len(), month.len(), day.len()) {
+            (4, 1..=2, 1..=2) => {}
+            // A date such as 01/05/2027 means different days in different countries.
+            (1..=2, 1.., 1..) => return Err(YEAR_NOT_FIRST),
+            _ => return Err(malformed),
+        }
+
+        let year = year.parse().map_err(|_| malformed)?;
+        let month = month.parse().map_err(|_| malformed)?;
+        let day = day.parse().map_err(|_| malformed)?;
+        Date::new(year, month, day).map_err(|_| NO_SUCH_DATE)
+    }
+
+    /// Reads one of the `separators`, and returns the digits after it. `None` if no separator comes next.
+    fn digits_after(&mut self, separators: &[char]) -> Option<&'t str> {
+        if self.skip(separators) {
+            Some(self.digits())
+        } else {
+            None
         }
     }
 
@@ -225,56 +273,68 @@ impl<'t> Rest<'t> {
             return Err(NOT_AN_INSTANT);
         }
         self.0 = self.0.trim_start();
+
+        // Accept `083000`, `8:30` and `08:30:00`.
         let first = self.digits();
         let [hour, minute, second] = match first.len() {
             6 => [&first[..2], &first[2..4], &first[4..]],
-            1..=2 if self.skip(&[':']) => [first, self.digits(), if self.skip(&[':']) { self.digits() } else { "" }],
+            1..=2 => {
+                let minute = self.digits_after(&[':']).ok_or(NOT_AN_INSTANT)?;
+                let second = self.digits_after(&[':']).unwrap_or_default();
+                [first, minute, second]
+            }
             _ => return Err(NOT_AN_INSTANT),
         };
-        let fraction_ms = if second.is_empty() { Some(0) } else { self.fraction_ms() };
-        let number = |digits: &str| digits.parse::<u64>().unwrap_or(0);
-        match (
-            minute.len(),
-            second.len(),
-            fraction_ms,
-            [hour, minute, second].map(number),
-        ) {
-            (2, 0 | 2, Some(ms), [hour @ ..24, minute @ ..60, second @ ..60]) => {
-                Ok(((hour * 60 + minute) * 60 + second) * 1_000 + ms)
-            }
-            (2, 0 | 2, Some(_), _) => Err(NO_SUCH_TIME),
-            _ => Err(NOT_AN_INSTANT),
+
+        let fraction_ms = if second.is_empty() {
+            0
+        } else {
+            self.fraction_ms().ok_or(NOT_AN_INSTANT)?
+        };
+        if minute.len() != 2 || !matches!(second.len(), 0 | 2) {
+            return Err(NOT_AN_INSTANT);
         }
+
+        let [hour, minute, second] = [hour, minute, second].map(|digits| digits.parse::<u64>().unwrap_or(0));
+        if hour >= 24 || minute >= 60 || second >= 60 {
+            return Err(NO_SUCH_TIME);
+        }
+        Ok(((hour * 60 + minute) * 60 + second) * 1_000 + fraction_ms)
     }
 
     /// Parses the remaining text as an offset from UTC, in minutes. `None` if no text remains.
     fn offset_minutes(mut self) -> Result<Option<i64>, &'static str> {
         // Java appends the zone's name in brackets. Ignore the name, because the offset already fixes the instant.
-        let offset = self.0.strip_suffix(']').and_then(|rest| rest.split_once('['));
-        self.0 = offset
-            .filter(|(offset, _)| !offset.is_empty())
-            .map_or(self.0, |(offset, _)| offset)
-            .trim();
-        if self.0.is_empty() {
+        if self.0.ends_with(']')
+            && let Some((offset, _)) = self.0.split_once('[')
+            && !offset.is_empty()
+        {
+            self.0 = offset;
+        }
+
+        let text = self.0.trim();
+        if text.is_empty() {
             return Ok(None);
         }
-        if ["Z", "UTC", "GMT"].iter().any(|name| name.eq_ignore_ascii_case(self.0)) {
+        if ["Z", "UTC", "GMT"].iter().any(|name| name.eq_ignore_ascii_case(text)) {
             return Ok(Some(0));
         }
-        self.0 = self
-            .0
-            .strip_prefix("UTC")
-            .or(self.0.strip_prefix("GMT"))
-            .unwrap_or(self.0);
+
+        // Accept `+0800`, `+8` and `+08:00`, each optionally after `UTC` or `GMT`.
+        self.0 = text.strip_prefix("UTC").or(text.strip_prefix("GMT")).unwrap_or(text);
         let sign = if self.0.starts_with('-') { -1 } else { 1 };
-        let first = self.skip(&['+', '-']).then(|| self.digits()).ok_or(BAD_OFFSET)?;
-        let (hours, minutes) = match first.len() {
-            4 => first.split_at(2),
-            1..=2 => (first, if self.skip(&[':']) { self.digits() } else { "00" }),
+        let digits = self.digits_after(&['+', '-']).ok_or(BAD_OFFSET)?;
+        let (hours, minutes) = match digits.len() {
+            4 => digits.split_at(2),
+            1..=2 => (digits, self.digits_after(&[':']).unwrap_or("00")),
             _ => return Err(BAD_OFFSET),
         };
-        match (self.0, minutes.len(), hours.parse::<i64>(), minutes.parse::<i64>()) {
-            ("", 2, Ok(hours @ ..24), Ok(minutes @ ..60)) => Ok(Some(sign * (hours * 60 + minutes))),
+        if !self.0.is_empty() || minutes.len() != 2 {
+            return Err(BAD_OFFSET);
+        }
+
+        match (hours.parse::<i64>(), minutes.parse::<i64>()) {
+            (Ok(hours @ ..24), Ok(minutes @ ..60)) => Ok(Some(sign * (hours * 60 + minutes))),
             _ => Err(BAD_OFFSET),
         }
     }

@@ -22,47 +22,52 @@ pub struct FieldChange {
 /// Returns the fields that differ between `old` and `new`, sorted by path. Objects are compared member by member, and
 /// other values as a whole.
 pub fn changes(old: &impl Serialize, new: &impl Serialize) -> serde_json::Result<Vec<FieldChange>> {
-    let (old, new) = (
-        serde_json::value::to_raw_value(old)?,
-        serde_json::value::to_raw_value(new)?,
-    );
-    let mut found = Vec::new();
-    compare("", [Some(&old), Some(&new)], &mut found);
-    Ok(found)
+    let old = serde_json::value::to_raw_value(old)?;
+    let new = serde_json::value::to_raw_value(new)?;
+
+    let mut changes = Vec::new();
+    compare("", Some(&old), Some(&new), &mut changes);
+    Ok(changes)
 }
 
-fn compare(path: &str, values: [Option<&RawValue>; 2], found: &mut Vec<FieldChange>) {
-    let members = values.map(|value| serde_json::from_str::<JsonMembers<'_>>(value.map_or("{}", RawValue::get)).ok());
-    let names: BTreeSet<&str> = members
-        .iter()
-        .flatten()
-        .flat_map(|object| &object.0)
-        .map(|(name, _)| &**name)
-        .collect();
-    if let [Some(old), Some(new)] = &members
-        && !names.is_empty()
+/// Appends the differences between the `old` and `new` values of the field at `path`. `None` is an absent field.
+fn compare(path: &str, old: Option<&RawValue>, new: Option<&RawValue>, changes: &mut Vec<FieldChange>) {
+    // Compare objects member by member. An empty object has no member to report, so it counts as a plain value.
+    if let Some(old) = as_object(old)
+        && let Some(new) = as_object(new)
+        && !(old.0.is_empty() && new.0.is_empty())
     {
+        let names: BTreeSet<&str> = old.0.iter().chain(&new.0).map(|(name, _)| &**name).collect();
         for name in names {
-            let member = |object: &JsonMembers<'_>| object.0.iter().rposition(|(other, _)| other == name);
-            let values = [old, new].map(|object| member(object).map(|at| object.0[at].1));
-            compare(
-                &if path.is_empty() {
-                    name.to_owned()
-                } else {
-                    format!("{path}.{name}")
-                },
-                values,
-                found,
-            );
+            let member_path = if path.is_empty() {
+                name.to_owned()
+            } else {
+                format!("{path}.{name}")
+            };
+            compare(&member_path, last_member(&old, name), last_member(&new, name), changes);
         }
-    } else if values[0].map(|value| canonical(value.get())) != values[1].map(|value| canonical(value.get())) {
-        let [from, to] = values.map(|value| value.map(RawJson::from));
-        found.push(FieldChange {
+        return;
+    }
+
+    let old_json = old.map(|value| canonical(value.get()));
+    let new_json = new.map(|value| canonical(value.get()));
+    if old_json != new_json {
+        changes.push(FieldChange {
             field: path.to_owned(),
-            from,
-            to,
+            from: old.map(RawJson::from),
+            to: new.map(RawJson::from),
         });
     }
+}
+
+/// The members of `value`, if it is an object. An absent value counts as an empty object.
+fn as_object(value: Option<&RawValue>) -> Option<JsonMembers<'_>> {
+    serde_json::from_str(value.map_or("{}", RawValue::get)).ok()
+}
+
+fn last_member<'j>(object: &JsonMembers<'j>, name: &str) -> Option<&'j RawValue> {
+    let (_, value) = object.0.iter().rfind(|(other, _)| other == name)?;
+    Some(*value)
 }
 
 same_schema! {

@@ -101,23 +101,24 @@ impl de::Error for Error {
         if !is_plain(name) {
             return Self::custom(format_args!("has an unknown field {name:?}"));
         }
-        let nearest = known
+        if known.is_empty() {
+            return Self::custom("is an unknown field; this request has no fields").in_member(name);
+        }
+
+        let most_similar = known
             .iter()
             .map(|known| (strsim::jaro_winkler(name, known), *known))
             .filter(|(similarity, _)| *similarity >= SIMILAR)
             .max_by(|a, b| a.0.total_cmp(&b.0));
-        match nearest {
-            Some((_, meant)) => Self {
-                misspelt: Some(Box::new((name.to_owned(), meant))),
+        if let Some((_, suggestion)) = most_similar {
+            return Self {
+                misspelt: Some(Box::new((name.to_owned(), suggestion))),
                 ..Self::custom("")
-            },
-            None if known.is_empty() => Self::custom("is an unknown field; this request has no fields").in_member(name),
-            None => Self::custom(format_args!(
-                "is an unknown field; expected one of: {}",
-                known.join(", ")
-            ))
-            .in_member(name),
+            };
         }
+
+        let expected = known.join(", ");
+        Self::custom(format_args!("is an unknown field; expected one of: {expected}")).in_member(name)
     }
 
     fn missing_field(name: &'static str) -> Self {

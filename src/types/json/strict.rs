@@ -133,15 +133,16 @@ impl<'de> SeqAccess<'de> for Items<'de> {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        let read = |(index, item): (usize, &'de RawValue)| {
-            let item = Value {
-                json: item.get(),
-                is_field: false,
-                may_repeat_keys: false,
-            };
-            seed.deserialize(item).map_err(|error| error.in_item(index))
+        let Some((index, item)) = self.0.next() else {
+            return Ok(None);
         };
-        self.0.next().map(read).transpose()
+
+        let item = Value {
+            json: item.get(),
+            is_field: false,
+            may_repeat_keys: false,
+        };
+        seed.deserialize(item).map(Some).map_err(|error| error.in_item(index))
     }
 }
 

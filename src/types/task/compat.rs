@@ -521,7 +521,9 @@ impl TaskSpec {
     /// Clears `id`, `namespace` and `paused`. A response uses them to describe the task, but sent back in a request
     /// they would act as instructions.
     pub(crate) fn without_state(mut self) -> Self {
-        (self.id, self.namespace, self.paused) = (None, None, Patch::Keep);
+        self.id = None;
+        self.namespace = None;
+        self.paused = Patch::Keep;
         self
     }
 }
