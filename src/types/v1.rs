@@ -7,6 +7,8 @@
 //! A field's doc comment is also its description in the OpenAPI document. The node that receives a request checks
 //! ranges, and rules that involve several fields.
 
+#![deny(clippy::exhaustive_enums, clippy::exhaustive_structs)]
+
 mod actions;
 mod callback;
 mod declare;
