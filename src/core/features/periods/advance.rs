@@ -4,130 +4,174 @@
 use crate::apply::Tally;
 use crate::apply::fire::{cancel, finish_if_done};
 use crate::apply::write::queue;
-use crate::features::periods::ledger::{ClosedPeriod, Mark, Parents, PeriodLedger, Stage, unsent};
+use crate::features::periods::ledger::{ClosedPeriod, Entry, Mark, Parents, PeriodLedger, Stage, unsent};
 use crate::reason::Reason;
 use crate::task::tracking::ExecutionStatus;
-use crate::task::{Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy, TaskState, Verdict};
+use crate::task::{FireKey, Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy, TaskState, Verdict};
 use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::REPLAYS_MAX;
 
 /// Records an operation's new outcomes in the task's ledger (its record of which periods are done), starts the next
 /// period, and returns the periods that have now succeeded. The new outcomes are `state.outcomes[first..]`.
 pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &mut Tally) -> Vec<ClosedPeriod> {
+    // Take the ledger out of the state, so that both can be changed at once.
     let Some(mut ledger) = state.ledger.take() else {
         return Vec::new();
     };
-    let (before, mut closed) = (ledger.clone(), Vec::new());
-    for place in first..state.outcomes.len() {
-        closed.extend(record_outcome(&mut ledger, state, state.outcomes[place]));
+    let before = ledger.clone();
+
+    let mut closed = Vec::new();
+    for position in first..state.outcomes.len() {
+        closed.extend(record_outcome(&mut ledger, state, state.outcomes[position]));
     }
-    let has_late_success = state
-        .tracking
-        .resolutions
-        .iter()
-        .any(|known| known.by == ResolvedBy::LateSuccess);
-    for entry in has_late_success.then(|| before.entries.values()).into_iter().flatten() {
-        if state
-            .tracking
-            .resolution(entry.fire().run(0))
-            .is_some_and(|known| known.by == ResolvedBy::LateSuccess)
-        {
-            closed.extend(close(&mut ledger, entry.run, at_ms));
-        }
-    }
-    // A period's ledger entry can also change without a new outcome: a restored cluster takes over jobs that the old
-    // one started, and a job's report can say that a failed run may have done its work.
-    let running = state.jobs.running().iter().map(|job| (job.fire, Stage::Live(job.fire)));
-    let doubted = state.failed.iter().filter(|failed| failed.has_reported_doubt);
-    for (fire, stage) in running.chain(doubted.map(|failed| (failed.fire, Stage::Failed(*failed)))) {
-        let entry = fire
-            .trigger
-            .period()
-            .and_then(|run| ledger.entries.around(run.index).get_mut(&run.index));
-        if let Some(entry) = entry.filter(|entry| entry.fire() == fire || stage == Stage::Live(fire)) {
-            entry.stage = stage;
-        }
-    }
-    let is_wanted = |live: &LiveFire| {
-        live.is_running()
-            || live.fire.trigger.period().is_none_or(|run| {
-                ledger
-                    .entries
-                    .at(run.index)
-                    .is_some_and(|entry| entry.fire() == live.fire)
-            })
-    };
-    cancel(state, is_wanted, None, (at_ms, Reason::Cancelled), tally);
+    closed.extend(close_late_successes(&mut ledger, &before, state, at_ms));
+    follow_jobs(&mut ledger, state);
+
+    let keeps_run = |live: &LiveFire| live.is_running() || !is_superseded(&ledger, live.fire);
+    cancel(state, keeps_run, None, (at_ms, Reason::Cancelled), tally);
+
     ledger.doubt = blocking_silent_job(&ledger, state, at_ms);
     if state.life != Life::Deleted {
         start_next(&mut ledger, state, at_ms);
         state.failed = ledger.failures();
     }
-    ledger.version = ledger.version.wrapping_add((ledger != before).into());
+
+    if ledger != before {
+        ledger.version = ledger.version.wrapping_add(1);
+    }
     state.ledger = Some(ledger);
+
+    // A finished task becomes pending again when it gets new work, such as a retried period.
     let has_work = state.ledger_has_work() || state.next_due_ms.is_some();
     match state.life {
-        Life::Finished if has_work => (state.life, state.expire_ms) = (Life::Pending, None),
+        Life::Finished if has_work => {
+            state.life = Life::Pending;
+            state.expire_ms = None;
+        }
         Life::Pending => finish_if_done(state, at_ms),
         Life::Finished | Life::Deleted => {}
+    }
+
+    closed
+}
+
+/// Closes the periods whose jobs reported success after they had been given up. `before` is the ledger as it was
+/// before the current operation.
+fn close_late_successes(
+    ledger: &mut PeriodLedger,
+    before: &PeriodLedger,
+    state: &TaskState,
+    at_ms: u64,
+) -> Vec<ClosedPeriod> {
+    // Late successes are rare, and visiting every entry unpacks the whole backlog.
+    let mut resolutions = state.tracking.resolutions.iter();
+    if !resolutions.any(|resolution| resolution.by == ResolvedBy::LateSuccess) {
+        return Vec::new();
+    }
+
+    let mut closed = Vec::new();
+    for entry in before.entries.values() {
+        let resolution = state.tracking.resolution(entry.fire().run(0));
+        if resolution.is_some_and(|resolution| resolution.by == ResolvedBy::LateSuccess) {
+            closed.extend(close(ledger, entry.run, at_ms));
+        }
     }
     closed
 }
 
-fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
-    let (run, at_ms) = (outcome.fire.trigger.period(), outcome.at_ms);
-    // Cancelling one run of a backfill also cancels the backfill's waiting periods.
-    let ends_backfill = outcome.reason == Reason::Cancelled && run.is_some_and(|run| run.by == StartedBy::Backfill);
-    for entry in ends_backfill.then(|| ledger.entries.values_mut()).into_iter().flatten() {
-        if matches!(entry.stage, Stage::Waiting(_)) && entry.run.by == StartedBy::Backfill {
-            entry.stage = Stage::Failed(unsent(entry.run, Reason::Cancelled, at_ms));
+/// Updates the ledger entries that a long job has changed without adding an outcome.
+fn follow_jobs(ledger: &mut PeriodLedger, state: &TaskState) {
+    // A restored cluster takes over the jobs that the old one started.
+    for job in state.jobs.running() {
+        if let Some(entry) = entry_mut(ledger, job.fire) {
+            entry.stage = Stage::Live(job.fire);
         }
     }
-    let Some(run) = run else {
-        // The schedule's final due time was skipped, so no later due time would start the periods that it covered. Add
-        // an extra due time for them.
-        if matches!(outcome.reason, Reason::Paused | Reason::Asked)
-            && state.next_due_ms.is_none()
-            && state.life != Life::Deleted
+
+    // A job's report can say that a failed run may have done its work.
+    for failure in &state.failed {
+        if failure.has_reported_doubt
+            && let Some(entry) = entry_mut(ledger, failure.fire)
+            && entry.fire() == failure.fire
         {
-            (state.next_due_ms, state.is_touched) = (Some(at_ms.max(outcome.fire.due_ms) + 1), true);
+            entry.stage = Stage::Failed(*failure);
         }
+    }
+}
+
+/// The entry of the period that the run `fire` processes.
+fn entry_mut(ledger: &mut PeriodLedger, fire: FireKey) -> Option<&mut Entry> {
+    let index = fire.trigger.period()?.index;
+    ledger.entries.around(index).get_mut(&index)
+}
+
+/// Whether `fire` processes a period that has since been closed, or been given another run.
+fn is_superseded(ledger: &PeriodLedger, fire: FireKey) -> bool {
+    let Some(run) = fire.trigger.period() else {
+        return false;
+    };
+    ledger.entries.at(run.index).is_none_or(|entry| entry.fire() != fire)
+}
+
+/// Records how a run ended in its period's entry. Returns the period if the run has closed it.
+fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
+    let Some(run) = outcome.fire.trigger.period() else {
+        replace_skipped_final_due(state, &outcome);
         return None;
     };
+
+    // Cancelling one run of a backfill also cancels the backfill's waiting periods.
+    if outcome.reason == Reason::Cancelled && run.by == StartedBy::Backfill {
+        for entry in ledger.entries.values_mut() {
+            if matches!(entry.stage, Stage::Waiting(_)) && entry.run.by == StartedBy::Backfill {
+                entry.stage = Stage::Failed(unsent(entry.run, Reason::Cancelled, outcome.at_ms));
+            }
+        }
+    }
+
     if outcome.verdict == Verdict::Delivered {
         if run.by == StartedBy::Redrive {
-            state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, "");
+            state.resolve(outcome.run(), ResolvedBy::Redrive, outcome.at_ms, "");
         }
-        return close(ledger, run, at_ms);
+        return close(ledger, run, outcome.at_ms);
     }
-    let entry = ledger
-        .entries
-        .around(run.index)
-        .get_mut(&run.index)
-        .filter(|entry| entry.stage == Stage::Live(outcome.fire))?;
-    entry.stage = Stage::Failed(outcome);
+
+    // A failure counts only if this is still the period's current run.
+    let entry = entry_mut(ledger, outcome.fire)?;
+    if entry.stage == Stage::Live(outcome.fire) {
+        entry.stage = Stage::Failed(outcome);
+    }
     None
+}
+
+/// Adds an extra due time if `outcome` skipped the schedule's final one, because no later due time would start the
+/// periods that it covered.
+fn replace_skipped_final_due(state: &mut TaskState, outcome: &Outcome) {
+    let was_skipped = matches!(outcome.reason, Reason::Paused | Reason::Asked);
+    if was_skipped && state.next_due_ms.is_none() && state.life != Life::Deleted {
+        state.next_due_ms = Some(outcome.at_ms.max(outcome.fire.due_ms) + 1);
+        state.is_touched = true;
+    }
 }
 
 /// Marks the run's period as succeeded. Returns `None` and changes nothing if the period is already closed (succeeded
 /// or marked as resolved), or if the run belongs to a different round than the period's entry. A new round begins each
 /// time a closed period is run again.
 pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Option<ClosedPeriod> {
-    if ledger.is_closed(run.index)
-        || ledger
-            .entries
-            .at(run.index)
-            .is_some_and(|entry| entry.run.round != run.round)
+    if ledger.is_closed(run.index) {
+        return None;
+    }
+    if let Some(entry) = ledger.entries.at(run.index)
+        && entry.run.round != run.round
     {
         return None;
     }
+
+    // An opened period without an entry counts as succeeded.
     ledger.set(run.index, Mark::Opened);
-    let (span_ms, note) = ledger
-        .entries
-        .around(run.index)
-        .remove(&run.index)
-        .map(|entry| (entry.span_ms, entry.note))
-        .unwrap_or_default();
+    let entry = ledger.entries.around(run.index).remove(&run.index);
+
+    let (span_ms, note) = entry.map(|entry| (entry.span_ms, entry.note)).unwrap_or_default();
     Some(ClosedPeriod {
         run,
         span_ms,
@@ -152,48 +196,70 @@ pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: 
 /// The job may still be working, so other periods must wait until that deadline. Retrying the period gives it a new
 /// run, which ends the wait.
 fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<(u32, u64)> {
-    let mut silent = state
-        .tracking
-        .executions
-        .iter()
-        .filter(|job| job.is_in_doubt && job.status == ExecutionStatus::Silent && job.deadline_ms > at_ms);
-    silent.find_map(|job| {
-        let entry = ledger.entries.get(&job.fire.trigger.period()?.index)?;
-        (entry.fire() == job.fire).then_some((entry.run.index, job.deadline_ms))
-    })
+    for job in &state.tracking.executions {
+        let may_be_working = job.is_in_doubt && job.status == ExecutionStatus::Silent && job.deadline_ms > at_ms;
+        if may_be_working
+            && let Some(run) = job.fire.trigger.period()
+            && let Some(entry) = ledger.entries.get(&run.index)
+            && entry.fire() == job.fire
+        {
+            return Some((entry.run.index, job.deadline_ms));
+        }
+    }
+
+    None
 }
 
 /// Queues a run for the oldest period that is ready. Does nothing while another period is about to be sent, a job is
 /// running or in doubt, or the task has too many unfinished runs.
 fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
-    let is_paused = state.pause.is_some();
-    let is_held = |run: PeriodRun| is_paused && run.by == StartedBy::Schedule;
-    let is_about_to_start = |live: &LiveFire| {
-        matches!(live.phase, Phase::Queued { .. })
-            && live.at_ms() <= at_ms
-            && live.fire.trigger.period().is_some_and(|run| !is_held(run))
-    };
-    if state.live.len() >= REPLAYS_MAX
-        || state.live.iter().any(is_about_to_start)
-        || state.at_work().next().is_some()
-        || ledger.doubt.is_some()
-    {
+    let is_busy = state.live.len() >= REPLAYS_MAX
+        || state.live.iter().any(|live| is_about_to_start(state, live, at_ms))
+        || state.at_work().next().is_some();
+    if is_busy || ledger.doubt.is_some() {
         return;
     }
-    let last = ledger.oldest_unclosed().filter(|_| ledger.in_order).unwrap_or(u32::MAX);
-    let ready = ledger
-        .entries
-        .front()
-        .take_while(|entry| entry.run.index <= last)
-        .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Met | Parents::Ignored)) && !is_held(entry.run));
-    let next = ready
-        .min_by_key(|entry| entry.not_before_ms.max(at_ms))
-        .map(|entry| entry.run.index);
-    let Some(entry) = next.and_then(|index| ledger.entries.around(index).get_mut(&index)) else {
+
+    let Some(index) = next_ready_period(ledger, state, at_ms) else {
         return;
     };
+    let Some(entry) = ledger.entries.around(index).get_mut(&index) else {
+        return;
+    };
+
     // The run is due no earlier than now, so the time spent waiting counts neither as lateness nor toward `max_age`.
     let fire = entry.run.fire(entry.not_before_ms.max(at_ms), state.next_number());
     entry.stage = Stage::Live(fire);
     queue(state, fire, fire.due_ms);
+}
+
+/// The index of the waiting period that can start soonest. Of those that can start at once, the oldest comes first.
+fn next_ready_period(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<u32> {
+    // With `in_order`, no period may overtake an unfinished one.
+    let last_allowed = if ledger.in_order {
+        ledger.oldest_unclosed().unwrap_or(u32::MAX)
+    } else {
+        u32::MAX
+    };
+
+    let next = ledger
+        .entries
+        .front()
+        .take_while(|entry| entry.run.index <= last_allowed)
+        .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Met | Parents::Ignored)))
+        .filter(|entry| !is_held_by_pause(state, entry.run))
+        .min_by_key(|entry| entry.not_before_ms.max(at_ms))?;
+    Some(next.run.index)
+}
+
+fn is_about_to_start(state: &TaskState, live: &LiveFire, at_ms: u64) -> bool {
+    let Some(run) = live.fire.trigger.period() else {
+        return false;
+    };
+    matches!(live.phase, Phase::Queued { .. }) && live.at_ms() <= at_ms && !is_held_by_pause(state, run)
+}
+
+/// A pause holds the periods that the schedule started, but not those that a client asked for.
+fn is_held_by_pause(state: &TaskState, run: PeriodRun) -> bool {
+    state.pause.is_some() && run.by == StartedBy::Schedule
 }

@@ -27,18 +27,19 @@ impl<'t> Dates<'t> {
     /// Prepares the date calculations for `task`. Returns `None` if the task has no `period`, or if it names a calendar
     /// whose dates the caller has not loaded into the definition's `attached` field.
     pub fn of(task: &'t Task) -> Option<Self> {
-        let (definition, rule) = (&task.definition, task.definition.period.as_deref()?);
-        let calendar = definition
-            .bounds
-            .calendar
-            .as_ref()
-            .filter(|_| rule.unit == Unit::BusinessDay);
+        let definition = &task.definition;
+        let rule = definition.period.as_deref()?;
+        let calendar = match &definition.bounds.calendar {
+            Some(calendar) if rule.unit == Unit::BusinessDay => calendar.attached.as_deref(),
+            _ => None,
+        };
+
         Some(Self {
             rule,
             created_ms: task.created_ms,
             timetable: task.timetable().ok()?,
             clock: LocalClock::new(definition.timezone().unwrap_or("UTC")).ok()?,
-            calendar: calendar.and_then(|used| used.attached.as_deref()),
+            calendar,
             end_at_ms: definition.bounds.end_ms,
         })
     }
@@ -67,37 +68,56 @@ impl<'t> Dates<'t> {
     /// For a schedule that has ended, returns the first period that the task never has to run. `None` while the
     /// schedule continues.
     pub(super) fn owed_before(&self, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
-        let table = self
-            .timetable
-            .as_ref()
-            .filter(|_| state.is_schedule_over() && !ledger.is_imported)?;
-        let endless = Timetable {
-            end_ms: u64::MAX,
-            ..table.clone()
-        };
-        if table.runs_max != 0 && state.begun >= table.runs_max.into() {
+        let timetable = self.timetable.as_ref()?;
+        if !state.is_schedule_over() || ledger.is_imported {
+            return None;
+        }
+
+        let has_reached_max_runs = timetable.runs_max != 0 && state.begun >= timetable.runs_max.into();
+        if has_reached_max_runs {
             return Some(ledger.next);
         }
-        let mut end = self
-            .end_at_ms
-            .map_or(u32::MAX, |end_ms| ledger.unit.index(self.clock.day(end_ms)));
+
+        let mut end = match self.end_at_ms {
+            Some(end_ms) => ledger.unit.index(self.clock.day(end_ms)),
+            None => u32::MAX,
+        };
+
         // A schedule can also run out without `end_at`, like a cron expression for a single year. The task must then
         // run every period up to the one that contains its last due date.
-        if self.end_at_ms.is_none() || steps::quickly(|| endless.next_after(table.end_ms - 1)) == Some(None) {
-            let behind = (ledger.next..ledger.next + 366).filter(|index| self.exists(*index));
-            end = end.min(behind.take(self.rule.lag.into()).last().map_or(0, |last| last + 1));
+        let endless = Timetable {
+            end_ms: u64::MAX,
+            ..timetable.clone()
+        };
+        let has_run_out =
+            self.end_at_ms.is_none() || steps::quickly(|| endless.next_after(timetable.end_ms - 1)) == Some(None);
+        if has_run_out {
+            let unopened = (ledger.next..ledger.next + 366).filter(|index| self.exists(*index));
+            let last_owed = unopened.take(self.rule.lag.into()).last();
+            end = end.min(last_owed.map_or(0, |last| last + 1));
         }
+
         Some(end.max(ledger.next))
     }
 
     /// The periods that never got a run because the schedule ended: their dates lie before the end, but the due times
     /// that would process them lie after it. Empty until the schedule has ended.
     pub(super) fn cut_off(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> impl Iterator<Item = u32> {
-        let end = self
-            .owed_before(ledger, state)
-            .filter(|_| self.end_at_ms <= Some(now_ms));
-        (ledger.next..end.unwrap_or(0))
-            .filter(|index| ledger.mark(*index) == Mark::Unopened && self.owes(ledger, *index))
+        let end = match self.owed_before(ledger, state) {
+            Some(end) if self.end_at_ms.is_none_or(|end_ms| end_ms <= now_ms) => end,
+            _ => 0,
+        };
+        (ledger.next..end).filter(|index| self.needs_opening(ledger, *index))
+    }
+
+    /// Whether the period `index` needs a run, and has not been opened yet.
+    pub(super) fn needs_opening(&self, ledger: &PeriodLedger, index: u32) -> bool {
+        ledger.mark(index) == Mark::Unopened && self.owes(ledger, index)
+    }
+
+    /// Whether `index` is a period of this ledger: it has been opened, or will have to be.
+    pub(super) fn is_period_of(&self, ledger: &PeriodLedger, index: u32) -> bool {
+        ledger.mark(index) != Mark::Unopened || self.owes(ledger, index)
     }
 
     /// The index of the period that the run due at `due_ms` processes, taking `period.offset` into account.
@@ -107,32 +127,38 @@ impl<'t> Dates<'t> {
 
     /// The periods that runs due from `first_ms` to `last_ms` may have processed, under either the current calendar or
     /// the version in force at the time.
-    pub(super) fn reached_by(&self, (first_ms, last_ms): (u64, u64)) -> std::ops::RangeInclusive<u32> {
-        self.period_at(first_ms).min(self.period_at_as_of(first_ms, first_ms))
-            ..=self.period_at(last_ms).max(self.period_at_as_of(last_ms, last_ms))
+    pub(super) fn reached_by(&self, first_ms: u64, last_ms: u64) -> std::ops::RangeInclusive<u32> {
+        let first = self.period_at(first_ms).min(self.period_at_as_of(first_ms, first_ms));
+        let last = self.period_at(last_ms).max(self.period_at_as_of(last_ms, last_ms));
+        first..=last
     }
 
+    /// Like [`Self::period_at`], under the version of the calendar that was in force at `at_ms`.
     fn period_at_as_of(&self, due_ms: u64, at_ms: u64) -> u32 {
-        let unmoved = self
-            .timetable
-            .as_ref()
-            .and_then(|table| table.business()?.unmoved_date(due_ms));
-        let (date, PeriodRule { unit, lag, .. }) = (unmoved.unwrap_or_else(|| self.clock.day(due_ms)), self.rule);
-        match (self.calendar.map(|calendar| calendar.as_of(at_ms)), *lag) {
-            (Some(calendar), 0) => unit.index(calendar.shifted(Day(date.0 + 1), -1)),
-            (Some(calendar), lag) => unit.index(calendar.shifted(date, -i64::from(lag))),
-            (None, lag) => unit.index(date).saturating_sub(lag.into()),
-        }
+        // A run that the calendar has moved still processes the period of its original date.
+        let business = self.timetable.as_ref().and_then(Timetable::business);
+        let original_date = business.and_then(|business| business.unmoved_date(due_ms));
+        let date = original_date.unwrap_or_else(|| self.clock.day(due_ms));
+
+        let PeriodRule { unit, lag, .. } = *self.rule;
+        let Some(calendar) = self.calendar else {
+            return unit.index(date).saturating_sub(lag.into());
+        };
+
+        let calendar = calendar.as_of(at_ms);
+        let business_day = if lag == 0 {
+            // This is `date` itself, or the business day before it if `date` is a day off.
+            calendar.shifted(Day(date.0 + 1), -1)
+        } else {
+            calendar.shifted(date, -i64::from(lag))
+        };
+        unit.index(business_day)
     }
 
     /// The index of the period that the first due time after `at_ms` processes.
     pub(crate) fn first_after(&self, at_ms: u64) -> u32 {
-        self.period_at(
-            self.timetable
-                .as_ref()
-                .and_then(|table| table.next_after(at_ms))
-                .unwrap_or(at_ms),
-        )
+        let due_ms = self.timetable.as_ref().and_then(|table| table.next_after(at_ms));
+        self.period_at(due_ms.unwrap_or(at_ms))
     }
 
     /// The schedule's latest due time at or before `at_ms`. `at_ms` need not be on the schedule, since a client can
@@ -156,8 +182,11 @@ impl<'t> Dates<'t> {
 
     /// The periods whose due times have passed without a run being created for them, as happens during a pause.
     pub(crate) fn passed(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> std::ops::Range<u32> {
-        let due_ms = self.last_owed(ledger, now_ms).filter(|_| state.next_due_ms.is_some());
-        ledger.next..due_ms.map_or(0, |due_ms| self.period_at(due_ms) + 1)
+        let end = match self.last_owed(ledger, now_ms) {
+            Some(due_ms) if state.next_due_ms.is_some() => self.period_at(due_ms) + 1,
+            _ => 0,
+        };
+        ledger.next..end
     }
 
     /// The due time at which the schedule would normally create the run for period `index`. `None` if a bounded search
@@ -189,24 +218,26 @@ impl<'t> Dates<'t> {
 
     /// Builds the ledger entry for the first run of period `index`, which came due at `due_ms` and is waiting to start.
     pub(super) fn entry(&self, ledger: &PeriodLedger, index: u32, due_ms: u64) -> Entry {
-        let is_period = |index: &u32| {
-            if *index < ledger.first {
-                self.exists(*index)
+        // A period begins where the previous one ends, so a business day includes the days off before it.
+        let previous = (index.saturating_sub(366)..index).rfind(|&earlier| {
+            if earlier < ledger.first {
+                self.exists(earlier)
             } else {
-                ledger.mark(*index) != Mark::Unopened || self.owes(ledger, *index)
+                self.is_period_of(ledger, earlier)
             }
-        };
-        let previous = (index.saturating_sub(366)..index).rfind(is_period);
-        let (from, end_ms) = (
-            ledger.unit.first_day(previous.map_or(index, |previous| previous + 1)),
-            self.end_ms(index),
-        );
+        });
+        let from = ledger.unit.first_day(previous.map_or(index, |previous| previous + 1));
+        let end_ms = self.end_ms(index);
+
+        // A run that looks back at a period must wait until that period is over.
+        let not_before_ms = if self.rule.lag == 0 { 0 } else { end_ms };
+
         Entry {
             run: ledger.first_round(index),
             from,
             span_ms: (self.start_ms(from), end_ms),
             due_ms,
-            not_before_ms: if self.rule.lag == 0 { 0 } else { end_ms },
+            not_before_ms,
             note: String::new(),
             stage: self.initial_stage(),
         }
@@ -215,8 +246,12 @@ impl<'t> Dates<'t> {
     /// The dates that were added to the calendar's `workdays` after the task had already moved on to later periods, so
     /// that the schedule will never run them.
     pub(super) fn overlooked(&self, ledger: &PeriodLedger) -> impl Iterator<Item = u32> {
-        let behind = self.calendar.map_or(0..0, |_| ledger.first..ledger.next);
-        behind.filter(|index| ledger.mark(*index) == Mark::Unopened && self.owes(ledger, *index))
+        let passed = if self.calendar.is_some() {
+            ledger.first..ledger.next
+        } else {
+            0..0
+        };
+        passed.filter(|index| self.needs_opening(ledger, *index))
     }
 
     /// Computes the periods that become due with the due time `due_ms`. At most `most` of them get a run, and older
@@ -228,26 +263,35 @@ impl<'t> Dates<'t> {
             ..Opened::default()
         };
         let Some(due_ms) = due_ms else { return opened };
-        let reached = (ledger.next..=self.period_at(due_ms))
-            .filter(|index| self.owes(ledger, *index) || ledger.mark(*index) != Mark::Unopened);
-        let (is_new, mut end_ms) = (|index: &u32| ledger.mark(*index) == Mark::Unopened, ledger.end_ms);
+
+        let reached = (ledger.next..=self.period_at(due_ms)).filter(|index| self.is_period_of(ledger, *index));
+        let unopened = reached.clone().filter(|index| ledger.mark(*index) == Mark::Unopened);
         let room = most.min(PERIODS_UNFINISHED_MAX.saturating_sub(ledger.entries.len()));
-        let mut surplus = reached.clone().filter(is_new).count().saturating_sub(room);
+        let mut surplus = unopened.count().saturating_sub(room);
+
+        let mut previous_end_ms = ledger.end_ms;
         for index in reached {
-            let mut entry = self.entry(ledger, index, due_ms);
             // A period starts exactly where the previous one ended, even if the task's time zone has changed since.
-            if end_ms != 0 {
-                entry.span_ms = (end_ms, entry.span_ms.1.max(end_ms));
+            let mut entry = self.entry(ledger, index, due_ms);
+            if previous_end_ms != 0 {
+                entry.span_ms = (previous_end_ms, entry.span_ms.1.max(previous_end_ms));
             }
-            end_ms = entry.span_ms.1;
-            opened.reached = Some((index + 1, end_ms));
-            if is_new(&index) && surplus > 0 {
+            previous_end_ms = entry.span_ms.1;
+            opened.reached = Some((index + 1, previous_end_ms));
+
+            // A client may have run or resolved the period ahead of its due time.
+            if ledger.mark(index) != Mark::Unopened {
+                continue;
+            }
+
+            if surplus > 0 {
                 surplus -= 1;
                 opened.missed.push(index);
-            } else if is_new(&index) {
+            } else {
                 opened.entries.push(entry);
             }
         }
+
         opened
     }
 }
@@ -255,17 +299,24 @@ impl<'t> Dates<'t> {
 /// The ledger entry of the period that `fire` processes. A test call or a preview has no stored entry, so one is
 /// computed from its due time. `None` for a task without `period`.
 pub(crate) fn entry_of(task: &Task, state: &TaskState, fire: FireKey) -> Option<Entry> {
-    let (run, ledger) = (fire.trigger.period(), state.ledger.as_deref());
-    let stored = run
-        .and_then(|run| ledger?.entries.at(run.index))
-        .filter(|entry| entry.span_ms.1 != 0);
-    stored.cloned().or_else(|| {
-        let dates = Dates::of(task)?;
-        let index = run.map_or_else(|| dates.period_at(fire.due_ms), |run| run.index);
-        Some(dates.entry(
-            ledger.unwrap_or(&PeriodLedger::new(dates.rule.unit, index)),
-            index,
-            fire.due_ms,
-        ))
-    })
+    let run = fire.trigger.period();
+
+    // An imported entry has no start and end times, so it is computed too.
+    if let Some(run) = run
+        && let Some(ledger) = &state.ledger
+        && let Some(stored) = ledger.entries.at(run.index)
+        && stored.span_ms.1 != 0
+    {
+        return Some(stored.clone());
+    }
+
+    let dates = Dates::of(task)?;
+    let index = match run {
+        Some(run) => run.index,
+        None => dates.period_at(fire.due_ms),
+    };
+
+    let empty_ledger = PeriodLedger::new(dates.rule.unit, index);
+    let ledger = state.ledger.as_deref().unwrap_or(&empty_ledger);
+    Some(dates.entry(ledger, index, fire.due_ms))
 }

@@ -5,6 +5,7 @@ use crate::apply::fire::finish_if_done;
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxRow, LedgersKept};
 use crate::features::periods::ledger::{Parents, PeriodLedger, Stage};
+use crate::features::periods::rule::PeriodRule;
 use crate::reason::Reason;
 use crate::secondary_index;
 use crate::target::Target;
@@ -17,26 +18,35 @@ impl<V: View> Batch<'_, V> {
     /// Converts the task's ledger from the format of release 0.3.0, provided that every replica can read the new
     /// format.
     pub(crate) fn upgrade_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        let ledger = self.touch(key)?.0.after.as_ref().and_then(TaskState::any_ledger);
+        let (touched, _) = self.touch(key)?;
+        let ledger = touched.after.as_ref().and_then(TaskState::any_ledger);
         if ledger.is_none_or(PeriodLedger::is_upgraded) || !self.keeps_ledgers()? {
             return Ok(());
         }
+
         let task = self.definition(key)?;
-        let end = task.as_ref().map(|task| end_of(&task.definition.bounds));
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
         let Some(mut ledger) = state.ledger.take() else {
             return Ok(());
         };
+
+        // Having `upkeep` is what makes a ledger upgraded.
         let upkeep = ledger.upkeep.get_or_insert_default();
-        upkeep.calendar = task.and_then(|task| calendar_of(&task.definition));
-        // Do not record the end of a schedule that finished before the upgrade, because that would raise a new alert.
-        upkeep.end = end.filter(|_| !state.is_schedule_over());
+        if let Some(task) = task {
+            upkeep.calendar = calendar_of(&task.definition);
+            // The end of a schedule that finished before the upgrade is left out, because it would raise a new alert.
+            if !state.is_schedule_over() {
+                upkeep.end = Some(end_of(&task.definition.bounds));
+            }
+        }
+
         if state.life == Life::Deleted {
             state.retired_ledger = Some(ledger);
         } else {
-            (state.failed, state.ledger) = (ledger.failures(), Some(ledger));
+            state.failed = ledger.failures();
+            state.ledger = Some(ledger);
         }
         Ok(())
     }
@@ -51,59 +61,32 @@ impl<V: View> Batch<'_, V> {
     /// `period`, creates a ledger or continues the existing one. Without `period`, retires the ledger: it is kept, but
     /// starts no runs.
     pub(crate) fn define_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        let Some(task) = self.definition(key)? else {
+        let Some(mut task) = self.definition(key)? else {
             return Ok(());
         };
-        let (epoch, upgrades) = (self.restored_ledgers()?.1.epoch, self.keeps_ledgers()?);
+        let (_, restored) = self.restored_ledgers()?;
+        let may_upgrade = self.keeps_ledgers()?;
+
         let (touched, tally) = self.touch(key)?;
         let Some(state) = &mut touched.after else { return Ok(()) };
         let at_ms = state.answered.last().map_or(task.created_ms, |write| write.at_ms);
-        let calendar = calendar_of(&task.definition);
-        let Some(rule) = task.definition.period else {
+
+        let discarded = if task.definition.period.is_some() {
+            activate_ledger(state, &mut task.definition, restored.epoch, may_upgrade, at_ms)
+        } else {
             state.retire_ledger((at_ms, Reason::Updated), tally);
             if state.retired_ledger.is_some() && state.life == Life::Pending {
                 finish_if_done(state, at_ms + LEDGER_KEPT_MS);
             }
-            // A ledger still in the format of release 0.3.0 cannot be kept once its task has no `period`. Discard it,
-            // as that release does.
-            return state.ledger.take().map_or(Ok(()), |old| self.drop_ledger(key, &old));
+
+            // A ledger still in the format of release 0.3.0 cannot be retired. Discard it, as that release does.
+            state.ledger.take()
         };
-        let (was_in_use, is_continued) = (state.ledger.is_some(), state.retired_ledger.is_some());
-        let mut kept = state.ledger.take().or(state.retired_ledger.take());
-        let of_other_unit = kept.take_if(|old| old.unit != rule.unit);
-        if let Some(mut initial) = rule.initial.0 {
-            initial.epoch = epoch;
-            match &mut kept {
-                Some(old) if old.is_upgraded() && old.is_unused() => fill(old, *initial),
-                Some(_) => {}
-                None => kept = Some(initial),
-            }
+
+        if let Some(ledger) = discarded {
+            self.drop_ledger(key, &ledger)?;
         }
-        if let Some(ledger) = &mut kept {
-            ledger.in_order = rule.in_order;
-            for entry in ledger.entries.values_mut() {
-                match &mut entry.stage {
-                    Stage::Waiting(Parents::Ignored) | Stage::Live(_) | Stage::Failed(_) => {}
-                    Stage::Waiting(parents) if rule.needs.is_empty() => *parents = Parents::Met,
-                    Stage::Waiting(parents) => *parents = Parents::Unasked,
-                }
-            }
-            if upgrades || ledger.is_upgraded() {
-                let upkeep = ledger.upkeep.get_or_insert_default();
-                upkeep.calendar = calendar;
-                let has_ended = was_in_use && state.is_schedule_over() && upkeep.end.is_none();
-                upkeep.end = (!has_ended).then(|| end_of(&task.definition.bounds));
-                if !was_in_use {
-                    upkeep.revision = state.revision;
-                    upkeep.skipped = ledger.next..rule.first.filter(|_| is_continued).unwrap_or(0);
-                }
-                if is_continued || ledger.is_imported {
-                    upkeep.review_ms = Some(at_ms);
-                }
-            }
-        }
-        state.ledger = kept;
-        of_other_unit.map_or(Ok(()), |old| self.drop_ledger(key, &old))
+        Ok(())
     }
 
     /// Stores an imported ledger under `id`. Returns false if the id already has a ledger that records periods or has
@@ -114,27 +97,25 @@ impl<V: View> Batch<'_, V> {
         mut imported: Box<PeriodLedger>,
         at_ms: u64,
     ) -> Result<bool, V::Error> {
-        imported.epoch = self.restored_ledgers()?.1.epoch;
-        let state = self.touch(id.key())?.0.after.get_or_insert_with(|| {
-            let mut deleted = TaskState::new(TaskState::NO_DUE, Target::default());
-            (deleted.life, deleted.extract.id) = (Life::Deleted, Some(id.clone()));
-            deleted
-                .extract
-                .labels
-                .extend(id.other_namespace().map(secondary_index::namespace));
-            deleted
-        });
+        let (_, restored) = self.restored_ledgers()?;
+        imported.epoch = restored.epoch;
+
+        let (touched, _) = self.touch(id.key())?;
+        let state = touched.after.get_or_insert_with(|| tombstone(id));
+
         match state.ledger.as_mut().or(state.retired_ledger.as_mut()) {
-            Some(own) if !own.is_unused() || own.unit != imported.unit => return Ok(false),
-            Some(own) => {
-                fill(own, *imported);
-                own.upkeep.get_or_insert_default().review_ms = Some(at_ms);
+            Some(existing) if !existing.is_unused() || existing.unit != imported.unit => return Ok(false),
+            Some(existing) => {
+                fill(existing, *imported);
+                existing.upkeep.get_or_insert_default().review_ms = Some(at_ms);
             }
+            // The ledger stays retired until the id gets a task with `period`.
             None => {
                 imported.reserved_ms = state.expire_ms.unwrap_or(at_ms);
                 state.retired_ledger = Some(imported);
             }
         }
+
         if state.life == Life::Deleted {
             state.expire_ms = state.expire_ms.max(Some(at_ms + LEDGER_KEPT_MS));
         }
@@ -145,8 +126,93 @@ impl<V: View> Batch<'_, V> {
 /// Returns the task's calendar name and time zone, for [`super::ledger::Upkeep::calendar`]. `None` unless the task's
 /// periods are business days.
 fn calendar_of(definition: &Definition) -> Option<(String, String)> {
-    let (rule, used) = (definition.period.as_ref()?, definition.bounds.calendar.as_ref()?);
-    (rule.unit == Unit::BusinessDay).then(|| (used.name.clone(), definition.timezone().unwrap_or("UTC").to_owned()))
+    if definition.period.as_ref()?.unit != Unit::BusinessDay {
+        return None;
+    }
+
+    let calendar = definition.bounds.calendar.as_ref()?;
+    let timezone = definition.timezone().unwrap_or("UTC");
+    Some((calendar.name.clone(), timezone.to_owned()))
+}
+
+/// Gives a task with `period` its ledger: the one that it already has, a retired one, or the definition's initial one.
+/// Returns the previous ledger if that must be discarded because it has another unit.
+fn activate_ledger(
+    state: &mut TaskState,
+    definition: &mut Definition,
+    epoch: u32,
+    may_upgrade: bool,
+    at_ms: u64,
+) -> Option<Box<PeriodLedger>> {
+    let calendar = calendar_of(definition);
+    let rule = definition.period.as_mut()?;
+    let was_in_use = state.ledger.is_some();
+    let was_retired = state.retired_ledger.is_some();
+
+    let mut ledger = state.ledger.take().or(state.retired_ledger.take());
+    let discarded = ledger.take_if(|old| old.unit != rule.unit);
+
+    // The initial ledger never replaces recorded periods.
+    if let Some(mut initial) = rule.initial.0.take() {
+        initial.epoch = epoch;
+        match &mut ledger {
+            Some(old) if old.is_upgraded() && old.is_unused() => fill(old, *initial),
+            Some(_) => {}
+            None => ledger = Some(initial),
+        }
+    }
+    let Some(mut ledger) = ledger else {
+        return discarded;
+    };
+
+    ledger.in_order = rule.in_order;
+    reset_parent_waits(&mut ledger, rule);
+
+    if may_upgrade || ledger.is_upgraded() {
+        let upkeep = ledger.upkeep.get_or_insert_default();
+        upkeep.calendar = calendar;
+
+        let is_end_handled = was_in_use && state.is_schedule_over() && upkeep.end.is_none();
+        if !is_end_handled {
+            upkeep.end = Some(end_of(&definition.bounds));
+        }
+
+        // A task that continues a retired ledger skips the periods before its own `period.first`.
+        if !was_in_use {
+            let skip_until = if was_retired { rule.first.unwrap_or(0) } else { 0 };
+            upkeep.skipped = ledger.next..skip_until;
+            upkeep.revision = state.revision;
+        }
+
+        if was_retired || ledger.is_imported {
+            upkeep.review_ms = Some(at_ms);
+        }
+    }
+
+    state.ledger = Some(ledger);
+    discarded
+}
+
+/// Makes the waiting periods check their parent tasks again, because `needs` may have changed.
+fn reset_parent_waits(ledger: &mut PeriodLedger, rule: &PeriodRule) {
+    for entry in ledger.entries.values_mut() {
+        match &mut entry.stage {
+            Stage::Waiting(Parents::Ignored) | Stage::Live(_) | Stage::Failed(_) => {}
+            Stage::Waiting(parents) if rule.needs.is_empty() => *parents = Parents::Met,
+            Stage::Waiting(parents) => *parents = Parents::Unasked,
+        }
+    }
+}
+
+/// The state of a deleted task, to hold an imported ledger whose id has no task.
+fn tombstone(id: &TaskId) -> TaskState {
+    let mut state = TaskState::new(TaskState::NO_DUE, Target::default());
+    state.life = Life::Deleted;
+    state.extract.id = Some(id.clone());
+
+    let namespace_label = id.other_namespace().map(secondary_index::namespace);
+    state.extract.labels.extend(namespace_label);
+    state
 }
 
 fn end_of(bounds: &Bounds) -> (u64, u32) {
@@ -157,6 +223,7 @@ fn end_of(bounds: &Bounds) -> (u64, u32) {
 /// put periods in doubt after a restore or an import.
 fn fill(unused: &mut PeriodLedger, other: PeriodLedger) {
     let old = std::mem::replace(unused, other);
+
     let mut upkeep = old.upkeep.unwrap_or_default();
     if let Some(imported) = unused.upkeep.take() {
         upkeep.former_holidays = imported.former_holidays;
@@ -164,7 +231,11 @@ fn fill(unused: &mut PeriodLedger, other: PeriodLedger) {
             upkeep.add_plain_runs(series);
         }
     }
-    (unused.in_order, unused.reserved_ms, unused.epoch) = (old.in_order, old.reserved_ms, old.epoch);
-    (unused.version, unused.upkeep) = (old.version.wrapping_add(1), Some(upkeep));
+    unused.upkeep = Some(upkeep);
+
+    unused.in_order = old.in_order;
+    unused.reserved_ms = old.reserved_ms;
+    unused.epoch = old.epoch;
+    unused.version = old.version.wrapping_add(1);
     unused.is_imported |= old.is_imported;
 }

@@ -5,7 +5,7 @@ use crate::auxiliary::AuxRow;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{PeriodLedger, Ranges, RestoredLedgers};
 use crate::features::periods::review::{full_review, of_continuation};
-use crate::op::period::{Change, PeriodOp, Review, Tick};
+use crate::op::period::{Change, Opened, PeriodOp, Review, Tick};
 use crate::op::{Op, Stamp};
 use crate::spent::unspent;
 use crate::task::{FireKey, Task, TaskState, Trigger};
@@ -21,10 +21,14 @@ pub(super) fn op(task: &Task, ledger: &PeriodLedger, stamp: Stamp, change: Chang
 
 impl RestoredLedgers {
     pub fn read<V: View>(view: &V) -> Result<Self, V::Error> {
-        let decoded = view
-            .auxiliary(&Self::key([], view.home()))?
-            .map_or(Ok(Self::default()), |bytes| Self::decode(&bytes));
-        decoded.or_else(|error| view.unreadable(error).map_or(Ok(Self::default()), Err))
+        let Some(bytes) = view.auxiliary(&Self::key([], view.home()))? else {
+            return Ok(Self::default());
+        };
+
+        Self::decode(&bytes).or_else(|error| match view.unreadable(error) {
+            Some(error) => Err(error),
+            None => Ok(Self::default()),
+        })
     }
 }
 
@@ -34,91 +38,131 @@ impl RestoredLedgers {
 /// business days, ends the wait for a job whose heartbeats have stopped, and makes the changes that `review.rs`
 /// computes.
 pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
-    let (ledger, dates) = (state.ledger.as_deref()?, Dates::of(task)?);
-    let change = if ledger.is_imported || ledger.epoch < restored.epoch {
-        let until_ms = restored.at_ms.filter(|_| !ledger.is_imported).unwrap_or(now_ms);
-        // If a run that a client moved to an earlier time has come due, also mark the periods up to its original due
-        // time as in doubt, because that run processes the period of the original time.
-        let until_ms = until_ms.max(if state.next_due_ms <= Some(until_ms) {
-            state.moved_from_ms
-        } else {
-            0
-        });
-        let due_ms = dates.last_owed(ledger, until_ms.max(ledger.ahead_ms));
-        // Apply a raised `period.first` beforehand, because the periods that it skips must not be put in doubt.
-        let first = of_continuation(&dates, &mut ledger.clone(), now_ms);
-        if first == Review::default() {
-            Change::Doubt(dates.opened(ledger, due_ms, usize::MAX))
-        } else {
-            Change::Review(first)
-        }
+    let ledger = state.ledger.as_deref()?;
+    let dates = Dates::of(task)?;
+
+    let comes_from_other_cluster = ledger.is_imported || ledger.epoch < restored.epoch;
+    let change = if comes_from_other_cluster {
+        change_after_restore(&dates, ledger, state, restored, now_ms)
     } else if let Some(review) = full_review(&dates, ledger, state, now_ms) {
         Change::Review(review)
     } else {
+        // Even an operation that opens nothing makes the ledger stop waiting for a job that is past its deadline.
         let opened = dates.opened(ledger, None, 0);
-        let is_needed = !opened.missed.is_empty() || ledger.doubt.is_some_and(|(_, until_ms)| until_ms <= now_ms);
-        is_needed.then_some(Change::Open(opened, None))?
+        let is_job_wait_over = ledger.doubt.is_some_and(|(_, until_ms)| until_ms <= now_ms);
+        if opened.missed.is_empty() && !is_job_wait_over {
+            return None;
+        }
+        Change::Open(opened, None)
     };
-    Some(op(
-        task,
-        ledger,
-        Stamp {
-            request: 0,
-            at_ms: now_ms,
-        },
-        change,
-    ))
+
+    Some(maintenance_op(task, ledger, now_ms, change))
+}
+
+/// Builds a ledger operation that the leader proposes by itself, without a client's request.
+pub(super) fn maintenance_op(task: &Task, ledger: &PeriodLedger, at_ms: u64, change: Change) -> Op<'static> {
+    op(task, ledger, Stamp { request: 0, at_ms }, change)
+}
+
+/// The next change for a restored or imported ledger, whose due periods the old cluster may have run.
+fn change_after_restore(
+    dates: &Dates<'_>,
+    ledger: &PeriodLedger,
+    state: &TaskState,
+    restored: RestoredLedgers,
+    now_ms: u64,
+) -> Change {
+    let mut doubt_until_ms = match restored.at_ms {
+        Some(restored_ms) if !ledger.is_imported => restored_ms,
+        _ => now_ms,
+    };
+
+    // If a run that a client moved to an earlier time has come due, also mark the periods up to its original due
+    // time as in doubt, because that run processes the period of the original time.
+    if state.next_due_ms <= Some(doubt_until_ms) {
+        doubt_until_ms = doubt_until_ms.max(state.moved_from_ms);
+    }
+    let due_ms = dates.last_owed(ledger, doubt_until_ms.max(ledger.ahead_ms));
+
+    // Apply a raised `period.first` beforehand, because the periods that it skips must not be put in doubt.
+    let continuation = of_continuation(dates, &mut ledger.clone(), now_ms);
+    if continuation != Review::default() {
+        return Change::Review(continuation);
+    }
+
+    Change::Doubt(dates.opened(ledger, due_ms, usize::MAX))
 }
 
 /// Returns the next ledger operation to propose: pending maintenance from [`review`], or else one that creates runs for
 /// the periods whose due times have come. `None` if there is nothing to do.
 pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
-    if let first @ Some(_) = review(task, state, restored, now_ms) {
-        return first;
+    if let Some(maintenance) = review(task, state, restored, now_ms) {
+        return Some(maintenance);
     }
-    let (ledger, dates) = (
-        state.ledger.as_deref().filter(|_| state.pause.is_none())?,
-        Dates::of(task)?,
-    );
-    let most = dates.rule.catch_up.into();
-    let held = state
+    if state.pause.is_some() {
+        return None;
+    }
+
+    let ledger = state.ledger.as_deref()?;
+    let dates = Dates::of(task)?;
+
+    // A pause or an edit can turn a due time into a stored run, which goes before the schedule's next due time.
+    let stored_run = state
         .live
         .iter()
         .find(|live| live.fire.trigger == Trigger::Schedule && live.at_ms() <= now_ms && !live.is_running());
-    let (mut opened, due_ms, advance, at_ms) = if let Some(held) = held {
-        (
-            dates.opened(ledger, dates.last_due(held.fire.due_ms), most),
-            held.fire.due_ms,
-            None,
-            now_ms,
-        )
-    } else {
-        let (due_ms, table) = (
-            state.next_due_ms.filter(|_| state.next_start_ms() <= Some(now_ms))?,
-            dates.timetable.as_ref()?,
-        );
-        // If a client moved this run to an earlier time, its original due time still decides which periods to open.
-        let last_ms = due_ms.max(state.moved_from_ms);
-        let passed = table.missed(last_ms, (now_ms - state.delay_ms).max(last_ms));
-        let opened = dates.opened(ledger, dates.last_due(passed.latest_ms), most);
-        let next_ms = table.following(passed.latest_ms, state.begun + u64::from(!opened.entries.is_empty()));
-        // Stamp the operation with the due time rather than the current time, so that a late first run is reported as
-        // late.
-        let start_ms = state.delay_ms + if passed.skipped == 0 { due_ms } else { passed.latest_ms };
-        (
-            opened,
-            due_ms,
-            Some((passed.skipped + 1, unspent(table, state, next_ms))),
-            start_ms,
-        )
+    let Some(stored_run) = stored_run else {
+        return open_next_due(task, &dates, ledger, state, now_ms);
     };
-    let tick = Some(Tick { due_ms, advance });
-    let change = if ledger.is_upgraded() {
-        Change::OpenRanges(Ranges::of(&std::mem::take(&mut opened.entries)), opened, tick)
-    } else {
-        Change::Open(opened, tick)
+
+    let due_ms = stored_run.fire.due_ms;
+    let opened = dates.opened(ledger, dates.last_due(due_ms), dates.rule.catch_up.into());
+    let change = opening(ledger, opened, Tick { due_ms, advance: None });
+    Some(maintenance_op(task, ledger, now_ms, change))
+}
+
+/// Returns the operation that consumes all due times up to `now_ms` and opens their periods. `None` if the next due
+/// time has not come.
+fn open_next_due(
+    task: &Task,
+    dates: &Dates<'_>,
+    ledger: &PeriodLedger,
+    state: &TaskState,
+    now_ms: u64,
+) -> Option<Op<'static>> {
+    let due_ms = state.next_due_ms?;
+    let timetable = dates.timetable.as_ref()?;
+    if state.next_start_ms() > Some(now_ms) {
+        return None;
+    }
+
+    // If a client moved this run to an earlier time, its original due time still decides which periods to open.
+    let scheduled_ms = due_ms.max(state.moved_from_ms);
+    let passed = timetable.missed(scheduled_ms, (now_ms - state.delay_ms).max(scheduled_ms));
+    let opened = dates.opened(ledger, dates.last_due(passed.latest_ms), dates.rule.catch_up.into());
+
+    let runs_begun = state.begun + u64::from(!opened.entries.is_empty());
+    let following_ms = timetable.following(passed.latest_ms, runs_begun);
+    let next_due_ms = unspent(timetable, state, following_ms);
+    let tick = Tick {
+        due_ms,
+        advance: Some((passed.skipped + 1, next_due_ms)),
     };
-    Some(op(task, ledger, Stamp { request: 0, at_ms }, change))
+
+    // Stamp the operation with the due time rather than the current time, so that a late first run is reported as late.
+    let latest_due_ms = if passed.skipped == 0 { due_ms } else { passed.latest_ms };
+    let change = opening(ledger, opened, tick);
+    Some(maintenance_op(task, ledger, latest_due_ms + state.delay_ms, change))
+}
+
+/// The change that opens periods, run-length encoded unless the ledger is still in the format of release 0.3.0.
+fn opening(ledger: &PeriodLedger, mut opened: Opened, tick: Tick) -> Change {
+    if !ledger.is_upgraded() {
+        return Change::Open(opened, Some(tick));
+    }
+
+    let entries = std::mem::take(&mut opened.entries);
+    Change::OpenRanges(Ranges::of(&entries), opened, Some(tick))
 }
 
 /// Returns the operation to commit before the task's period ledger is retired (because the task is deleted or loses its
@@ -132,24 +176,39 @@ pub(crate) fn before_retiring(
     restored: RestoredLedgers,
     at_ms: u64,
 ) -> Option<Op<'static>> {
-    review(task, state, restored, at_ms).or_else(|| {
-        let (ledger, dates) = (
-            state.ledger.as_deref().filter(|_| !state.is_schedule_over())?,
-            Dates::of(task)?,
-        );
-        // Unless the task is paused, opened periods would start running, so mark them as missed instead.
-        let most = state.pause.as_ref().map_or(0, |_| dates.rule.catch_up.into());
-        let opened = dates.opened(ledger, dates.last_owed(ledger, at_ms), most);
-        opened
-            .reached
-            .map(|_| op(task, ledger, Stamp { request: 0, at_ms }, Change::Open(opened, None)))
-    })
+    if let Some(maintenance) = review(task, state, restored, at_ms) {
+        return Some(maintenance);
+    }
+
+    let ledger = state.ledger.as_deref()?;
+    if state.is_schedule_over() {
+        return None;
+    }
+    let dates = Dates::of(task)?;
+
+    // Unless the task is paused, opened periods would start running, so mark them as missed instead.
+    let runs_max = if state.pause.is_some() {
+        dates.rule.catch_up.into()
+    } else {
+        0
+    };
+    let opened = dates.opened(ledger, dates.last_owed(ledger, at_ms), runs_max);
+
+    let has_passed_periods = opened.reached.is_some();
+    if !has_passed_periods {
+        return None;
+    }
+    Some(maintenance_op(task, ledger, at_ms, Change::Open(opened, None)))
 }
 
 /// The time at which the period of `fire` came due. The fire's own due time is later if the period had to wait. `None`
 /// unless the schedule started this period.
 pub fn scheduled_ms(state: &TaskState, fire: FireKey) -> Option<u64> {
-    let run = fire.trigger.period().filter(|_| fire.trigger.is_scheduled())?;
+    let run = fire.trigger.period()?;
+    if !fire.trigger.is_scheduled() {
+        return None;
+    }
+
     let entry = state.ledger.as_ref()?.entries.at(run.index)?;
     Some(entry.due_ms.max(entry.not_before_ms))
 }

@@ -1,79 +1,61 @@
 //! Describes for the client how a write affects a task's periods, based on the task's state after the write.
 
 use crate::features::periods::dates::Dates;
-use crate::features::periods::ledger::{Mark, PeriodLedger, Stage};
+use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage};
 use crate::features::periods::notes::named;
 use crate::features::periods::review::of_continuation;
-use crate::task::{Life, Task, TaskView};
+use crate::task::{Life, Task, TaskState, TaskView};
 use xcron_schedule::steps;
 use xcron_types::json::Timestamp;
 use xcron_types::ledgers::{LedgerEffect, LedgerPreview};
 use xcron_types::limits::SCHEDULE_STEPS_MAX;
+
+const LEDGER_IS_KEPT: &str = "The ledger is kept. If `period` returns, closed periods stay closed, and those that the \
+    task runs until then are in doubt.";
 
 /// Lists the periods that will run, be missed or be skipped after a write, with explanatory notes.
 ///
 /// If the task names a calendar, the caller must first load its dates into the definition's `attached` field.
 /// `is_changed` is false if the write left the task unchanged.
 pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u64) -> LedgerPreview {
-    let (mut preview, mut effect, id) = (LedgerPreview::default(), LedgerEffect::default(), task.id.id());
-    let Some(ledger) = &mut state.any_ledger().cloned() else {
+    let mut preview = LedgerPreview::default();
+    let Some(mut ledger) = state.any_ledger().cloned() else {
         return preview;
     };
-    let (unit, notes) = (ledger.unit, &mut preview.notes);
-    let label = |index| unit.label(index);
-    // `moved` is `Some` only if this very write created the period ledger, took it back into use, or took it out of
-    // use.
-    let moved = ledger
-        .upkeep
-        .clone()
-        .filter(|upkeep| is_changed && upkeep.revision == state.revision);
+
+    let id = task.id.id();
+    let notes = &mut preview.notes;
+    let mut effect = LedgerEffect::default();
     let mut has_backlog = false;
-    if let Some(dates) = Dates::of(task).filter(|_| state.life != Life::Deleted) {
-        of_continuation(&dates, ledger, now_ms);
-        let next = (ledger.next..ledger.marked().end + 366)
-            .find(|index| ledger.mark(*index) == Mark::Unopened && dates.owes(ledger, *index));
-        effect.next = label(next.unwrap_or(ledger.next));
-        let due_ms = state
-            .next_due_ms
-            .and_then(|due_ms| dates.last_due(due_ms.max(state.moved_from_ms).max(now_ms)));
-        let opened = dates.opened(ledger, due_ms, dates.rule.catch_up.into());
-        let waiting = ledger.entries.values().filter(|entry| match entry.stage {
-            Stage::Waiting(_) => true,
-            Stage::Live(fire) => state.live.iter().any(|live| live.fire == fire && live.attempts == 0),
-            Stage::Failed(_) => false,
-        });
-        let passed = dates.last_due(now_ms).map(|due_ms| dates.period_at(due_ms));
-        // After an import, periods that have come due are marked as in doubt instead of being run, because the
-        // exporting cluster may have run them.
-        for entry in waiting.chain(&opened.entries).filter(|_| !ledger.is_imported) {
-            let is_backlog = Some(entry.run.index) <= passed;
-            has_backlog |= is_backlog || (entry.span_ms.1 <= now_ms && opened.entries.len() > 1);
-            effect
-                .would_run
-                .extend((is_backlog || entry.span_ms.1 <= now_ms).then(|| entry.run.label()));
+
+    // A write switches the ledger if it creates the ledger, retires it, or takes it back into use.
+    let switched_in_revision = ledger.upkeep.as_ref().map(|upkeep| upkeep.revision);
+    let is_switched = is_changed && switched_in_revision == Some(state.revision);
+
+    if let Some(dates) = Dates::of(task)
+        && state.life != Life::Deleted
+    {
+        of_continuation(&dates, &mut ledger, now_ms);
+        effect.next = next_to_open(&dates, &ledger);
+        has_backlog = forecast_runs(&dates, &ledger, state, now_ms, &mut effect);
+        effect.in_doubt = labels_in_doubt(&ledger);
+
+        if is_switched {
+            effect.skipped = labels_skipped(&ledger);
+            notes.extend(continuation_note(&ledger, &effect.next));
         }
-        effect.missed = opened.missed.into_iter().map(label).collect();
-        let in_doubt = ledger
-            .entries
-            .values()
-            .filter(|entry| entry.failure().is_some_and(|failure| failure.is_in_doubt()));
-        effect.in_doubt = in_doubt.map(|entry| entry.run.label()).collect();
-        let skipped = moved.iter().flat_map(|upkeep| upkeep.skipped.clone());
-        effect.skipped = skipped
-            .filter(|index| ledger.mark(*index) == Mark::Resolved)
-            .map(label)
-            .collect();
-        if moved.is_some() && !ledger.is_imported && (!ledger.is_unused() || ledger.reserved_ms != 0) {
-            notes.push(format!("The task continues the ledger of this id: closed periods stay closed, and the next to open is {}. Failed or missed: {}.", effect.next, ledger.open().count()));
-        }
-        notes.extend(first_conflict(&dates, ledger, id));
-        notes.extend(last_period(task, dates, ledger, &mut effect));
+        notes.extend(first_conflict(&dates, &ledger, id));
+        notes.extend(last_period(task, dates, &ledger, &mut effect));
     } else {
-        (effect.next, effect.left_behind) = (label(ledger.next), ledger.unclosed().into_iter().map(label).collect());
-        if moved.is_some() && state.life != Life::Deleted {
-            notes.push("The ledger is kept. If `period` returns, closed periods stay closed, and those that the task runs until then are in doubt.".to_owned());
+        let unclosed = ledger.unclosed().into_iter();
+        effect.left_behind = unclosed.map(|index| ledger.unit.label(index)).collect();
+        effect.next = ledger.unit.label(ledger.next);
+
+        if is_switched && state.life != Life::Deleted {
+            notes.push(LEDGER_IS_KEPT.to_owned());
         }
     }
+
     if is_changed {
         notes.extend(list_notes(&effect, id, has_backlog));
     }
@@ -81,32 +63,126 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
     preview
 }
 
+/// The label of the first period that still needs a run.
+fn next_to_open(dates: &Dates<'_>, ledger: &PeriodLedger) -> String {
+    let mut candidates = ledger.next..ledger.marked().end + 366;
+    let next = candidates.find(|index| dates.needs_opening(ledger, *index));
+    ledger.unit.label(next.unwrap_or(ledger.next))
+}
+
+/// Lists in `effect` the past periods that will run or be missed by the next due time. Returns whether there is a
+/// backlog, meaning that more than the usual next period will run.
+fn forecast_runs(
+    dates: &Dates<'_>,
+    ledger: &PeriodLedger,
+    state: &TaskState,
+    now_ms: u64,
+    effect: &mut LedgerEffect,
+) -> bool {
+    let next_due_ms = state
+        .next_due_ms
+        .and_then(|due_ms| dates.last_due(due_ms.max(state.moved_from_ms).max(now_ms)));
+    let opened = dates.opened(ledger, next_due_ms, dates.rule.catch_up.into());
+    let latest_due_period = dates.last_due(now_ms).map(|due_ms| dates.period_at(due_ms));
+    effect.missed = opened.missed.iter().map(|index| ledger.unit.label(*index)).collect();
+
+    // After an import, periods that have come due are marked as in doubt instead of being run, because the
+    // exporting cluster may have run them.
+    if ledger.is_imported {
+        return false;
+    }
+
+    let mut has_backlog = false;
+    let waiting = ledger.entries.values().filter(|entry| is_unattempted(entry, state));
+    for entry in waiting.chain(&opened.entries) {
+        let is_already_due = latest_due_period.is_some_and(|latest| entry.run.index <= latest);
+        let has_ended = entry.span_ms.1 <= now_ms;
+
+        if is_already_due || has_ended {
+            effect.would_run.push(entry.run.label());
+        }
+        has_backlog |= is_already_due || (has_ended && opened.entries.len() > 1);
+    }
+
+    has_backlog
+}
+
+fn is_unattempted(entry: &Entry, state: &TaskState) -> bool {
+    match entry.stage {
+        Stage::Waiting(_) => true,
+        Stage::Live(fire) => state.live.iter().any(|live| live.fire == fire && live.attempts == 0),
+        Stage::Failed(_) => false,
+    }
+}
+
+fn labels_in_doubt(ledger: &PeriodLedger) -> Vec<String> {
+    ledger
+        .entries
+        .values()
+        .filter(|entry| entry.failure().is_some_and(|failure| failure.is_in_doubt()))
+        .map(|entry| entry.run.label())
+        .collect()
+}
+
+/// The labels of the periods that a later `period.first` has skipped.
+fn labels_skipped(ledger: &PeriodLedger) -> Vec<String> {
+    let Some(upkeep) = &ledger.upkeep else {
+        return Vec::new();
+    };
+
+    upkeep
+        .skipped
+        .clone()
+        .filter(|index| ledger.mark(*index) == Mark::Resolved)
+        .map(|index| ledger.unit.label(index))
+        .collect()
+}
+
+/// Returns a note if the task has taken over a ledger that its id had before. `next` is the next period to open.
+fn continuation_note(ledger: &PeriodLedger, next: &str) -> Option<String> {
+    let is_new = ledger.is_unused() && ledger.reserved_ms == 0;
+    if is_new || ledger.is_imported {
+        return None;
+    }
+
+    let failures = ledger.open().count();
+    Some(format!(
+        "The task continues the ledger of this id: closed periods stay closed, and the next to open is {next}. Failed or missed: {failures}."
+    ))
+}
+
 /// Returns one note for each non-empty list of periods in `effect`. `would_run` gets a note only if `has_backlog`,
 /// because otherwise just the usual next period runs.
 fn list_notes(effect: &LedgerEffect, id: &str, has_backlog: bool) -> Vec<String> {
-    let resolve =
-        format!("Unfinished periods that are left behind, until 'xcron task resolve {id} --period LABEL' closes them");
-    let lists = [
-        (
-            if has_backlog { &effect.would_run[..] } else { &[] },
+    let mut notes = Vec::new();
+    let mut add_note = |heading: &str, labels: &[String]| {
+        if !labels.is_empty() {
+            notes.push(format!("{heading}: {}.", named(labels)));
+        }
+    };
+
+    if has_backlog {
+        add_note(
             "Past periods that will run (at the next due time, or sooner if they were already waiting)",
-        ),
-        (&effect.missed, "Periods beyond `catch_up`, which will be missed"),
-        (&effect.in_doubt, "Periods in doubt, which run only if you name them"),
-        (&effect.skipped, "Periods that `period.first` skips"),
-        (&effect.left_behind, &resolve),
-    ];
-    let filled = lists.into_iter().filter(|(labels, _)| !labels.is_empty());
-    filled
-        .map(|(labels, what)| format!("{what}: {}.", named(labels)))
-        .collect()
+            &effect.would_run,
+        );
+    }
+    add_note("Periods beyond `catch_up`, which will be missed", &effect.missed);
+    add_note("Periods in doubt, which run only if you name them", &effect.in_doubt);
+    add_note("Periods that `period.first` skips", &effect.skipped);
+    add_note(
+        &format!("Unfinished periods that are left behind, until 'xcron task resolve {id} --period LABEL' closes them"),
+        &effect.left_behind,
+    );
+
+    notes
 }
 
 /// Returns a note if `period.first` has no effect because the ledger already began with a different period.
 fn first_conflict(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<String> {
     let first = dates.rule.first?;
-    let is_owed =
-        |index| !ledger.is_closed(index) && (ledger.mark(index) != Mark::Unopened || dates.owes(ledger, index));
+    let is_owed = |index| !ledger.is_closed(index) && dates.is_period_of(ledger, index);
+
     let remedy = if (first..ledger.first).any(|index| dates.exists(index)) {
         format!(
             "Earlier periods count as closed: run one with 'xcron task run {id} --period LABEL --again --note TEXT'"
@@ -116,48 +192,58 @@ fn first_conflict(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<
     } else {
         return None;
     };
-    let [first, begun] = [first, ledger.first].map(|index| ledger.unit.label(index));
+
+    let requested = ledger.unit.label(first);
+    let actual = ledger.unit.label(ledger.first);
     Some(format!(
-        "`period.first` is {first}, but the ledger has already begun with {begun}. {remedy}."
+        "`period.first` is {requested}, but the ledger has already begun with {actual}. {remedy}."
     ))
 }
 
 /// If the schedule has an end, records its last period in `effect`, and returns a note on how to include one more.
 fn last_period(task: &Task, mut dates: Dates<'_>, ledger: &PeriodLedger, effect: &mut LedgerEffect) -> Option<String> {
-    let bounds = &task.definition.bounds;
+    const TEN_YEARS_MS: u64 = 10 * 366 * 86_400_000;
+
     // Without `end_at`, a cron line with a year can still run out.
-    let end_ms = bounds.end_ms.unwrap_or(task.created_ms + 10 * 366 * 86_400_000);
-    let search = || {
-        dates
-            .timetable
-            .as_ref()
-            .filter(|table| table.next_after(end_ms).is_none())?
-            .previous(end_ms)
-    };
-    let last = dates.period_at(steps::within(SCHEDULE_STEPS_MAX, search)??);
+    let bounds = &task.definition.bounds;
+    let end_ms = bounds.end_ms.unwrap_or(task.created_ms + TEN_YEARS_MS);
+    let last_due_ms = steps::within(SCHEDULE_STEPS_MAX, || final_due_ms(&dates, end_ms))??;
+
+    let last = dates.period_at(last_due_ms);
     let next = (last + 1..last + 366).find(|index| dates.exists(*index))?;
-    let [last_label, next_label] = [last, next].map(|index| ledger.unit.label(index));
+    let last_label = ledger.unit.label(last);
+    let next_label = ledger.unit.label(next);
     effect.last = Some(last_label.clone());
+
+    // Lift the schedule's end, to find out when the following period would be due.
     dates.timetable.as_mut()?.end_ms = u64::MAX;
     let Some(due_ms) = dates.due_of(next) else {
         return Some(format!(
             "The last period that will run is {last_label}. To include {next_label}, extend the schedule."
         ));
     };
-    let later = *effect
-        .end_at_for_next
-        .insert(Timestamp::from_millis(due_ms + bounds.jitter_ms + 1_000));
+    let later_end = Timestamp::from_millis(due_ms + bounds.jitter_ms + 1_000);
+    effect.end_at_for_next = Some(later_end);
+
     let limit = if bounds.runs_max == 0 {
         ""
     } else {
         ", unless `max_runs` ends the task earlier"
     };
-    let cut_off = if dates.end_ms(next) <= end_ms {
-        " Otherwise it becomes missed, because it lies before `end_at`."
-    } else {
-        ""
-    };
-    Some(format!(
-        "The last period that will run is {last_label}{limit}. To include {next_label}, set `end_at` to {later}.{cut_off}"
-    ))
+    let mut note = format!(
+        "The last period that will run is {last_label}{limit}. To include {next_label}, set `end_at` to {later_end}."
+    );
+    if dates.end_ms(next) <= end_ms {
+        note.push_str(" Otherwise it becomes missed, because it lies before `end_at`.");
+    }
+    Some(note)
+}
+
+/// The schedule's final due time. `None` if the schedule continues after `end_ms`.
+fn final_due_ms(dates: &Dates<'_>, end_ms: u64) -> Option<u64> {
+    let timetable = dates.timetable.as_ref()?;
+    if timetable.next_after(end_ms).is_some() {
+        return None;
+    }
+    timetable.previous(end_ms)
 }

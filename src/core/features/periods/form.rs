@@ -25,71 +25,76 @@ const ALERT_AFTER_MS: u64 = 60 * 60 * 1_000;
 /// Maximum number of periods in an imported ledger: a century of days.
 const EXPORTED_MAX: usize = 36_600;
 
+/// Validates a request's `period`, `needs` and `ledger`, and converts them to their stored form. `None` if the request
+/// has none of them.
 pub(crate) fn read(
     given: PeriodFields,
     definition: &Definition,
     now_ms: u64,
 ) -> Result<Option<Box<PeriodRule>>, Invalid> {
     let Some(period) = given.period else {
-        return match (given.needs, given.ledger) {
-            (None, None) => Ok(None),
-            (needs, _) => Err(malformed(format!(
-                "`{}` requires `period`",
-                needs.map_or("ledger", |_| "needs")
-            ))),
-        };
+        if given.needs.is_some() {
+            return Err(malformed("`needs` requires `period`"));
+        }
+        if given.ledger.is_some() {
+            return Err(malformed("`ledger` requires `period`"));
+        }
+        return Ok(None);
     };
+
     let unit = Unit::ALL[period.unit as usize];
-    let conflicts = [
-        (
-            !definition.schedule.is_periodic() || definition.schedule == Schedule::Manual,
-            "requires a recurring schedule",
-        ),
-        (
-            unit == Unit::BusinessDay && definition.bounds.calendar.is_none(),
-            "with `business_day` requires `schedule.calendar`",
-        ),
-        (
-            definition.misfire != Misfire::default(),
-            "cannot be combined with `misfire`: use `period.catch_up`",
-        ),
-        (
-            definition.overlap != Overlap::QueueOne,
-            "cannot be combined with `overlap`: its periods run one at a time",
-        ),
-        (
-            definition.callback.batch_max().is_some(),
-            "cannot be combined with `callback.batch`",
-        ),
-        (
-            definition.delivery == Delivery::AtMostOnce,
-            "cannot be combined with `at_most_once`",
-        ),
-    ];
-    if let Some((_, why)) = conflicts.iter().find(|(applies, _)| *applies) {
-        return Err(malformed(format!("`period` {why}")));
+    if let Some(conflict) = conflict_with(definition, unit) {
+        return Err(malformed(format!("`period` {conflict}")));
     }
-    let lag = u8::try_from(-i64::from(period.offset.unwrap_or(-1)))
-        .ok()
-        .filter(|lag| *lag <= LAG_MAX);
+
+    let offset = i64::from(period.offset.unwrap_or(-1));
+    let Ok(lag @ ..=LAG_MAX) = u8::try_from(-offset) else {
+        return Err(must_be("period.offset", format!("from -{LAG_MAX} to 0")));
+    };
+    let first = period
+        .first
+        .map(|label| index(unit, "period.first", &label))
+        .transpose()?;
+    let catch_up = integer_within("period.catch_up", period.catch_up, 1..=1_000)?;
+
+    let alert_after = given.needs.as_ref().and_then(|needs| needs.alert_after);
+    let alert_after_ms = duration_within("needs.alert_after", alert_after, 1_000..=ALERT_CONDITION_MS_MAX)?;
+    let needs = match given.needs {
+        Some(needs) => parents(needs.tasks)?,
+        None => Vec::new(),
+    };
+
+    let ledger = given.ledger.map(|ledger| imported(unit, &ledger, now_ms)).transpose()?;
+
     Ok(Some(Box::new(PeriodRule {
         unit,
-        lag: lag.ok_or_else(|| must_be("period.offset", format!("from -{LAG_MAX} to 0")))?,
-        first: period
-            .first
-            .map(|label| index(unit, "period.first", &label))
-            .transpose()?,
-        catch_up: integer_within("period.catch_up", period.catch_up, 1..=1_000)?.unwrap_or(CATCH_UP),
+        lag,
+        first,
+        catch_up: catch_up.unwrap_or(CATCH_UP),
         in_order: period.in_order,
-        alert_after_ms: duration_within(
-            "needs.alert_after",
-            given.needs.as_ref().and_then(|needs| needs.alert_after),
-            1_000..=ALERT_CONDITION_MS_MAX,
-        )?
-        .unwrap_or(ALERT_AFTER_MS),
-        needs: given.needs.map_or(Ok(Vec::new()), |needs| parents(needs.tasks))?,
-        initial: InitialLedger(given.ledger.map(|ledger| imported(unit, &ledger, now_ms)).transpose()?),
+        needs,
+        alert_after_ms: alert_after_ms.unwrap_or(ALERT_AFTER_MS),
+        initial: InitialLedger(ledger),
     })))
+}
+
+/// Says why a task with this definition cannot have a `period` of `unit`, in a phrase that follows the field's name.
+fn conflict_with(definition: &Definition, unit: Unit) -> Option<&'static str> {
+    if !definition.schedule.is_periodic() || definition.schedule == Schedule::Manual {
+        Some("requires a recurring schedule")
+    } else if unit == Unit::BusinessDay && definition.bounds.calendar.is_none() {
+        Some("with `business_day` requires `schedule.calendar`")
+    } else if definition.misfire != Misfire::default() {
+        Some("cannot be combined with `misfire`: use `period.catch_up`")
+    } else if definition.overlap != Overlap::QueueOne {
+        Some("cannot be combined with `overlap`: its periods run one at a time")
+    } else if definition.callback.batch_max().is_some() {
+        Some("cannot be combined with `callback.batch`")
+    } else if definition.delivery == Delivery::AtMostOnce {
+        Some("cannot be combined with `at_most_once`")
+    } else {
+        None
+    }
 }
 
 /// Validates the ids in `needs.tasks`, and returns them sorted and without duplicates.
@@ -106,7 +111,8 @@ pub fn parents(ids: Vec<String>) -> Result<Vec<String>, Invalid> {
 }
 
 fn index(unit: Unit, field: &str, label: &str) -> Result<u32, Invalid> {
-    unit.parse(label).map_err(|why| malformed(format!("`{field}` {why}")))
+    unit.parse(label)
+        .map_err(|error| malformed(format!("`{field}` {error}")))
 }
 
 /// Converts the task's `period` and `needs` to their API form, omitting default values.
@@ -114,28 +120,44 @@ pub fn period_fields(definition: &Definition) -> PeriodFields {
     let Some(rule) = &definition.period else {
         return PeriodFields::default();
     };
-    let (mut period, mut needs) = (
-        PeriodPolicy::new(PeriodUnit::ALL[rule.unit as usize].1),
-        Needs::default(),
-    );
-    period.offset = (rule.lag != 1).then_some(-i32::from(rule.lag));
+
+    let (_, unit) = PeriodUnit::ALL[rule.unit as usize];
+    let mut period = PeriodPolicy::new(unit);
     period.first = rule.first.map(|first| rule.unit.label(first));
-    (period.catch_up, period.in_order) = ((rule.catch_up != CATCH_UP).then_some(rule.catch_up), rule.in_order);
+    period.in_order = rule.in_order;
+    if rule.lag != 1 {
+        period.offset = Some(-i32::from(rule.lag));
+    }
+    if rule.catch_up != CATCH_UP {
+        period.catch_up = Some(rule.catch_up);
+    }
+
+    if rule.needs.is_empty() {
+        return PeriodFields::new(Some(period), None);
+    }
+
+    let mut needs = Needs::default();
     needs.tasks.clone_from(&rule.needs);
-    needs.alert_after = (rule.alert_after_ms != ALERT_AFTER_MS).then(|| Duration::from_millis(rule.alert_after_ms));
-    PeriodFields::new(Some(period), (!rule.needs.is_empty()).then_some(needs))
+    if rule.alert_after_ms != ALERT_AFTER_MS {
+        needs.alert_after = Some(Duration::from_millis(rule.alert_after_ms));
+    }
+    PeriodFields::new(Some(period), Some(needs))
 }
 
 /// Converts the task's active ledger (its record of which periods are done) to the export format. If the task names a
 /// calendar, the caller must first load its dates into the definition's `attached` field.
 pub(crate) fn exported_ledger(task: &Task, state: &TaskState) -> Option<ExportedLedger> {
-    let mut ledger = exported(
-        state.ledger.as_deref()?,
-        Dates::of(task).as_ref().and_then(Dates::history),
-    );
-    let touched_ms = state.next_due_ms.filter(|at_ms| state.moved_from_ms > *at_ms);
-    ledger.touched = touched_ms.map(|at_ms| [at_ms, state.moved_from_ms].map(Timestamp::from_millis));
-    Some(ledger)
+    let ledger = state.ledger.as_deref()?;
+    let dates = Dates::of(task);
+    let mut export = exported(ledger, dates.as_ref().and_then(Dates::history));
+
+    // A run that a client moved to an earlier time processes the period of its original due time.
+    if let Some(due_ms) = state.next_due_ms
+        && due_ms < state.moved_from_ms
+    {
+        export.touched = Some([due_ms, state.moved_from_ms].map(Timestamp::from_millis));
+    }
+    Some(export)
 }
 
 /// The key under which the directory (the replicated cluster settings) stores the calendar to pass to [`show_retired`].
@@ -148,110 +170,130 @@ pub fn retired_calendar_key(state: &TaskState) -> Option<String> {
 /// Converts a retired ledger (the record of periods that outlives a task's delete or the removal of its `period`) to
 /// its API form. `None` unless the task has a ledger and was deleted or has lost its `period`.
 pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<RetiredLedger> {
-    let ledger = state
-        .any_ledger()
-        .filter(|_| state.ledger.is_none() || state.life == Life::Deleted)?;
-    let clock = ledger
-        .upkeep
-        .as_ref()
-        .and_then(|upkeep| LocalClock::new(&upkeep.calendar.as_ref()?.1).ok());
+    let is_in_use = state.ledger.is_some() && state.life != Life::Deleted;
+    if is_in_use {
+        return None;
+    }
+    let ledger = state.any_ledger()?;
+    let id = state.extract.id.as_ref()?;
+
+    // The definition may be gone, so the time zone comes from the ledger.
+    let stored_calendar = ledger.upkeep.as_ref().and_then(|upkeep| upkeep.calendar.as_ref());
+    let clock = stored_calendar.and_then(|(_, timezone)| LocalClock::new(timezone).ok());
     let history = calendar.zip(clock.as_ref()).map(|(calendar, clock)| History {
         calendar,
         clock,
         created_ms: 0,
     });
-    let mut content = LedgerContent::new(PeriodUnit::ALL[ledger.unit as usize].1, exported(ledger, history));
+
+    let (_, unit) = PeriodUnit::ALL[ledger.unit as usize];
+    let mut content = LedgerContent::new(unit, exported(ledger, history));
+    content.ledger.ran_without_period = runs_without_period(ledger, state);
+
+    Some(RetiredLedger::new(id, ledger.unclosed().len() as u64, content))
+}
+
+/// The first and last due time of each series of runs that the task made while it had no `period`.
+fn runs_without_period(ledger: &PeriodLedger, state: &TaskState) -> Vec<[Timestamp; 2]> {
+    let mut series = Vec::new();
+    if let Some(upkeep) = &ledger.upkeep {
+        for &(first_ms, last_ms) in &upkeep.plain_runs_ms {
+            series.push([Timestamp::from_millis(first_ms), Timestamp::from_millis(last_ms)]);
+        }
+    }
+
     // Include unfinished runs that have had an attempt, because they may also have done a period's work.
-    let open = state
-        .live
-        .iter()
-        .filter(|live| live.attempts > 0 && live.fire.trigger != Trigger::Result);
-    let ended = ledger
-        .upkeep
-        .iter()
-        .flat_map(|upkeep| upkeep.plain_runs_ms.iter().copied().map(<[u64; 2]>::from));
-    content.ledger.ran_without_period = ended
-        .chain(open.map(|live| [live.fire.due_ms; 2]))
-        .map(|series| series.map(Timestamp::from_millis))
-        .collect();
-    Some(RetiredLedger::new(
-        state.extract.id.as_ref()?,
-        ledger.unclosed().len() as u64,
-        content,
-    ))
+    for live in &state.live {
+        if live.attempts > 0 && live.fire.trigger != Trigger::Result {
+            let due = Timestamp::from_millis(live.fire.due_ms);
+            series.push([due, due]);
+        }
+    }
+
+    series
 }
 
 /// Validates a ledger that is imported without a task definition, and converts it to its stored form.
 pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedger>, Invalid> {
-    let mut ledger = imported(Unit::ALL[given.unit as usize], &given.ledger, now_ms)?;
-    for series in &given.ledger.ran_without_period {
-        if series[0] > series[1] {
+    let unit = Unit::ALL[given.unit as usize];
+    let mut ledger = imported(unit, &given.ledger, now_ms)?;
+    let upkeep = ledger.upkeep.get_or_insert_default();
+
+    for [first, last] in &given.ledger.ran_without_period {
+        if first > last {
             return Err(must_be(
                 "ledger.ran_without_period",
                 "pairs of an earlier and a later time",
             ));
         }
-        ledger
-            .upkeep
-            .get_or_insert_default()
-            .add_plain_runs(series.map(|at| at.as_millis().min(now_ms)).into());
+        upkeep.add_plain_runs((first.as_millis().min(now_ms), last.as_millis().min(now_ms)));
     }
-    let (field, labels) = ("ledger.former_holidays", &given.ledger.former_holidays);
+
+    let field = "ledger.former_holidays";
+    let labels = &given.ledger.former_holidays;
     if labels.len() > FORMER_HOLIDAYS_MAX as usize {
         return Err(must_be(field, format!("a list of at most {FORMER_HOLIDAYS_MAX} dates")));
     }
-    let dates: Result<BTreeSet<u32>, _> = labels.iter().map(|label| index(ledger.unit, field, label)).collect();
-    ledger.upkeep.get_or_insert_default().former_holidays = dates?.into_iter().collect();
+
+    let mut sorted_dates = BTreeSet::new();
+    for label in labels {
+        sorted_dates.insert(index(unit, field, label)?);
+    }
+    upkeep.former_holidays = sorted_dates.into_iter().collect();
+
     Ok(Box::new(PackedLedger::of(&ledger)))
 }
 
 fn exported(ledger: &PeriodLedger, history: Option<History<'_>>) -> ExportedLedger {
-    let letter = |index| match ledger.entries.get(&index) {
-        Some(entry) if entry.run.round == 0 => 'u',
-        Some(_) => 'a',
-        None => ['-', 's', 'r', 'm'][ledger.mark(index) as usize],
-    };
-    let mut exported = ExportedLedger::default();
-    (exported.first, exported.next) = (ledger.unit.label(ledger.first), ledger.unit.label(ledger.next));
-    exported.end = (ledger.end_ms != 0).then(|| Timestamp::from_millis(ledger.end_ms));
-    exported.former_holidays = former_holidays(ledger, history);
-    exported.states = ledger
-        .marked()
-        .map(letter)
-        .collect::<String>()
-        .trim_end_matches('-')
-        .into();
-    exported
+    let mut export = ExportedLedger::default();
+    export.first = ledger.unit.label(ledger.first);
+    export.next = ledger.unit.label(ledger.next);
+    export.former_holidays = former_holidays(ledger, history);
+    if ledger.end_ms != 0 {
+        export.end = Some(Timestamp::from_millis(ledger.end_ms));
+    }
+
+    let letters: String = ledger.marked().map(|index| state_letter(ledger, index)).collect();
+    export.states = letters.trim_end_matches('-').into();
+    export
 }
 
+/// The letter for a period's state in an export: unfinished, unfinished again, succeeded, resolved or missed.
+fn state_letter(ledger: &PeriodLedger, index: u32) -> char {
+    match (ledger.entries.get(&index), ledger.mark(index)) {
+        (Some(entry), _) if entry.run.round == 0 => 'u',
+        (Some(_), _) => 'a',
+        (None, Mark::Opened) => 's',
+        (None, Mark::Resolved) => 'r',
+        (None, Mark::Missed) => 'm',
+        (None, Mark::Unopened) => '-',
+    }
+}
+
+/// Validates an exported ledger, and converts it to its stored form. [`state_letter`] explains the letters.
 fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<PeriodLedger>, Invalid> {
-    let mut ledger = Box::new(PeriodLedger::new(unit, index(unit, "ledger.first", &given.first)?));
-    (ledger.next, ledger.end_ms, ledger.is_imported) = (
-        index(unit, "ledger.next", &given.next)?,
-        given.end.map_or(0, Timestamp::as_millis),
-        true,
-    );
+    let first = index(unit, "ledger.first", &given.first)?;
+    let mut ledger = Box::new(PeriodLedger::new(unit, first));
+    ledger.next = index(unit, "ledger.next", &given.next)?;
+    ledger.end_ms = given.end.map_or(0, Timestamp::as_millis);
+    ledger.is_imported = true;
+
     // If the exporting cluster may have started a run early, the periods up to that run's original due time may already
     // be done, so an operator must decide about each. Cap that time at one year ahead.
-    ledger.ahead_ms = given
-        .touched
-        .filter(|[at, _]| at.as_millis() <= now_ms)
-        .map_or(0, |[_, from]| from.as_millis().min(now_ms + 366 * 86_400_000));
-    let reached = ledger
-        .next
-        .checked_sub(ledger.first)
-        .and_then(|count| given.states.get(..count as usize));
-    let is_whole = reached.is_some_and(|reached| unit == Unit::BusinessDay || !reached.contains('-'));
-    if !is_whole
-        || given.states.len() > EXPORTED_MAX
-        || given.states.matches(['u', 'a']).count() > PERIODS_UNFINISHED_MAX
+    if let Some([moved_to, moved_from]) = given.touched
+        && moved_to.as_millis() <= now_ms
     {
+        ledger.ahead_ms = moved_from.as_millis().min(now_ms + 366 * 86_400_000);
+    }
+
+    if !states_fit(&ledger, &given.states) {
         return Err(must_be(
             "ledger.states",
             "as an export has written it, with a letter for each period before `next`",
         ));
     }
-    for (index, letter) in (ledger.first..).zip(given.states.chars()) {
+
+    for (index, letter) in (first..).zip(given.states.chars()) {
         match letter {
             '-' => {}
             's' => ledger.set(index, Mark::Opened),
@@ -260,23 +302,47 @@ fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<Perio
                 ledger.set(index, Mark::Missed);
                 ledger.missed_ms = now_ms;
             }
-            'u' | 'a' => {
-                let run = PeriodRun {
-                    round: if letter == 'u' { 0 } else { new_round([0, 0, now_ms]) },
-                    ..ledger.first_round(index)
-                };
-                ledger.insert(Entry {
-                    run,
-                    from: unit.first_day(index),
-                    span_ms: (0, 0),
-                    due_ms: now_ms,
-                    not_before_ms: 0,
-                    note: String::new(),
-                    stage: Stage::Failed(unsent(run, Reason::Restored, now_ms)),
-                });
-            }
+            'u' => insert_in_doubt(&mut ledger, index, 0, now_ms),
+            'a' => insert_in_doubt(&mut ledger, index, new_round([0, 0, now_ms]), now_ms),
             _ => return Err(must_be("ledger.states", "made of s, r, m, u, a and -")),
         }
     }
+
     Ok(ledger)
+}
+
+/// Whether `states` has a letter for each period that the ledger has reached, and stays within the limits.
+fn states_fit(ledger: &PeriodLedger, states: &str) -> bool {
+    let Some(reached_count) = ledger.next.checked_sub(ledger.first) else {
+        return false;
+    };
+    let Some(reached) = states.get(..reached_count as usize) else {
+        return false;
+    };
+
+    // Only a day off can remain unopened after the ledger has passed it.
+    if ledger.unit != Unit::BusinessDay && reached.contains('-') {
+        return false;
+    }
+
+    let unfinished = states.matches(['u', 'a']);
+    states.len() <= EXPORTED_MAX && unfinished.count() <= PERIODS_UNFINISHED_MAX
+}
+
+/// Adds a period that was unfinished at the export. It is in doubt, because the old cluster may have run it since.
+fn insert_in_doubt(ledger: &mut PeriodLedger, index: u32, round: u32, now_ms: u64) {
+    let run = PeriodRun {
+        round,
+        ..ledger.first_round(index)
+    };
+
+    ledger.insert(Entry {
+        run,
+        from: ledger.unit.first_day(index),
+        span_ms: (0, 0),
+        due_ms: now_ms,
+        not_before_ms: 0,
+        note: String::new(),
+        stage: Stage::Failed(unsent(run, Reason::Restored, now_ms)),
+    });
 }

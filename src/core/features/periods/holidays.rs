@@ -27,19 +27,29 @@ impl History<'_> {
     /// Whether the task must still process the date `index`, which has no period in the ledger yet. Considers both the
     /// current calendar and the version in force on that date.
     pub(super) fn owes(&self, ledger: &PeriodLedger, index: u32) -> bool {
-        let (today, day) = (&self.calendar.days, Day(index.into()));
+        let day = Day(index.into());
+        let current = &self.calendar.days;
+        if !current.has(day) {
+            return false;
+        }
+
+        // Once the task has moved past a date, only listing it in `workdays` makes it owed.
+        if current.workdays.binary_search(&day).is_ok() {
+            return true;
+        }
+        if index < ledger.next {
+            return false;
+        }
+
         // A new ledger judges past dates by the calendar as it was when the task was created. A re-created task
         // continues an older ledger, so earlier calendar versions still count.
-        let began_ms = if ledger.reserved_ms == 0 {
-            self.created_ms + 1
-        } else {
-            0
-        };
-        let was_business_day = || {
-            let end_ms = self.clock.instant_ms((u64::from(index) + 1) * 86_400_000);
-            self.calendar.as_of(end_ms.max(began_ms)).has(day) && imported(ledger).binary_search(&index).is_err()
-        };
-        today.has(day) && (today.workdays.binary_search(&day).is_ok() || (index >= ledger.next && was_business_day()))
+        let is_new_ledger = ledger.reserved_ms == 0;
+        let began_ms = if is_new_ledger { self.created_ms + 1 } else { 0 };
+        let day_end_ms = self.clock.instant_ms((u64::from(index) + 1) * 86_400_000);
+
+        let was_business_day = self.calendar.as_of(day_end_ms.max(began_ms)).has(day);
+        let was_holiday_before_import = imported(ledger).binary_search(&index).is_ok();
+        was_business_day && !was_holiday_before_import
     }
 }
 
@@ -51,13 +61,18 @@ fn imported(ledger: &PeriodLedger) -> &[u32] {
 /// calendar makes them business days. Omits dates before `ledger.next`, which the task has already moved past.
 pub(super) fn former_holidays(ledger: &PeriodLedger, history: Option<History<'_>>) -> Vec<String> {
     let mut dates: BTreeSet<u32> = imported(ledger).iter().copied().collect();
+
     if let Some(history) = history {
-        let changed = ledger.unit.index(Day::at(history.calendar.since_ms));
-        let recent = changed.saturating_sub(FORMER_HOLIDAYS_MAX).max(ledger.next)..=changed;
-        dates.extend(
-            recent.filter(|index| history.calendar.days.has(Day((*index).into())) && !history.owes(ledger, *index)),
-        );
+        let last_change = ledger.unit.index(Day::at(history.calendar.since_ms));
+        let earliest = last_change.saturating_sub(FORMER_HOLIDAYS_MAX).max(ledger.next);
+        for index in earliest..=last_change {
+            let is_business_day_now = history.calendar.days.has(Day(index.into()));
+            if is_business_day_now && !history.owes(ledger, index) {
+                dates.insert(index);
+            }
+        }
     }
+
     let ahead = dates.range(ledger.next..).take(FORMER_HOLIDAYS_MAX as usize);
     ahead.map(|index| ledger.unit.label(*index)).collect()
 }

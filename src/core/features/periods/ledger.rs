@@ -9,14 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::reason::Reason;
-use crate::task::{FireKey, Outcome, PeriodRun, StartedBy, Verdict};
-use xcron_schedule::Day;
+use crate::task::{Outcome, PeriodRun, StartedBy, Verdict};
 use xcron_schedule::period::Unit;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::FAILED_KEPT;
 
+mod entry;
 mod ranges;
 
+pub use entry::Unmet;
+pub(crate) use entry::{Entry, Parents, Stage};
 pub(crate) use ranges::{Entries, Ranges};
 
 /// Number of rows in the ring buffer that keeps the details of a task's closed periods. Enough for 400 business days
@@ -96,17 +98,22 @@ impl Upkeep {
     /// Adds a range of due times to `plain_runs_ms`. If there are too many ranges, the oldest two are merged, which is
     /// safe because it can only cause more periods to be flagged as possibly done (in doubt), never fewer.
     pub(crate) fn add_plain_runs(&mut self, series: (u64, u64)) {
-        let all = &mut self.plain_runs_ms;
-        all.insert(all.partition_point(|other| *other < series), series);
-        all.dedup_by(|next, kept| {
-            let is_adjacent = next.0 <= kept.1.saturating_add(LONGEST_DAY_MS);
+        let ranges = &mut self.plain_runs_ms;
+        let position = ranges.partition_point(|other| *other < series);
+        ranges.insert(position, series);
+
+        // Merge ranges that are at most a day apart.
+        ranges.dedup_by(|(next_start_ms, next_end_ms), (_, end_ms)| {
+            let is_adjacent = *next_start_ms <= end_ms.saturating_add(LONGEST_DAY_MS);
             if is_adjacent {
-                kept.1 = kept.1.max(next.1);
+                *end_ms = u64::max(*end_ms, *next_end_ms);
             }
             is_adjacent
         });
-        if all.len() > PLAIN_SERIES_MAX {
-            all[0].1 = all.remove(1).1;
+
+        if ranges.len() > PLAIN_SERIES_MAX {
+            let (_, end_ms) = ranges.remove(1);
+            ranges[0].1 = end_ms;
         }
     }
 }
@@ -119,51 +126,6 @@ pub(crate) enum Mark {
     Opened,
     Resolved,
     Missed,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Entry {
-    pub(crate) run: PeriodRun,
-    /// The first date that the period covers. A business day also covers the days off directly before it.
-    pub(crate) from: Day,
-    /// The period's start and end times. Both are 0 for an imported period.
-    pub(crate) span_ms: (u64, u64),
-    /// The due time for which the period's run was created, or the time of the client request that created it.
-    pub(crate) due_ms: u64,
-    pub(crate) not_before_ms: u64,
-    pub(crate) note: String,
-    pub(crate) stage: Stage,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Stage {
-    Waiting(Parents),
-    Live(FireKey),
-    Failed(Outcome),
-}
-
-/// Whether the parent tasks in `needs` allow a waiting period to start.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Parents {
-    Unasked,
-    Met,
-    /// A client passed `ignore_needs`, so the period does not wait for its parent tasks.
-    Ignored,
-    Unmet {
-        task: String,
-        unmet: Unmet,
-        is_overdue: bool,
-    },
-}
-
-/// Describes why a parent task blocks a period of its child. Also sent between nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unmet {
-    /// The label of the parent's oldest required period that is not closed. `None` means that the parent is deleted, is
-    /// unreachable or has no `period`.
-    pub(crate) period: Option<String>,
-    /// When the parent's blocking period is or was due. 0 if it was due long ago, or never will be.
-    pub(crate) due_ms: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -252,17 +214,16 @@ impl PeriodLedger {
     /// failed period but only the oldest missed one, because there may be thousands of missed periods and they share
     /// one position in the index of failures.
     pub(crate) fn failures(&self) -> Vec<Outcome> {
-        let mut failed: Vec<_> = if self.is_upgraded() {
-            let entries = self.entries.front().filter_map(Entry::failure);
-            entries
-                .chain(self.missed_failures().take(1))
-                .chain(self.overdue())
-                .collect()
+        let mut failures: Vec<_> = if self.is_upgraded() {
+            let failed = self.entries.front().filter_map(Entry::failure);
+            let oldest_missed = self.missed_failures().take(1);
+            failed.chain(oldest_missed).chain(self.overdue()).collect()
         } else {
             self.open().chain(self.overdue()).take(FAILED_KEPT).collect()
         };
-        failed.sort_by_key(|failed| failed.at_ms);
-        failed
+
+        failures.sort_by_key(|failure| failure.at_ms);
+        failures
     }
 
     pub(crate) fn missed_failures(&self) -> impl Iterator<Item = Outcome> {
@@ -299,12 +260,19 @@ impl PeriodLedger {
     }
 
     pub(crate) fn set(&mut self, index: u32, mark: Mark) {
-        let Some(place) = index.checked_sub(self.first) else {
+        let Some(offset) = index.checked_sub(self.first) else {
             return;
         };
-        let (at, shift) = (place as usize / 4, place % 4 * 2);
-        self.marks.resize(self.marks.len().max(at + 1), 0);
-        self.marks[at] = self.marks[at] & !(3 << shift) | (mark as u8) << shift;
+
+        // Each byte holds the marks of four periods.
+        let byte = offset as usize / 4;
+        let shift = offset % 4 * 2;
+        if byte >= self.marks.len() {
+            self.marks.resize(byte + 1, 0);
+        }
+
+        self.marks[byte] &= !(0b11 << shift);
+        self.marks[byte] |= (mark as u8) << shift;
     }
 
     /// The range of period indexes that may have a stored [`Mark`].
@@ -395,38 +363,6 @@ impl PeriodLedger {
             index,
             round: 0,
             by: StartedBy::Schedule,
-        }
-    }
-}
-
-impl Entry {
-    /// When the period first came due, given its due time in the schedule. A retry or a late start moves `due_ms`, but must not
-    /// make the period look young.
-    pub(super) fn first_due_ms(&self, scheduled_ms: Option<u64>) -> u64 {
-        scheduled_ms
-            .filter(|_| self.run.round == 0)
-            .map_or(self.due_ms, |first_ms| first_ms.min(self.due_ms))
-    }
-
-    /// Whether the entry is for a missed period. Missed periods normally have no entry, but a date that became a
-    /// workday afterwards has one to hold its note.
-    pub(crate) fn is_missed(&self) -> bool {
-        self.failure().is_some_and(|failure| failure.reason == Reason::Missed)
-    }
-
-    pub(crate) fn failure(&self) -> Option<Outcome> {
-        if let Stage::Failed(outcome) = self.stage {
-            Some(outcome)
-        } else {
-            None
-        }
-    }
-
-    /// The key of the period's latest run. A waiting period gets a placeholder key built from its due time.
-    pub(crate) fn fire(&self) -> FireKey {
-        match self.stage {
-            Stage::Waiting(_) => self.run.fire(self.due_ms, 0),
-            Stage::Live(fire) | Stage::Failed(Outcome { fire, .. }) => fire,
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Lists a task's periods and their states for the API.
 
+use std::ops::Range;
+
 use crate::auxiliary::AuxKey;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{ClosedPeriod, Entry, Mark, Parents, PeriodLedger, Stage};
@@ -19,8 +21,24 @@ pub fn list_periods(
     now_ms: u64,
     detail: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
 ) -> Result<PeriodList, Rejection> {
-    let (ledger, dates) = state.ledger.as_deref().zip(Dates::of(task)).ok_or_else(no_period)?;
-    page((task.id.key(), state), (ledger, Some(&dates)), query, now_ms, detail)
+    let ledger = state.ledger.as_deref().ok_or_else(no_period)?;
+    let dates = Dates::of(task).ok_or_else(no_period)?;
+
+    let passed = dates.passed(ledger, state, now_ms);
+    let mut unmarked_missed: Vec<u32> = dates.overlooked(ledger).collect();
+    unmarked_missed.extend(dates.cut_off(ledger, state, now_ms));
+
+    let listing = Listing {
+        key: task.id.key(),
+        state,
+        ledger,
+        dates: Some(&dates),
+        passed,
+        unmarked_missed,
+        now_ms,
+        detail,
+    };
+    listing.page(query)
 }
 
 /// Like [`list_periods`], for a task that is deleted or has lost its `period`.
@@ -29,76 +47,178 @@ pub fn list_retired(
     query: &PeriodQuery,
     detail: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
 ) -> Result<PeriodList, Rejection> {
-    page(
-        (key, state),
-        (state.any_ledger().ok_or(Rejection::NotFound)?, None),
-        query,
-        0,
+    let ledger = state.any_ledger().ok_or(Rejection::NotFound)?;
+
+    // Without a schedule, no period comes due, so the ledger alone says everything.
+    let listing = Listing {
+        key,
+        state,
+        ledger,
+        dates: None,
+        passed: 0..0,
+        unmarked_missed: Vec::new(),
+        now_ms: 0,
         detail,
-    )
+    };
+    listing.page(query)
 }
 
-fn page(
-    (key, state): (TaskKey, &TaskState),
-    (ledger, dates): (&PeriodLedger, Option<&Dates<'_>>),
-    query: &PeriodQuery,
+/// A task's periods at one moment, including those that its ledger does not record yet.
+struct Listing<'a> {
+    key: TaskKey,
+    state: &'a TaskState,
+    ledger: &'a PeriodLedger,
+    /// `None` for a task that is deleted or has lost its `period`.
+    dates: Option<&'a Dates<'a>>,
+    /// The periods whose due times have passed without opening them.
+    passed: Range<u32>,
+    /// The periods that count as missed although the ledger does not mark them yet, in ascending order.
+    unmarked_missed: Vec<u32>,
     now_ms: u64,
-    detail: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
-) -> Result<PeriodList, Rejection> {
-    let parse = |text: &String| {
-        let of_date = Unit::Day.parse(text).map(|day| ledger.unit.index(Day(day.into())));
-        of_date
-            .or_else(|_| ledger.unit.parse(text))
-            .map_err(|why| Rejection::Invalid(malformed(format!("`page_token` {why}"))))
-    };
-    let last = query.page_token.as_ref().map_or(Ok(u32::MAX), parse)?;
-    let passed = dates.map_or(0..0, |dates| dates.passed(ledger, state, now_ms));
-    // The periods that count as missed although the ledger does not mark them yet, in ascending order.
-    let unmarked: Vec<_> = dates
-        .iter()
-        .flat_map(|dates| dates.overlooked(ledger).chain(dates.cut_off(ledger, state, now_ms)))
-        .collect();
-    let state_of = |index: u32| {
-        Some(match (ledger.entries.get(&index), ledger.mark(index)) {
-            (Some(entry), _) if entry.is_missed() => PeriodState::Missed,
-            (Some(entry), _) if entry.failure().is_some() => PeriodState::Failed,
-            (Some(entry), _) => {
-                wait(ledger, state, entry, now_ms).map_or(PeriodState::Running, |_| PeriodState::Waiting)
+    /// Reads the stored details of a closed period.
+    detail: &'a dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
+}
+
+impl Listing<'_> {
+    /// The page of periods that `query` asks for, newest first.
+    fn page(&self, query: &PeriodQuery) -> Result<PeriodList, Rejection> {
+        let unit = self.ledger.unit;
+        let page_size = query.page_size.map_or(50, |size| size.0.try_into().unwrap_or(0));
+        let newest = match &query.page_token {
+            Some(token) => parse_page_token(unit, token)?,
+            None => u32::MAX,
+        };
+
+        let mut list = PeriodList::default();
+        list.first = unit.label(self.ledger.first);
+        list.open = (self.ledger.open().count() + self.unmarked_missed.len()) as u64;
+
+        for index in self.indexes().rev().filter(|index| *index <= newest) {
+            let Some(state) = self.state_of(index) else { continue };
+            if !query.state.is_empty() && !query.state.contains(&state) {
+                continue;
             }
-            (None, Mark::Opened) => PeriodState::Succeeded,
-            (None, Mark::Resolved) => PeriodState::Resolved,
-            (None, Mark::Unopened) if passed.contains(&index) && dates?.owes(ledger, index) => PeriodState::Waiting,
-            (None, Mark::Unopened) if unmarked.binary_search(&index).is_err() => return None,
-            (None, _) => PeriodState::Missed,
-        })
-    };
-    let all = ledger.entries.range(..ledger.first).map(|(index, _)| *index).chain(
-        ledger.first
-            ..ledger
-                .marked()
-                .end
-                .max(passed.end)
-                .max(unmarked.last().map_or(0, |last| last + 1)),
-    );
-    let all = all
-        .rev()
-        .filter(|index| *index <= last)
-        .filter_map(|index| Some((index, state_of(index)?)));
-    let mut wanted = all.filter(|(_, state)| query.state.is_empty() || query.state.contains(state));
-    let mut list = PeriodList::default();
-    for (index, own) in wanted
-        .by_ref()
-        .take(query.page_size.map_or(50, |size| size.0.try_into().unwrap_or(0)))
-    {
-        let shown = status(ledger, (key, state), (index, own), now_ms, detail);
-        list.periods.push(shown);
+
+            if list.periods.len() == page_size {
+                list.next_page_token = Some(unit.label(index));
+                break;
+            }
+            list.periods.push(self.status(index, state));
+        }
+
+        Ok(list)
     }
-    list.next_page_token = wanted.next().map(|(index, _)| ledger.unit.label(index));
-    (list.first, list.open) = (
-        ledger.unit.label(ledger.first),
-        (ledger.open().count() + unmarked.len()) as u64,
-    );
-    Ok(list)
+
+    /// The indexes that may have a period to list, in ascending order.
+    fn indexes(&self) -> impl DoubleEndedIterator<Item = u32> {
+        // A client can run a period from before the ledger's first one.
+        let ledger = self.ledger;
+        let before_first = ledger.entries.range(..ledger.first).map(|(index, _)| *index);
+
+        let missed_end = self.unmarked_missed.last().map_or(0, |last| last + 1);
+        let end = ledger.marked().end.max(self.passed.end).max(missed_end);
+        before_first.chain(ledger.first..end)
+    }
+
+    /// The state of the period `index`. `None` for a day off, and for a period that is not due yet.
+    fn state_of(&self, index: u32) -> Option<PeriodState> {
+        if let Some(entry) = self.ledger.entries.get(&index) {
+            return Some(self.state_of_entry(entry));
+        }
+
+        match self.ledger.mark(index) {
+            Mark::Opened => Some(PeriodState::Succeeded),
+            Mark::Resolved => Some(PeriodState::Resolved),
+            Mark::Missed => Some(PeriodState::Missed),
+            Mark::Unopened => {
+                if self.passed.contains(&index) && self.dates?.owes(self.ledger, index) {
+                    Some(PeriodState::Waiting)
+                } else if self.unmarked_missed.binary_search(&index).is_ok() {
+                    Some(PeriodState::Missed)
+                } else {
+                    None
+                }
+            }
+        }
+    }
+
+    fn state_of_entry(&self, entry: &Entry) -> PeriodState {
+        if entry.is_missed() {
+            PeriodState::Missed
+        } else if entry.failure().is_some() {
+            PeriodState::Failed
+        } else if wait(self.ledger, self.state, entry, self.now_ms).is_some() {
+            PeriodState::Waiting
+        } else {
+            PeriodState::Running
+        }
+    }
+
+    /// Describes the period `index` for the API.
+    fn status(&self, index: u32, period_state: PeriodState) -> PeriodStatus {
+        let mut status = PeriodStatus::new(self.ledger.unit.label(index), period_state);
+        if let Some(details) = self.details(index) {
+            let (start_ms, end_ms) = details.span_ms;
+            status.start = known_time(start_ms);
+            status.end = known_time(end_ms);
+            status.ended_at = known_time(details.at_ms);
+            status.fire_id = Some(details.run.fire(0, 0).id(self.key, 0).to_string());
+            status.note = details.note;
+        }
+
+        let Some(entry) = self.ledger.entries.get(&index) else {
+            // A waiting period without an entry has yet to be opened.
+            if period_state == PeriodState::Waiting {
+                let cause = if self.state.pause.is_some() {
+                    "pause"
+                } else {
+                    "due_time"
+                };
+                status.waits_for = Some(period_wait(cause, None));
+            }
+            return status;
+        };
+
+        if let Some(failure) = entry.failure() {
+            status.in_doubt = failure.is_in_doubt();
+            if period_state != PeriodState::Missed {
+                status.reason = Some(failure.reason.name().into());
+            }
+        }
+
+        if let Some(retrying) = self.state.retrying().find(|live| live.fire == entry.fire()) {
+            status.retry_at = known_time(retrying.at_ms());
+            status.in_doubt |= retrying.is_in_doubt();
+        }
+
+        status.waits_for = wait(self.ledger, self.state, entry, self.now_ms);
+        status
+    }
+
+    /// The run, times and note of the period `index`, if they are still known.
+    fn details(&self, index: u32) -> Option<ClosedPeriod> {
+        if let Some(entry) = self.ledger.entries.get(&index) {
+            return Some(ClosedPeriod {
+                run: entry.run,
+                span_ms: entry.span_ms,
+                at_ms: entry.failure().map_or(0, |failure| failure.at_ms),
+                note: entry.note.clone(),
+            });
+        }
+
+        // The rows of closed periods form a ring buffer, so this one may hold another period.
+        let stored = (self.detail)(&ClosedPeriod::row(self.key, index));
+        stored.filter(|closed| closed.run.index == index)
+    }
+}
+
+/// Reads a page token, which is a period's label or any date within the period.
+fn parse_page_token(unit: Unit, token: &str) -> Result<u32, Rejection> {
+    if let Ok(day) = Unit::Day.parse(token) {
+        return Ok(unit.index(Day(day.into())));
+    }
+    unit.parse(token)
+        .map_err(|error| Rejection::Invalid(malformed(format!("`page_token` {error}"))))
 }
 
 /// The label of each waiting period, oldest first, with what it waits for.
@@ -113,83 +233,65 @@ pub fn waits(state: &TaskState, now_ms: u64) -> impl Iterator<Item = (String, Pe
 
 /// The run of the period that was started by the client request with the key `request`, if the task still remembers it.
 pub fn started_by(state: &TaskState, request: u128) -> Option<FireKey> {
-    let (ledger, (_, index)) = (
-        state.ledger.as_ref()?,
-        state.tracking.manual_runs.iter().find(|(own, _)| *own == request)?,
-    );
-    let mut ended = state.outcomes.iter().map(|ended| ended.fire);
-    ledger
-        .entries
-        .get(index)
-        .map(Entry::fire)
-        .or_else(|| ended.rfind(|fire| fire.trigger.period().is_some_and(|run| run.index == *index)))
+    let ledger = state.ledger.as_ref()?;
+    let (_, index) = state.tracking.manual_runs.iter().find(|(key, _)| *key == request)?;
+    if let Some(entry) = ledger.entries.get(index) {
+        return Some(entry.fire());
+    }
+
+    let mut ended = state.outcomes.iter().map(|outcome| outcome.fire);
+    ended.rfind(|fire| fire.trigger.period().is_some_and(|run| run.index == *index))
 }
 
+/// The reason why the period of `entry` has not started. `None` if it is running or has failed.
 fn wait(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: u64) -> Option<PeriodWait> {
+    let has_started = |live: &LiveFire| live.attempts > 0 || (live.at_ms() <= now_ms && !state.must_stay(live));
     let live = state.live.iter().find(|live| live.fire == entry.fire());
-    if entry.failure().is_some()
-        || live.is_some_and(|live| live.attempts > 0 || (live.at_ms() <= now_ms && !state.must_stay(live)))
-    {
+    if entry.failure().is_some() || live.is_some_and(has_started) {
         return None;
     }
-    let earlier = ledger
-        .oldest_unclosed()
-        .filter(|oldest| ledger.in_order && *oldest < entry.run.index);
-    let (cause, task, period) = match (&entry.stage, earlier, ledger.doubt) {
-        _ if state.retired_ledger.is_some() => ("definition", None, None),
-        (Stage::Waiting(Parents::Unmet { task, unmet, .. }), ..) => {
-            ("parent", Some(task.clone()), unmet.period.clone())
-        }
-        (Stage::Waiting(Parents::Unasked), ..) => ("parent", None, None),
-        (_, Some(index), _) => ("earlier_period", None, Some(ledger.unit.label(index))),
-        (.., Some((index, _))) => ("job_in_doubt", None, Some(ledger.unit.label(index))),
-        _ if state.pause.is_some() && entry.run.by == StartedBy::Schedule => ("pause", None, None),
-        _ => (if entry.not_before_ms > now_ms { "end" } else { "turn" }, None, None),
+
+    if state.retired_ledger.is_some() {
+        return Some(period_wait("definition", None));
+    }
+
+    if let Stage::Waiting(Parents::Unmet { task, unmet, .. }) = &entry.stage {
+        let mut wait = period_wait("parent", unmet.period.clone());
+        wait.task = Some(task.clone());
+        return Some(wait);
+    }
+    if entry.stage == Stage::Waiting(Parents::Unasked) {
+        return Some(period_wait("parent", None));
+    }
+
+    if ledger.in_order
+        && let Some(oldest) = ledger.oldest_unclosed()
+        && oldest < entry.run.index
+    {
+        return Some(period_wait("earlier_period", Some(ledger.unit.label(oldest))));
+    }
+    if let Some((index, _)) = ledger.doubt {
+        return Some(period_wait("job_in_doubt", Some(ledger.unit.label(index))));
+    }
+
+    let cause = if state.pause.is_some() && entry.run.by == StartedBy::Schedule {
+        "pause"
+    } else if entry.not_before_ms > now_ms {
+        "end"
+    } else {
+        "turn"
     };
-    let mut wait = PeriodWait::default();
-    (wait.cause, wait.task, wait.period) = (cause.to_owned(), task, period);
-    Some(wait)
+    Some(period_wait(cause, None))
 }
 
-fn status(
-    ledger: &PeriodLedger,
-    (key, state): (TaskKey, &TaskState),
-    (index, own): (u32, PeriodState),
-    now_ms: u64,
-    detail: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
-) -> PeriodStatus {
-    let mut shown = PeriodStatus::new(ledger.unit.label(index), own);
-    let (entry, failure) = ledger.entries.get(&index).map(|entry| (entry, entry.failure())).unzip();
-    let (failure, time) = (failure.flatten(), |at_ms| {
-        (at_ms != 0).then(|| Timestamp::from_millis(at_ms))
-    });
-    let known = entry.map(|entry| ClosedPeriod {
-        run: entry.run,
-        span_ms: entry.span_ms,
-        at_ms: failure.map_or(0, |failure| failure.at_ms),
-        note: entry.note.clone(),
-    });
-    if let Some(known) = known
-        .or_else(|| detail(&ClosedPeriod::row(key, index)))
-        .filter(|known| known.run.index == index)
-    {
-        (shown.start, shown.end, shown.ended_at) = (time(known.span_ms.0), time(known.span_ms.1), time(known.at_ms));
-        (shown.fire_id, shown.note) = (Some(known.run.fire(0, 0).id(key, 0).to_string()), known.note);
-    }
-    shown.reason = failure
-        .filter(|_| own != PeriodState::Missed)
-        .map(|failure| failure.reason.name().into());
-    shown.in_doubt = failure.is_some_and(|failure| failure.is_in_doubt());
-    let retrying = state.retrying().find(|live| Some(live.fire) == entry.map(Entry::fire));
-    shown.retry_at = retrying.and_then(|live| time(live.at_ms()));
-    shown.in_doubt |= retrying.is_some_and(LiveFire::is_in_doubt);
-    shown.waits_for = entry.and_then(|entry| wait(ledger, state, entry, now_ms));
-    if own == PeriodState::Waiting && entry.is_none() {
-        state
-            .pause
-            .as_ref()
-            .map_or("due_time", |_| "pause")
-            .clone_into(&mut shown.waits_for.get_or_insert_default().cause);
-    }
-    shown
+fn period_wait(cause: &str, awaited_period: Option<String>) -> PeriodWait {
+    let mut wait = PeriodWait::default();
+    wait.cause = cause.into();
+    wait.period = awaited_period;
+    wait
+}
+
+/// Converts a time of the ledger, in which 0 means unknown.
+fn known_time(at_ms: u64) -> Option<Timestamp> {
+    (at_ms != 0).then(|| Timestamp::from_millis(at_ms))
 }

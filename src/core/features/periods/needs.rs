@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use crate::features::periods::dates::Dates;
-use crate::features::periods::due::op;
-use crate::features::periods::ledger::{Mark, Parents, Stage, Unmet};
+use crate::features::periods::due::maintenance_op;
+use crate::features::periods::ledger::{Entry, Mark, Parents, Stage, Unmet};
+use crate::op::Op;
 use crate::op::period::Change;
-use crate::op::{Op, Stamp};
 use crate::task::{Task, TaskState};
 use xcron_schedule::{Day, steps};
 use xcron_types::id::{Namespace, TaskId, TaskKey};
@@ -31,28 +31,37 @@ pub struct Question {
 pub type ParentAnswers = BTreeMap<Question, Option<Unmet>>;
 
 impl Question {
+    /// Finds the parent's oldest period in the range that is not closed. `None` means that the child may start.
     pub fn answer(&self, parent: Option<(&Task, &TaskState)>) -> Option<Unmet> {
-        let Some((ledger, dates)) = parent.and_then(|(task, state)| state.ledger.as_deref().zip(Dates::of(task)))
-        else {
+        // A parent that is missing or has no `period` blocks its children.
+        let Some((task, state)) = parent else {
             return Some(Unmet::default());
         };
-        let mut shared = ledger.unit.index(self.from).max(ledger.first)..=ledger.unit.index(Day(self.to.0 - 1));
-        let end = parent
-            .and_then(|(_, state)| dates.owed_before(ledger, state))
-            .unwrap_or(u32::MAX);
-        let index = shared.find(|index| {
-            !ledger.is_closed(*index)
-                && (ledger.mark(*index) != Mark::Unopened || *index < end && dates.owes(ledger, *index))
+        let Some((ledger, dates)) = state.ledger.as_deref().zip(Dates::of(task)) else {
+            return Some(Unmet::default());
+        };
+
+        let first = ledger.unit.index(self.from).max(ledger.first);
+        let last = ledger.unit.index(Day(self.to.0 - 1));
+        let schedule_end = dates.owed_before(ledger, state).unwrap_or(u32::MAX);
+        let blocking = (first..=last).find(|index| match ledger.mark(*index) {
+            Mark::Unopened => *index < schedule_end && dates.owes(ledger, *index),
+            _ => !ledger.is_closed(*index),
         })?;
-        let scheduled_ms = steps::quickly(|| dates.due_of(index)).flatten();
-        let created_ms = parent.map_or(0, |(task, _)| task.created_ms);
-        let due_ms = ledger.entries.get(&index).map(|entry| {
-            let first_ms = entry.first_due_ms(scheduled_ms.filter(|due_ms| *due_ms >= created_ms));
-            first_ms.max(entry.not_before_ms)
-        });
+
+        let scheduled_ms = steps::quickly(|| dates.due_of(blocking)).flatten();
+        let due_ms = match ledger.entries.get(&blocking) {
+            Some(entry) => {
+                // A due time from before the parent existed does not make the parent late.
+                let scheduled_ms = scheduled_ms.filter(|due_ms| *due_ms >= task.created_ms);
+                entry.first_due_ms(scheduled_ms).max(entry.not_before_ms)
+            }
+            None => scheduled_ms.unwrap_or(0),
+        };
+
         Some(Unmet {
-            period: Some(ledger.unit.label(index)),
-            due_ms: due_ms.or(scheduled_ms).unwrap_or(0),
+            period: Some(ledger.unit.label(blocking)),
+            due_ms,
         })
     }
 }
@@ -70,87 +79,103 @@ pub struct Judged {
     pub alert_ms: Option<u64>,
 }
 
+/// Checks each waiting period of a child task against its parents' `answers`.
 pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u64) -> Judged {
-    let (mut judged, mut changed) = (Judged::default(), Vec::new());
+    let mut judged = Judged::default();
     let Some((ledger, rule)) = state.ledger.as_deref().zip(task.definition.period.as_deref()) else {
         return judged;
     };
-    let parents: Vec<_> = rule
+    let parents: Vec<(&str, TaskKey)> = rule
         .needs
         .iter()
-        .filter_map(|name| Some((name, sibling(&task.id, name)?.key())))
+        .filter_map(|name| Some((name.as_str(), sibling(&task.id, name)?.key())))
         .collect();
+
+    let mut updates = Vec::new();
     for entry in ledger.unmet() {
-        let (mut first, to) = (
-            None::<(u64, &String, &Unmet)>,
-            ledger.unit.first_day(entry.run.index + 1),
-        );
-        for &(name, parent) in &parents {
-            let question = Question {
-                parent,
-                from: entry.from,
-                to,
+        let end = ledger.unit.first_day(entry.run.index + 1);
+        let status = match judged.find_blocker(&parents, entry.from, end, answers) {
+            Some((parent, unmet)) => judged.wait_for(entry, parent, unmet, rule.alert_after_ms, now_ms),
+            None => Parents::Met,
+        };
+
+        let is_stored = matches!(&entry.stage, Stage::Waiting(stored) if *stored == status);
+        if !is_stored {
+            updates.push((entry.run.index, status));
+        }
+    }
+
+    // A parent that has not responded yet may still block a period, so store nothing until all have.
+    if !updates.is_empty() && judged.unanswered.is_empty() {
+        judged.op = Some(maintenance_op(task, ledger, now_ms, Change::Parents(updates)));
+    }
+    judged
+}
+
+impl Judged {
+    /// Of the parents that have not closed the dates `from..to`, returns the one whose period was due first. Also
+    /// records which questions are unanswered, and which block the dates.
+    fn find_blocker<'a>(
+        &mut self,
+        parents: &[(&'a str, TaskKey)],
+        from: Day,
+        to: Day,
+        answers: &'a ParentAnswers,
+    ) -> Option<(&'a str, &'a Unmet)> {
+        let mut blocker: Option<(&str, &Unmet)> = None;
+
+        for &(name, parent) in parents {
+            let question = Question { parent, from, to };
+            let Some(answer) = answers.get(&question) else {
+                self.unanswered.insert(question);
+                continue;
             };
-            match answers.get(&question) {
-                None => drop(judged.unanswered.insert(question)),
-                Some(None) => {}
-                Some(Some(unmet)) => {
-                    judged.blocked_by.insert(question);
-                    first = first
-                        .filter(|(due_ms, ..)| *due_ms <= unmet.due_ms)
-                        .or(Some((unmet.due_ms, name, unmet)));
-                }
+            let Some(unmet) = answer else { continue };
+
+            self.blocked_by.insert(question);
+            if blocker.is_none_or(|(_, earliest)| unmet.due_ms < earliest.due_ms) {
+                blocker = Some((name, unmet));
             }
         }
-        let now = first.map_or(Parents::Met, |(due_ms, task, unmet)| {
-            // An edit can give the parent's period a later due time, which must not make an overdue child look healthy.
-            if let Stage::Waiting(
-                old @ Parents::Unmet {
-                    task: parent,
-                    unmet: awaited,
-                    is_overdue: true,
-                },
-            ) = &entry.stage
-                && (parent, &awaited.period) == (task, &unmet.period)
-            {
-                return old.clone();
-            }
-            let alert_ms = due_ms.max(entry.due_ms).max(entry.not_before_ms) + rule.alert_after_ms;
-            judged.alert_ms = judged
-                .alert_ms
-                .into_iter()
-                .chain((alert_ms > now_ms).then_some(alert_ms))
-                .min();
-            Parents::Unmet {
-                task: task.clone(),
-                unmet: unmet.clone(),
-                is_overdue: alert_ms <= now_ms,
-            }
-        });
-        changed.extend((entry.stage != Stage::Waiting(now.clone())).then_some((entry.run.index, now)));
+
+        blocker
     }
-    let is_news = !changed.is_empty() && judged.unanswered.is_empty();
-    judged.op = is_news.then(|| {
-        op(
-            task,
-            ledger,
-            Stamp {
-                request: 0,
-                at_ms: now_ms,
-            },
-            Change::Parents(changed),
-        )
-    });
-    judged
+
+    /// Returns the status of a period that `parent` blocks, and records when that wait will become overdue.
+    fn wait_for(&mut self, entry: &Entry, parent: &str, unmet: &Unmet, alert_after_ms: u64, now_ms: u64) -> Parents {
+        // An edit can give the parent's period a later due time, which must not make an overdue child look healthy.
+        if let Stage::Waiting(stored) = &entry.stage
+            && let Parents::Unmet {
+                task,
+                unmet: awaited,
+                is_overdue: true,
+            } = stored
+            && task == parent
+            && awaited.period == unmet.period
+        {
+            return stored.clone();
+        }
+
+        let waiting_since_ms = unmet.due_ms.max(entry.due_ms).max(entry.not_before_ms);
+        let alert_ms = waiting_since_ms + alert_after_ms;
+        let is_overdue = alert_ms <= now_ms;
+        if !is_overdue && self.alert_ms.is_none_or(|earliest_ms| alert_ms < earliest_ms) {
+            self.alert_ms = Some(alert_ms);
+        }
+
+        Parents::Unmet {
+            task: parent.to_owned(),
+            unmet: unmet.clone(),
+            is_overdue,
+        }
+    }
 }
 
 /// The full id of the parent task `name`, which is always in the child's namespace. `None` if `name` is not a valid id.
 pub fn sibling(child: &TaskId, name: &str) -> Option<TaskId> {
-    Some(
-        TaskId::parse(name)
-            .ok()?
-            .within(&Namespace::parse(child.namespace()).ok()?),
-    )
+    let id = TaskId::parse(name).ok()?;
+    let namespace = Namespace::parse(child.namespace()).ok()?;
+    Some(id.within(&namespace))
 }
 
 /// Walks through the tasks that a task depends on through `needs`, directly or indirectly, so that a definition with an
@@ -184,24 +209,25 @@ impl Ancestors {
     pub fn found(&mut self, parents: Option<Vec<String>>) -> Result<(), String> {
         let path = self.paths.pop_front().unwrap_or_default();
         if path.last() == Some(&self.child) {
-            return Err(format!(
-                "`needs.tasks` makes a cycle: {} needs {}",
-                self.child,
-                path.join(", which needs ")
-            ));
+            let chain = path.join(", which needs ");
+            return Err(format!("`needs.tasks` makes a cycle: {} needs {chain}", self.child));
         }
-        if let ([parent], None) = (&path[..], &parents) {
-            return Err(format!(
-                "`needs.tasks`: this namespace has no task {parent:?} with `period`; create that first"
-            ));
-        }
-        for parent in parents
-            .into_iter()
-            .flatten()
-            .filter(|parent| self.seen.insert(parent.clone()))
+
+        if parents.is_none()
+            && let [direct_parent] = &path[..]
         {
-            self.paths.push_back([&path[..], &[parent]].concat());
+            return Err(format!(
+                "`needs.tasks`: this namespace has no task {direct_parent:?} with `period`; create that first"
+            ));
         }
+
+        for parent in parents.unwrap_or_default() {
+            let is_new = self.seen.insert(parent.clone());
+            if is_new {
+                self.paths.push_back([&path[..], &[parent]].concat());
+            }
+        }
+
         if self.seen.len() > ANCESTORS_MAX {
             return Err(format!("`needs.tasks` leads to more than {ANCESTORS_MAX} tasks"));
         }

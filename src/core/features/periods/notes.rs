@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::features::periods::ledger::Mark;
+use crate::features::periods::ledger::{Mark, PeriodLedger};
 use crate::task::{Definition, TaskView};
 use crate::template::{uses_due_date, uses_last_success};
 use xcron_schedule::period::Unit;
@@ -41,21 +41,31 @@ pub fn clock_of(task: &Definition) -> Option<LocalClock> {
     LocalClock::new(task.timezone().unwrap_or("UTC")).ok()
 }
 
+/// Warns if the task's calendar can make it repeat or drop a date that it formats from `{{due}}`.
 pub(crate) fn of_definition(task: &Definition, language: Language) -> Option<String> {
-    let choice = task.bounds.calendar.as_ref().filter(|_| renders_date(task))?.choice;
-    let has = |wanted: fn(&Shift) -> bool| uses_due_date(&task.callback, |shifts| shifts.iter().any(wanted));
-    let is_daily = task
-        .schedule
-        .lines()
-        .all(|(line, _)| line.trim_end().ends_with(['*', '?']));
-    let note = match choice {
+    let calendar = task.bounds.calendar.as_ref()?;
+    if !renders_date(task) {
+        return None;
+    }
+
+    let note = match calendar.choice {
         DayChoice::Next | DayChoice::Previous => language.t("A run that the calendar moves renders `due` from its new day, so a date or a month can be repeated or dropped. With `period`, each runs exactly once."),
-        DayChoice::Same if has(|shift| matches!(shift, Shift::Days(_))) || (!is_daily && has(|shift| matches!(shift, Shift::BusinessDays(_)))) => {
-            language.t("The task does not run on every day that its offset from `due` counts, so a date can be dropped. With `period`, each runs exactly once.")
-        }
+        DayChoice::Same if offset_counts_idle_days(task) => language.t("The task does not run on every day that its offset from `due` counts, so a date can be dropped. With `period`, each runs exactly once."),
         _ => return None,
     };
     Some(note.into())
+}
+
+/// Whether an offset from `{{due}}` counts days on which a task that runs only on business days is idle.
+fn offset_counts_idle_days(task: &Definition) -> bool {
+    let has_shift = |wanted: fn(&Shift) -> bool| uses_due_date(&task.callback, |shifts| shifts.iter().any(wanted));
+    if has_shift(|shift| matches!(shift, Shift::Days(_))) {
+        return true;
+    }
+
+    let mut lines = task.schedule.lines();
+    let is_daily = lines.all(|(line, _)| line.trim_end().ends_with(['*', '?']));
+    !is_daily && has_shift(|shift| matches!(shift, Shift::BusinessDays(_)))
 }
 
 pub fn of_backfill(task: &Definition) -> Option<String> {
@@ -75,43 +85,71 @@ pub fn of_calendar(
     new: &BusinessDays,
     now_ms: u64,
 ) -> Vec<String> {
-    let note = |days: Vec<Day>, what: &str| {
-        let labels: Vec<_> = days.iter().map(Day::to_string).collect();
-        (!days.is_empty()).then(|| format!("Task {}, {}: {what}", task.id.id(), named(&labels)))
-    };
-    let differs = |day: &Day| old.has(*day) != new.has(*day);
-    if let Some(ledger) = state.ledger.as_ref().filter(|ledger| ledger.unit == Unit::BusinessDay) {
-        let today = clock_of(&task.definition).map_or(0, |clock| ledger.unit.index(clock.day(now_ms)));
-        let mut by_effect = BTreeMap::<String, Vec<Day>>::new();
-        for index in (ledger.first..ledger.next.max(today)).filter(|index| differs(&Day((*index).into()))) {
+    let today = clock_of(&task.definition).map(|clock| clock.day(now_ms));
+    let is_changed = |day: Day| old.has(day) != new.has(day);
+    let mut dates_by_effect = BTreeMap::<String, Vec<String>>::new();
+
+    if let Some(ledger) = &state.ledger
+        && ledger.unit == Unit::BusinessDay
+    {
+        let today_index = today.map_or(0, |today| ledger.unit.index(today));
+        for index in ledger.first..ledger.next.max(today_index) {
             let day = Day(index.into());
-            let effect = match (new.has(day), ledger.mark(index)) {
-        (true, Mark::Unopened) if !new.workdays.contains(&day) => "this was a day off when it passed, so it is not owed. To run it anyway, use 'xcron task run --period'.".to_owned(),
-        (true, Mark::Unopened | Mark::Missed) if index < ledger.next => {
-            let covering = ledger.covering(index).filter(|_| ledger.mark(index) == Mark::Unopened);
-            let covered = covering.map(|later| format!(" Period {} has already covered its hours.", ledger.unit.label(later)));
-            format!("its due time has passed, so the period is missed until you run or resolve it.{}", covered.unwrap_or_default())
+            if is_changed(day)
+                && let Some(effect) = effect_on_period(ledger, index, new)
+            {
+                dates_by_effect.entry(effect).or_default().push(day.to_string());
+            }
         }
-        (true, _) | (false, Mark::Unopened) => continue,
-        (false, _) => "the period has been opened, and stays although it is a day off.".to_owned(),
-    };
-            by_effect.entry(effect).or_default().push(day);
+    } else if let Some(today) = today
+        && renders_date(&task.definition)
+        && state.dues_past > 0
+    {
+        let recent = (today.0 - RECENT_DAYS..=today.0).map(Day);
+        for day in recent.filter(|day| is_changed(*day)) {
+            let effect = format!(
+                "this day has begun, so the task may repeat or drop a date that it renders from `due`. {ADVICE}"
+            );
+            dates_by_effect.entry(effect).or_default().push(day.to_string());
         }
-        return by_effect
-            .into_iter()
-            .filter_map(|(effect, days)| note(days, &effect))
-            .collect();
     }
-    let today = clock_of(&task.definition)
-        .filter(|_| renders_date(&task.definition) && state.dues_past > 0)
-        .map(|clock| clock.day(now_ms).0);
-    let recent = today
-        .into_iter()
-        .flat_map(|today| today - RECENT_DAYS..=today)
-        .map(Day)
-        .filter(differs);
-    Vec::from_iter(note(
-        recent.collect(),
-        &format!("this day has begun, so the task may repeat or drop a date that it renders from `due`. {ADVICE}"),
-    ))
+
+    dates_by_effect
+        .iter()
+        .map(|(effect, dates)| format!("Task {}, {}: {effect}", task.id.id(), named(dates)))
+        .collect()
+}
+
+/// Describes the effect on the past period `index`, which the calendar `new` turns into a business day or a day off.
+/// `None` if the user has nothing to consider.
+fn effect_on_period(ledger: &PeriodLedger, index: u32, new: &BusinessDays) -> Option<String> {
+    let day = Day(index.into());
+    let mark = ledger.mark(index);
+
+    if !new.has(day) {
+        return match mark {
+            Mark::Unopened => None,
+            _ => Some("the period has been opened, and stays although it is a day off.".to_owned()),
+        };
+    }
+
+    if mark == Mark::Unopened && !new.workdays.contains(&day) {
+        let effect =
+            "this was a day off when it passed, so it is not owed. To run it anyway, use 'xcron task run --period'.";
+        return Some(effect.to_owned());
+    }
+
+    let is_missed = matches!(mark, Mark::Unopened | Mark::Missed) && index < ledger.next;
+    if !is_missed {
+        return None;
+    }
+
+    let effect = "its due time has passed, so the period is missed until you run or resolve it.";
+    match ledger.covering(index) {
+        Some(later) if mark == Mark::Unopened => {
+            let label = ledger.unit.label(later);
+            Some(format!("{effect} Period {label} has already covered its hours."))
+        }
+        _ => Some(effect.to_owned()),
+    }
 }

@@ -2,7 +2,7 @@
 
 use crate::features::overdue::item::{Cause, Owed};
 use crate::features::periods::dates::Dates;
-use crate::features::periods::ledger::{Entry, Mark, Parents, PeriodLedger, Stage, unsent};
+use crate::features::periods::ledger::{Entry, Parents, PeriodLedger, Stage, unsent};
 use crate::reason::Reason;
 use crate::task::{Outcome, StartedBy, Task, TaskState};
 
@@ -13,102 +13,142 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
         return Vec::new();
     };
     let dates = task.and_then(Dates::of);
-    let created_ms = task.map_or(0, |task| task.created_ms);
-    // A period from before the task's creation counts as due only from the due time that creates its run. Comparing
-    // period indexes first saves one schedule search per period in a long catch-up.
-    let at_creation = dates.as_ref().map_or(0, |dates| dates.period_at(created_ms));
-    let scheduled_ms = |index: u32| {
-        dates
-            .as_ref()
-            .filter(|_| index + 1 >= at_creation)?
-            .due_of(index)
-            .filter(|due_ms| *due_ms >= created_ms)
+    let due_times = DueTimes::new(dates.as_ref(), task.map_or(0, |task| task.created_ms));
+
+    let mut owed = match &dates {
+        Some(dates) if !ledger.is_imported => unopened(dates, ledger, state, &due_times, now_ms),
+        _ => Vec::new(),
     };
-    let mut owed = Vec::new();
-    if let Some(dates) = dates.as_ref().filter(|_| !ledger.is_imported) {
-        owed = unopened(dates, (ledger, state), &scheduled_ms, (created_ms, now_ms));
-    }
-    let blocker = blocker(ledger, state);
-    let has_parents = dates.as_ref().is_some_and(|dates| !dates.rule.needs.is_empty());
-    for entry in ledger.entries.values() {
-        let due_ms = entry.first_due_ms(scheduled_ms(entry.run.index)) + state.delay_ms;
-        let cause = match (cause_of(entry, state), &blocker) {
-            (Cause::Queued, Some((index, cause))) if *index != entry.run.index => cause.clone(),
-            (own, _) => own,
-        };
-        // Time spent waiting for parent tasks does not count towards the default overdue deadline. The run is queued
-        // once the parents are done, so its due time is the end of that wait.
-        let has_waited = has_parents && entry.run.by == StartedBy::Schedule && entry.failure().is_none();
-        owed.push(Owed {
-            excused_until_ms: if has_waited { entry.fire().due_ms } else { 0 },
-            ..Owed::new(entry.fire(), due_ms.max(entry.not_before_ms), cause)
-        });
-    }
-    owed.extend(ledger.missed().map(|index| {
+    add_opened(&mut owed, ledger, state, &due_times);
+
+    for index in ledger.missed() {
         let missed = unsent(ledger.first_round(index), Reason::Missed, ledger.missed_ms);
-        Owed::new(
-            missed.fire,
-            ledger.missed_ms.min(scheduled_ms(index).unwrap_or(u64::MAX)),
-            Cause::Failed(missed),
-        )
-    }));
+        let due_ms = due_times.of(index).unwrap_or(u64::MAX).min(ledger.missed_ms);
+        owed.push(Owed::new(missed.fire, due_ms, Cause::Failed(missed)));
+    }
+
+    // A retired ledger starts nothing, which outweighs any other cause.
     if task.is_none() || state.ledger.is_none() {
         for item in &mut owed {
-            item.cause = Cause::Retired(if let Cause::Failed(outcome) = item.cause {
-                Some(outcome)
-            } else {
-                None
-            });
+            item.cause = match item.cause {
+                Cause::Failed(outcome) => Cause::Retired(Some(outcome)),
+                _ => Cause::Retired(None),
+            };
         }
     }
+
     owed.sort_by_key(|item| item.fire.trigger);
     owed
+}
+
+/// Looks up when a task's schedule made each period due.
+struct DueTimes<'a> {
+    dates: Option<&'a Dates<'a>>,
+    created_ms: u64,
+    period_at_creation: u32,
+}
+
+impl<'a> DueTimes<'a> {
+    fn new(dates: Option<&'a Dates<'a>>, created_ms: u64) -> Self {
+        Self {
+            dates,
+            created_ms,
+            period_at_creation: dates.map_or(0, |dates| dates.period_at(created_ms)),
+        }
+    }
+
+    /// The scheduled due time of the period `index`. `None` if that precedes the task's creation, because such a
+    /// period counts as due only from the due time that creates its run.
+    fn of(&self, index: u32) -> Option<u64> {
+        // Comparing period indexes first saves one schedule search per period in a long catch-up.
+        if index + 1 < self.period_at_creation {
+            return None;
+        }
+        self.dates?.due_of(index).filter(|due_ms| *due_ms >= self.created_ms)
+    }
+}
+
+/// Appends the periods that are waiting, running or failed to `owed`.
+fn add_opened(owed: &mut Vec<Owed>, ledger: &PeriodLedger, state: &TaskState, due_times: &DueTimes<'_>) {
+    let blocker = blocker(ledger, state);
+    let has_parents = due_times.dates.is_some_and(|dates| !dates.rule.needs.is_empty());
+
+    for entry in ledger.entries.values() {
+        let due_ms = entry.first_due_ms(due_times.of(entry.run.index)) + state.delay_ms;
+
+        // A period that is merely queued reports the period that holds it up.
+        let cause = match (cause_of(entry, state), &blocker) {
+            (Cause::Queued, Some((index, blocking_cause))) if *index != entry.run.index => blocking_cause.clone(),
+            (own_cause, _) => own_cause,
+        };
+        let mut item = Owed::new(entry.fire(), due_ms.max(entry.not_before_ms), cause);
+
+        // Time spent waiting for parent tasks does not count towards the default overdue deadline. The run is queued
+        // once the parents are done, so its due time is the end of that wait.
+        if has_parents && entry.run.by == StartedBy::Schedule && entry.failure().is_none() {
+            item.excused_until_ms = entry.fire().due_ms;
+        }
+        owed.push(item);
+    }
 }
 
 /// The periods that should have run by now, although no run has been created for them.
 fn unopened(
     dates: &Dates<'_>,
-    (ledger, state): (&PeriodLedger, &TaskState),
-    scheduled_ms: &dyn Fn(u32) -> Option<u64>,
-    (created_ms, now_ms): (u64, u64),
+    ledger: &PeriodLedger,
+    state: &TaskState,
+    due_times: &DueTimes<'_>,
+    now_ms: u64,
 ) -> Vec<Owed> {
     let mut owed = Vec::new();
-    owed.extend(dates.overlooked(ledger).map(|index| {
+    for index in dates.overlooked(ledger) {
         let missed = unsent(ledger.first_round(index), Reason::Missed, now_ms);
-        Owed::new(missed.fire, dates.end_ms(index), late_workday(missed))
-    }));
+        owed.push(Owed::new(missed.fire, dates.end_ms(index), late_workday(missed)));
+    }
+
     let passed = dates.passed(ledger, state, now_ms);
-    let is_new = !passed.is_empty() && ledger.next == ledger.first && ledger.reserved_ms == 0;
-    let first_due_ms = dates
-        .timetable
-        .as_ref()
-        .filter(|_| is_new)
-        .and_then(|table| table.next_after(created_ms));
-    for index in passed.filter(|index| dates.owes(ledger, *index) && ledger.mark(*index) == Mark::Unopened) {
-        let due_ms = scheduled_ms(index)
+    if passed.is_empty() {
+        return owed;
+    }
+
+    // A new task owes the periods from before its creation only since its first due time.
+    let is_new_task = ledger.next == ledger.first && ledger.reserved_ms == 0;
+    let first_due_ms = match &dates.timetable {
+        Some(timetable) if is_new_task => timetable.next_after(due_times.created_ms),
+        _ => None,
+    };
+
+    // If a client has postponed the due time, the wait is deliberate and is excused until then.
+    let is_moved = state.is_touched && state.moved_from_ms != 0;
+    let excused_until_ms = if is_moved { state.next_due_ms.unwrap_or(0) } else { 0 };
+
+    for index in passed.filter(|index| dates.needs_opening(ledger, *index)) {
+        let due_ms = due_times
+            .of(index)
             .or(first_due_ms)
             .or_else(|| dates.due_of(index))
             .unwrap_or_else(|| dates.end_ms(index));
-        let cause = match state.next_due_ms {
-            _ if state.pause.is_some() => Cause::Paused,
-            Some(next_ms) if next_ms <= now_ms => Cause::Queued,
-            _ => Cause::NotStarted,
-        };
         let not_before_ms = if dates.rule.lag == 0 { 0 } else { dates.end_ms(index) };
+
         owed.push(Owed {
-            // If a client has postponed the due time, the wait is deliberate and is excused until then.
-            excused_until_ms: state
-                .next_due_ms
-                .filter(|_| state.is_touched && state.moved_from_ms != 0)
-                .unwrap_or(0),
-            ..Owed::new(
-                ledger.first_round(index).fire(due_ms, 0),
-                not_before_ms.max(due_ms + state.delay_ms),
-                cause,
-            )
+            fire: ledger.first_round(index).fire(due_ms, 0),
+            due_ms: not_before_ms.max(due_ms + state.delay_ms),
+            excused_until_ms,
+            cause: cause_of_unopened(state, now_ms),
         });
     }
+
     owed
+}
+
+fn cause_of_unopened(state: &TaskState, now_ms: u64) -> Cause {
+    if state.pause.is_some() {
+        Cause::Paused
+    } else if state.next_due_ms.is_some_and(|next_ms| next_ms <= now_ms) {
+        Cause::Queued
+    } else {
+        Cause::NotStarted
+    }
 }
 
 /// Returns the overdue cause for a past day off that a calendar change has turned into a workday. The date is shown as
@@ -138,8 +178,12 @@ fn cause_of(entry: &Entry, state: &TaskState) -> Cause {
 /// Returns the index of a stuck period that blocks all others, and the cause to report for the blocked periods. `None`
 /// if no period blocks others, or the blocking one is queued or running.
 fn blocker(ledger: &PeriodLedger, state: &TaskState) -> Option<(u32, Cause)> {
-    let in_doubt = ledger.doubt.map(|(index, _)| index);
-    let index = in_doubt.or_else(|| ledger.oldest_unclosed().filter(|_| ledger.in_order))?;
+    let index = match ledger.doubt {
+        Some((index, _)) => index,
+        None if ledger.in_order => ledger.oldest_unclosed()?,
+        None => return None,
+    };
+
     match ledger.entries.get(&index).map(|entry| cause_of(entry, state)) {
         Some(Cause::Queued | Cause::Running) => None,
         Some(parent @ Cause::Parent { .. }) => Some((index, parent)),

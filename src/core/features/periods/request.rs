@@ -38,55 +38,57 @@ pub(crate) fn decide(
     stamp: Stamp,
     unrecorded_to_ms: u64,
 ) -> Result<Option<Op<'static>>, Rejection> {
-    let asked = RequestContext {
+    let key = task.id.key();
+    let context = RequestContext {
         unrecorded_to_ms,
         ..RequestContext::new(task, state, stamp.at_ms)?
     };
-    let ledger = asked.ledger;
-    let retrying = asked.retrying(intent, task.id.key());
-    if let Some(live) = retrying.filter(|_| !matches!(intent, Intent::Resolve(..))) {
-        return retry_now(task.id.key(), state, live, stamp).map(Some);
+
+    // A period that is waiting for a retry needs no new run: its next attempt is brought forward.
+    let retrying = context.retrying(intent, key);
+    if let Some(live) = retrying
+        && !matches!(intent, Intent::Resolve(..))
+    {
+        return retry_now(key, state, live, stamp).map(Some);
     }
-    let index_of = |id: &FireId| {
-        if ledger.overdue().any(|waiting| waiting.run().id(task.id.key()) == *id) {
-            return Err(Rejection::PeriodConflict(
-                "the period is waiting for a parent: retry or resolve that, and it starts by itself".to_owned(),
-            ));
-        }
-        let failed = ledger.open().find(|failed| failed.run().id(task.id.key()) == *id);
-        failed
-            .map(|failed| failed.fire)
-            .or(retrying.map(|live| live.fire))
-            .and_then(|fire| fire.trigger.period())
-            .map(|run| run.index)
-            .ok_or(Rejection::NotFailed)
-    };
+
     let change = match intent {
-        Intent::RunPeriod(run) => Change::Start(vec![asked.run(run)?]),
-        Intent::Redrive(id) => Change::Start(vec![asked.entry(index_of(id)?, StartedBy::Redrive)]),
-        Intent::Backfill { from_ms, to_ms } => Change::Start(
-            asked
-                .backfill(*from_ms..*to_ms)
-                .map(|index| asked.entry(index, StartedBy::Backfill))
-                .collect(),
-        ),
-        Intent::Resolve(id, note) => asked.resolve(index_of(id)?, note)?,
-        Intent::ResolvePeriod(label, note) => asked.resolve(asked.parse(label)?, note)?,
-        _ => Change::Start(vec![asked.run(&RunPeriod::default())?]),
+        Intent::RunPeriod(request) => Change::Start(vec![context.run(request)?]),
+        Intent::Redrive(id) => {
+            let index = context.failed_period(key, id, retrying)?;
+            Change::Start(vec![context.entry(index, StartedBy::Redrive)])
+        }
+        Intent::Backfill { from_ms, to_ms } => {
+            let periods = context.backfill(*from_ms..*to_ms);
+            Change::Start(periods.map(|index| context.entry(index, StartedBy::Backfill)).collect())
+        }
+        Intent::Resolve(id, note) => context.resolve(context.failed_period(key, id, retrying)?, note)?,
+        Intent::ResolvePeriod(label, note) => context.resolve(context.parse(label)?, note)?,
+        _ => Change::Start(vec![context.run(&RunPeriod::default())?]),
     };
+
     if let Change::Start(entries) = &change {
-        let new = entries
-            .iter()
-            .filter(|entry| !ledger.entries.contains_key(&entry.run.index));
-        if ledger.entries.len() + new.count() > PERIODS_UNFINISHED_MAX {
-            return Err(Rejection::PeriodConflict(format!(
-                "a task has at most {PERIODS_UNFINISHED_MAX} periods that are waiting, running or failed: start fewer"
-            )));
-        } else if entries.is_empty() {
+        check_room(context.ledger, entries)?;
+        if entries.is_empty() {
             return Ok(None);
         }
     }
-    Ok(Some(op(task, ledger, stamp, change)))
+    Ok(Some(op(task, context.ledger, stamp, change)))
+}
+
+/// Fails if starting `entries` would give the task too many unfinished periods.
+fn check_room(ledger: &PeriodLedger, entries: &[Entry]) -> Result<(), Rejection> {
+    let new_count = entries
+        .iter()
+        .filter(|entry| !ledger.entries.contains_key(&entry.run.index))
+        .count();
+
+    if ledger.entries.len() + new_count > PERIODS_UNFINISHED_MAX {
+        return Err(Rejection::PeriodConflict(format!(
+            "a task has at most {PERIODS_UNFINISHED_MAX} periods that are waiting, running or failed: start fewer"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the operation that makes a waiting retry due now, for any task with or without `period`. Fails if a pause
@@ -107,11 +109,9 @@ pub(crate) fn retry_now(
 
 /// The labels of the periods that a backfill would run.
 pub fn to_backfill(task: &Task, state: &TaskState, span_ms: Range<u64>) -> Result<Vec<String>, Rejection> {
-    let asked = RequestContext::new(task, state, 0)?;
-    Ok(asked
-        .backfill(span_ms)
-        .map(|index| asked.ledger.unit.label(index))
-        .collect())
+    let context = RequestContext::new(task, state, 0)?;
+    let periods = context.backfill(span_ms);
+    Ok(periods.map(|index| context.ledger.unit.label(index)).collect())
 }
 
 pub(super) fn no_period() -> Rejection {
@@ -130,16 +130,38 @@ impl<'a> RequestContext<'a> {
         })
     }
 
+    /// Converts the label in a request to a period index. Refuses a day off, and a period too far ahead.
     fn parse(&self, label: &str) -> Result<u32, Rejection> {
-        let invalid = |why: String| Rejection::Invalid(malformed(format!("`period` {why}")));
+        let invalid = |error: String| Rejection::Invalid(malformed(format!("`period` {error}")));
         let index = self.ledger.unit.parse(label).map_err(invalid)?;
-        if !self.dates.exists(index) && (index < self.ledger.first || self.ledger.mark(index) == Mark::Unopened) {
+
+        // A period that has been opened remains valid if the calendar later makes it a day off.
+        let was_opened = index >= self.ledger.first && self.ledger.mark(index) != Mark::Unopened;
+        if !was_opened && !self.dates.exists(index) {
             return Err(invalid(format!("{label} is not a business day of the task's calendar")));
         }
-        if self.ledger.unit.first_day(index).0 > Day::at(self.now_ms).0 + EARLY_DAYS_MAX {
+
+        let days_ahead = self.ledger.unit.first_day(index).0 - Day::at(self.now_ms).0;
+        if days_ahead > EARLY_DAYS_MAX {
             return Err(invalid(format!("{label} is more than a year ahead")));
         }
         Ok(index)
+    }
+
+    /// The index of the period whose run `id` has failed. `retrying` is that run if it is still waiting for a retry.
+    fn failed_period(&self, key: TaskKey, id: &FireId, retrying: Option<&LiveFire>) -> Result<u32, Rejection> {
+        if self.ledger.overdue().any(|waiting| waiting.run().id(key) == *id) {
+            return Err(Rejection::PeriodConflict(
+                "the period is waiting for a parent: retry or resolve that, and it starts by itself".to_owned(),
+            ));
+        }
+
+        let fire = match self.ledger.open().find(|failure| failure.run().id(key) == *id) {
+            Some(failure) => failure.fire,
+            None => retrying.ok_or(Rejection::NotFailed)?.fire,
+        };
+        let run = fire.trigger.period().ok_or(Rejection::NotFailed)?;
+        Ok(run.index)
     }
 
     /// The run that `intent` refers to, if that run is waiting for a retry. A request that names no period gets such a
@@ -190,17 +212,21 @@ impl<'a> RequestContext<'a> {
     /// Builds the entry for a new run of period `index`. An unfinished period keeps its round (the number that tells a
     /// deliberate rerun from the first run), start time and end time.
     fn entry(&self, index: u32, by: StartedBy) -> Entry {
-        let mut entry = self.dates.entry(self.ledger, index, self.now_ms);
-        match self.ledger.entries.get(&index) {
-            Some(old) if old.span_ms.1 != 0 => {
-                entry = Entry {
-                    stage: entry.stage,
-                    ..old.clone()
-                }
-            }
-            Some(imported) => entry.run = imported.run,
-            None => {}
-        }
+        let fresh = self.dates.entry(self.ledger, index, self.now_ms);
+
+        let mut entry = match self.ledger.entries.get(&index) {
+            None => fresh,
+            // An imported entry has no start and end times to keep.
+            Some(imported) if imported.span_ms.1 == 0 => Entry {
+                run: imported.run,
+                ..fresh
+            },
+            Some(old) => Entry {
+                stage: fresh.stage,
+                ..old.clone()
+            },
+        };
+
         entry.run.by = by;
         entry
     }
@@ -213,68 +239,89 @@ impl<'a> RequestContext<'a> {
         })
     }
 
-    fn run(&self, asked: &RunPeriod) -> Result<Entry, Rejection> {
-        let [is_again, is_early, ignores_needs] =
-            [asked.again, asked.early, asked.ignore_needs].map(|flag| flag == Some(true));
-        let index = match (&asked.period, self.runnable_failures().first()) {
-            (Some(label), _) => self.parse(label)?,
-            (None, Some(oldest)) => *oldest,
-            (None, None) => {
-                let why = self.ledger.open().next().map_or(
-                    "no period is open",
-                    |_| "its open periods are in doubt, so their work may be done",
-                );
-                return Err(Rejection::NothingToRun(format!("{why}: name one with `period`")));
-            }
+    /// Builds the entry for a client's request to run one period, or says why that period cannot run.
+    fn run(&self, request: &RunPeriod) -> Result<Entry, Rejection> {
+        let is_again = request.again == Some(true);
+        let is_early = request.early == Some(true);
+        let ignores_needs = request.ignore_needs == Some(true);
+
+        let index = match &request.period {
+            Some(label) => self.parse(label)?,
+            None => self.oldest_runnable_failure()?,
         };
         let label = self.ledger.unit.label(index);
-        let refuse = |why: &str| Err(Rejection::NothingToRun(format!("period {label} {why}")));
-        let by = match self.ledger.entries.get(&index).map(|entry| &entry.stage) {
+        let refuse = |reason: &str| Err(Rejection::NothingToRun(format!("period {label} {reason}")));
+
+        let stage = self.ledger.entries.get(&index).map(|entry| &entry.stage);
+        let started_by = match stage {
             Some(Stage::Failed(_)) => StartedBy::Redrive,
             Some(_) if self.has_begun(index) => return refuse("is running"),
             Some(_) if !is_early && !ignores_needs => {
                 return refuse("is waiting, and starts by itself; `ignore_needs` or `early` overrides that");
             }
-            None if self.ledger.is_closed(index) && !is_again => {
-                let why = if index < self.ledger.first {
-                    ", like all before the first"
-                } else {
-                    ""
-                };
-                return Err(Rejection::PeriodClosed(format!(
-                    "period {label} is closed{why}: to run it anyway, pass `again` and a `note`"
-                )));
-            }
+            None if self.ledger.is_closed(index) && !is_again => return Err(self.already_closed(index, &label)),
             None if self.ledger.mark(index) == Mark::Unopened && !is_early && !self.is_past(index) => {
                 return refuse("is not due yet: pass `early` to run it now instead");
             }
             _ => StartedBy::Manual,
         };
-        let mut entry = self.entry(index, by);
+
+        let mut entry = self.entry(index, started_by);
         if is_early || is_again {
             entry.not_before_ms = 0;
         }
         if ignores_needs {
             entry.stage = Stage::Waiting(Parents::Ignored);
         }
-        entry.note = asked.note.clone().unwrap_or(entry.note);
+        if let Some(note) = &request.note {
+            entry.note.clone_from(note);
+        }
         Ok(entry)
     }
 
+    /// The period to run for a request that names none.
+    fn oldest_runnable_failure(&self) -> Result<u32, Rejection> {
+        if let Some(oldest) = self.runnable_failures().first() {
+            return Ok(*oldest);
+        }
+
+        let reason = if self.ledger.open().next().is_some() {
+            "its open periods are in doubt, so their work may be done"
+        } else {
+            "no period is open"
+        };
+        Err(Rejection::NothingToRun(format!("{reason}: name one with `period`")))
+    }
+
+    fn already_closed(&self, index: u32, label: &str) -> Rejection {
+        let explanation = if index < self.ledger.first {
+            ", like all before the first"
+        } else {
+            ""
+        };
+        Rejection::PeriodClosed(format!(
+            "period {label} is closed{explanation}: to run it anyway, pass `again` and a `note`"
+        ))
+    }
+
+    /// Returns the change that closes the period `index` without a run, or says why it cannot be closed.
     fn resolve(&self, index: u32, note: &str) -> Result<Change, Rejection> {
         let label = self.ledger.unit.label(index);
+
         if self.ledger.is_closed(index) {
-            Err(Rejection::PeriodClosed(format!("period {label} is closed already")))
-        } else if self.has_begun(index) {
-            Err(Rejection::PeriodConflict(format!(
-                "period {label} is running: cancel its run first"
-            )))
-        } else if self.ledger.mark(index) == Mark::Unopened && self.dates.end_ms(index) > self.now_ms {
-            Err(Rejection::PeriodConflict(format!(
-                "period {label} has not ended, and is not due yet"
-            )))
-        } else {
-            Ok(Change::Resolve(index, note.to_owned()))
+            return Err(Rejection::PeriodClosed(format!("period {label} is closed already")));
         }
+        if self.has_begun(index) {
+            return Err(Rejection::PeriodConflict(format!(
+                "period {label} is running: cancel its run first"
+            )));
+        }
+        if self.ledger.mark(index) == Mark::Unopened && self.dates.end_ms(index) > self.now_ms {
+            return Err(Rejection::PeriodConflict(format!(
+                "period {label} has not ended, and is not due yet"
+            )));
+        }
+
+        Ok(Change::Resolve(index, note.to_owned()))
     }
 }

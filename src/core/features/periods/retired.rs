@@ -20,16 +20,22 @@ use crate::op::job::JobTicket;
 use crate::op::ledger::Action;
 use crate::op::{AttemptResult, Op, Stamp};
 use crate::reason::Reason;
-use crate::task::{FireKey, Life, Outcome, TaskState, Trigger, Verdict};
+use crate::task::{FireKey, Life, LiveFire, TaskState, Trigger, Verdict};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::LEDGER_KEPT_MS;
 
 /// The operation that records a job's result in a retired ledger (that of a task which was deleted or has lost its
 /// `period`), if the job's period is unfinished there.
 pub fn decide_result(state: &TaskState, ticket: &JobTicket, has_succeeded: bool, at_ms: u64) -> Option<Op<'static>> {
-    let (fire, entry) = (ticket.fire, state.retired_entry(ticket.fire)?);
-    let is_news = has_succeeded || (entry.fire() == fire && entry.failure()?.reason != Reason::JobFailed);
-    is_news.then(|| Action::Report { fire, has_succeeded }.on(ticket.key, Stamp { request: 0, at_ms }))
+    let fire = ticket.fire;
+    let entry = state.retired_entry(fire)?;
+
+    // A failure is recorded once, and only for the period's latest run.
+    if !has_succeeded && (entry.fire() != fire || entry.failure()?.reason == Reason::JobFailed) {
+        return None;
+    }
+
+    Some(Action::Report { fire, has_succeeded }.on(ticket.key, Stamp { request: 0, at_ms }))
 }
 
 impl TaskState {
@@ -40,31 +46,35 @@ impl TaskState {
         let Some(mut ledger) = self.ledger.take_if(|ledger| ledger.is_upgraded()) else {
             return;
         };
-        let in_doubt = self
+
+        let in_doubt: Vec<FireKey> = self
             .live
             .iter()
-            .filter(|live| live.is_in_doubt() || self.may_be_in_flight(live, at_ms, u64::MAX));
-        let (in_doubt, first) = (in_doubt.map(|live| live.fire).collect::<Vec<_>>(), self.outcomes.len());
-        cancel(
-            self,
-            |live| live.fire.trigger.period().is_none(),
-            None,
-            (at_ms, reason),
-            tally,
-        );
-        for outcome in &mut self.outcomes[first..] {
+            .filter(|live| live.is_in_doubt() || self.may_be_in_flight(live, at_ms, u64::MAX))
+            .map(|live| live.fire)
+            .collect();
+
+        let first_cancelled = self.outcomes.len();
+        let keeps_run = |live: &LiveFire| live.fire.trigger.period().is_none();
+        cancel(self, keeps_run, None, (at_ms, reason), tally);
+
+        // Each cancelled run leaves its period failed, so that the period is not forgotten.
+        for outcome in &mut self.outcomes[first_cancelled..] {
             outcome.has_reported_doubt = in_doubt.contains(&outcome.fire);
-            if let Some(entry) = ledger
-                .entries
-                .values_mut()
-                .find(|entry| entry.stage == Stage::Live(outcome.fire))
-            {
+
+            let mut entries = ledger.entries.values_mut();
+            if let Some(entry) = entries.find(|entry| entry.stage == Stage::Live(outcome.fire)) {
                 entry.stage = Stage::Failed(*outcome);
             }
         }
+
         let upkeep = ledger.upkeep.get_or_insert_default();
-        (upkeep.revision, upkeep.starts_passed, upkeep.end) = (self.revision, false, None);
-        (self.failed, self.retired_ledger) = (Vec::new(), Some(ledger));
+        upkeep.revision = self.revision;
+        upkeep.starts_passed = false;
+        upkeep.end = None;
+
+        self.failed = Vec::new();
+        self.retired_ledger = Some(ledger);
     }
 
     /// The retired ledger's entry for the period of `fire`. `None` if the period is closed, or `fire` belongs to
@@ -83,26 +93,25 @@ impl<V: View> Batch<'_, V> {
     /// Updates the period ledger of a task that was already deleted or without `period` before `op`: records runs made
     /// without `period`, and late successes. `first` is the index of the first outcome that `op` added.
     pub(crate) fn follow_retired(&mut self, key: TaskKey, op: &Op<'_>, first: usize) -> Result<(), V::Error> {
-        let Some(TaskState {
-            retired_ledger: Some(ledger),
-            outcomes,
-            ..
-        }) = self.state_mut(key)
-        else {
+        let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
-        for outcome in outcomes.iter().skip(first) {
+        let Some(ledger) = &mut state.retired_ledger else {
+            return Ok(());
+        };
+
+        for outcome in state.outcomes.iter().skip(first) {
             // A cancelled run may have had its first request in flight.
             let may_have_run = outcome.attempts > 0 || (outcome.verdict == Verdict::Cancelled && outcome.is_undone());
-
             let is_plain = !matches!(outcome.fire.trigger, Trigger::Period(_) | Trigger::Result);
+
             if may_have_run && is_plain {
-                ledger
-                    .upkeep
-                    .get_or_insert_default()
-                    .add_plain_runs((outcome.fire.due_ms, outcome.fire.due_ms));
+                let due_ms = outcome.fire.due_ms;
+                ledger.upkeep.get_or_insert_default().add_plain_runs((due_ms, due_ms));
             }
         }
+
+        // A request that was in flight when the ledger was retired can still close its period.
         if let Op::Attempted(settle, _) = op
             && settle.result == AttemptResult::Delivered
         {
@@ -126,21 +135,20 @@ impl<V: View> Batch<'_, V> {
         let Some(index) = state.retired_entry(fire).map(|entry| entry.run.index) else {
             return Ok(false);
         };
+
         if has_succeeded {
             return self.close_retired(key, index, None, at_ms);
         }
-        let entry = state
-            .retired_ledger
-            .as_mut()
-            .and_then(|ledger| ledger.entries.get_mut(&index));
-        if let Some(Stage::Failed(outcome)) = entry.map(|entry| &mut entry.stage) {
-            *outcome = Outcome {
-                verdict: Verdict::Failed,
-                reason: Reason::JobFailed,
-                has_reported_doubt: false,
-                at_ms,
-                ..*outcome
-            };
+
+        // The job is now known to have failed, so the period is no longer in doubt.
+        if let Some(ledger) = &mut state.retired_ledger
+            && let Some(entry) = ledger.entries.get_mut(&index)
+            && let Stage::Failed(outcome) = &mut entry.stage
+        {
+            outcome.verdict = Verdict::Failed;
+            outcome.reason = Reason::JobFailed;
+            outcome.has_reported_doubt = false;
+            outcome.at_ms = at_ms;
         }
         Ok(true)
     }
@@ -157,18 +165,26 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = self.state_mut(key) else {
             return Ok(false);
         };
-        let Some(ledger) = state.retired_ledger.as_mut().filter(|ledger| !ledger.is_closed(index)) else {
+        let Some(ledger) = &mut state.retired_ledger else {
             return Ok(false);
         };
+        if ledger.is_closed(index) {
+            return Ok(false);
+        }
+
         let run = ledger.latest_round(index);
         let closed = match note {
             Some(note) => resolve(ledger, index, note, at_ms),
             None => close(ledger, run, at_ms),
         };
+
+        // The retention of a deleted task's ledger starts again with each period that is closed.
         if state.life == Life::Deleted {
             state.expire_ms = state.expire_ms.max(Some(at_ms + LEDGER_KEPT_MS));
         }
-        self.keep_closed(key, closed).map(|()| true)
+
+        self.keep_closed(key, closed)?;
+        Ok(true)
     }
 
     /// Removes the period ledger that was kept when the task was deleted or lost its `period`, and returns whether
@@ -180,10 +196,13 @@ impl<V: View> Batch<'_, V> {
         let Some(ledger) = state.retired_ledger.take() else {
             return Ok(false);
         };
+
         if state.life == Life::Deleted {
             state.expire_ms = Some(ledger.reserved_ms);
             self.expire(key, at_ms)?;
         }
-        self.drop_ledger(key, &ledger).map(|()| true)
+
+        self.drop_ledger(key, &ledger)?;
+        Ok(true)
     }
 }

@@ -12,74 +12,99 @@ use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 /// old period ledger back into use. Also applies these changes to `ledger`, so pass a copy.
 pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
     let mut review = Review::default();
-    let Some(upkeep) = ledger.upkeep.clone().filter(|upkeep| upkeep.review_ms.is_some()) else {
-        return review;
+    let upkeep = match &ledger.upkeep {
+        Some(upkeep) if upkeep.review_ms.is_some() => upkeep.clone(),
+        _ => return review,
     };
+
     for index in upkeep.skipped {
-        if ledger.mark(index) == Mark::Unopened && dates.owes(ledger, index) {
+        if dates.needs_opening(ledger, index) {
             ledger.set(index, Mark::Resolved);
             review.skipped.push(index);
         }
     }
-    for index in upkeep.plain_runs_ms.iter().flat_map(|series| dates.reached_by(*series)) {
-        let is_known = review.in_doubt.last().is_some_and(|last| last.run.index >= index);
-        if is_known || ledger.is_closed(index) || (ledger.mark(index) == Mark::Unopened && !dates.owes(ledger, index)) {
-            continue;
-        }
-        let note = "The task ran without `period` when this was due, so check whether the work is done.";
-        match fail(dates, ledger, index, (Reason::Unknown, note.to_owned()), now_ms) {
-            Some(entry) => review.in_doubt.push(entry),
-            None => review.opened.missed.push(index),
+
+    for (first_ms, last_ms) in upkeep.plain_runs_ms {
+        for index in dates.reached_by(first_ms, last_ms) {
+            // Two series of runs can reach the same period.
+            let is_listed = review.in_doubt.last().is_some_and(|last| last.run.index >= index);
+            if is_listed || ledger.is_closed(index) || !dates.is_period_of(ledger, index) {
+                continue;
+            }
+
+            let note = "The task ran without `period` when this was due, so check whether the work is done.";
+            match fail(dates, ledger, index, Reason::Unknown, note.to_owned(), now_ms) {
+                Some(entry) => review.in_doubt.push(entry),
+                None => review.opened.missed.push(index),
+            }
         }
     }
+
     review
 }
 
 /// Computes all changes to a task's period ledger that are pending after an edit, a resume, a calendar change or the
 /// end of the schedule. Returns `None` if there are none, or if the ledger is still in the format of release 0.3.0.
 pub(super) fn full_review(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Option<Review> {
-    let (upkeep, late) = (ledger.upkeep.as_ref()?, dates.overlooked(ledger).collect::<Vec<_>>());
+    let upkeep = ledger.upkeep.as_ref()?;
+    let late_workdays: Vec<u32> = dates.overlooked(ledger).collect();
     let has_ended = state.ledger_end_ms().is_some_and(|end_ms| end_ms <= now_ms);
-    if upkeep.review_ms.is_none() && !has_ended && late.is_empty() {
+    if upkeep.review_ms.is_none() && !has_ended && late_workdays.is_empty() {
         return None;
     }
-    let ledger = &mut ledger.clone();
-    let mut review = Review {
-        has_ended,
-        ..of_continuation(dates, ledger, now_ms)
-    };
-    for index in late {
-        if let Some(covering) = ledger.covering(index).filter(|_| ledger.mark(index) == Mark::Unopened) {
-            let note = format!(
-                "Period {} has already covered the hours of this date.",
-                ledger.unit.label(covering)
-            );
-            match fail(dates, ledger, index, (Reason::Missed, note), now_ms) {
-                Some(entry) => review.late_workdays.push(entry),
-                None => review.opened.missed.push(index),
-            }
-        }
+
+    // Each step changes a copy of the ledger, so that later steps see its result.
+    let mut ledger = ledger.clone();
+    let mut review = of_continuation(dates, &mut ledger, now_ms);
+    review.has_ended = has_ended;
+    for index in late_workdays {
+        add_late_workday(&mut review, dates, &mut ledger, index, now_ms);
     }
-    // Create runs for past periods here only if the next due time is still in the future; a due time that has come
-    // creates them itself. If a client has postponed the next run, include only the periods before its original due
-    // time.
-    let starts = upkeep.starts_passed && state.pause.is_none() && state.next_due_ms > Some(now_ms);
-    let until_ms = state
-        .moved_from_ms
-        .checked_sub(1)
-        .map_or(now_ms, |before_ms| before_ms.min(now_ms));
-    let due_ms = starts.then(|| dates.last_owed(ledger, until_ms)).flatten();
-    let without_room = std::mem::replace(
-        &mut review.opened,
-        dates.opened(ledger, due_ms, dates.rule.catch_up.into()),
-    )
-    .missed;
-    review.opened.missed.extend(
-        without_room
-            .into_iter()
-            .chain(dates.cut_off(ledger, state, now_ms).filter(|_| has_ended)),
-    );
+
+    let due_ms = if upkeep.starts_passed {
+        catch_up_due_ms(dates, &ledger, state, now_ms)
+    } else {
+        None
+    };
+    let mut opened = dates.opened(&ledger, due_ms, dates.rule.catch_up.into());
+    opened.missed.append(&mut review.opened.missed);
+    if has_ended {
+        opened.missed.extend(dates.cut_off(&ledger, state, now_ms));
+    }
+
+    review.opened = opened;
     Some(review)
+}
+
+/// Records a past day off that has become a workday as missed, with a note that names the period which covered its
+/// hours. Does nothing if no period did.
+fn add_late_workday(review: &mut Review, dates: &Dates<'_>, ledger: &mut PeriodLedger, index: u32, now_ms: u64) {
+    if ledger.mark(index) != Mark::Unopened {
+        return;
+    }
+    let Some(covering) = ledger.covering(index) else { return };
+
+    let label = ledger.unit.label(covering);
+    let note = format!("Period {label} has already covered the hours of this date.");
+    match fail(dates, ledger, index, Reason::Missed, note, now_ms) {
+        Some(entry) => review.late_workdays.push(entry),
+        None => review.opened.missed.push(index),
+    }
+}
+
+/// The latest past due time whose periods a review should open after a resume or a schedule change.
+fn catch_up_due_ms(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Option<u64> {
+    // A due time that has come opens the past periods itself.
+    if state.pause.is_some() || state.next_due_ms? <= now_ms {
+        return None;
+    }
+
+    // If a client has postponed the next run, include only the periods before its original due time.
+    let until_ms = match state.moved_from_ms {
+        0 => now_ms,
+        original_ms => now_ms.min(original_ms - 1),
+    };
+    dates.last_owed(ledger, until_ms)
 }
 
 /// Marks a period as failed without an attempt, and returns its entry. If the ledger has no room for the entry, marks
@@ -88,20 +113,23 @@ fn fail(
     dates: &Dates<'_>,
     ledger: &mut PeriodLedger,
     index: u32,
-    (reason, note): (Reason, String),
+    reason: Reason,
+    note: String,
     now_ms: u64,
 ) -> Option<Entry> {
-    let known = ledger.entries.get(&index).cloned();
-    if known.is_none() && ledger.entries.len() >= PERIODS_UNFINISHED_MAX {
+    let existing = ledger.entries.get(&index).cloned();
+    if existing.is_none() && ledger.entries.len() >= PERIODS_UNFINISHED_MAX {
         ledger.set(index, Mark::Missed);
         return None;
     }
-    let mut entry = known.unwrap_or_else(|| dates.entry(ledger, index, now_ms));
-    let outcome = Outcome {
+
+    let mut entry = existing.unwrap_or_else(|| dates.entry(ledger, index, now_ms));
+    entry.note = note;
+    entry.stage = Stage::Failed(Outcome {
         has_reported_doubt: reason == Reason::Unknown,
         ..unsent(entry.run, reason, now_ms)
-    };
-    (entry.stage, entry.note) = (Stage::Failed(outcome), note);
+    });
+
     ledger.insert(entry.clone());
     Some(entry)
 }

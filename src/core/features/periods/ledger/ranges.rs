@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
-use crate::features::periods::ledger::{Entry, Parents, Stage};
+use crate::features::periods::ledger::entry::{Entry, Parents, Stage};
 
 /// Run-length encoded ledger entries. Each range has its first entry, and the steps to the following entries with a
 /// repeat count for each step.
@@ -28,16 +28,17 @@ struct Step {
 
 impl Ranges {
     pub(crate) fn of<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> Self {
-        let (mut ranges, mut previous) = (Self(Vec::new()), None);
+        let mut ranges = Self(Vec::new());
+        let mut previous = None;
+
         for entry in entries {
-            let step = previous
-                .replace(entry)
-                .and_then(|previous| Step::between(previous, entry));
-            match step {
-                None => ranges.0.push((entry.clone(), Vec::new())),
+            match previous.and_then(|previous| Step::between(previous, entry)) {
                 Some(step) => ranges.append(step, 1),
+                None => ranges.0.push((entry.clone(), Vec::new())),
             }
+            previous = Some(entry);
         }
+
         ranges
     }
 
@@ -85,18 +86,20 @@ impl Step {
         (step.after(previous) == *entry).then_some(step)
     }
 
+    /// Computes the entry that follows `previous` by this step.
     fn after(self, previous: &Entry) -> Entry {
+        let (_, start_ms) = previous.span_ms;
+        let length_ms = i64::from(self.periods) * DAY_MS + self.extra_ms;
+        let end_ms = start_ms.wrapping_add_signed(length_ms);
+
         let mut entry = previous.clone();
-        let end_ms = previous
-            .span_ms
-            .1
-            .wrapping_add_signed(i64::from(self.periods) * DAY_MS + self.extra_ms);
         entry.run.index += self.periods;
         entry.from = previous.run.unit.first_day(previous.run.index + 1);
-        entry.span_ms = (previous.span_ms.1, end_ms);
+        entry.span_ms = (start_ms, end_ms);
         if previous.not_before_ms != 0 {
             entry.not_before_ms = end_ms;
         }
+
         // When a child task and its parent (a task in its `needs`) catch up together, each period of the child waits
         // for the parent's period with the same label. Advancing the label keeps these entries in one range.
         if let Stage::Waiting(Parents::Unmet { unmet, .. }) = &mut entry.stage
@@ -104,6 +107,7 @@ impl Step {
         {
             unmet.period = Some(entry.run.label());
         }
+
         entry
     }
 }
@@ -127,8 +131,10 @@ pub(crate) struct Entries {
 }
 
 impl Entries {
+    /// Decodes `ranges`. The last range stays packed as the backlog if its periods only wait for each other.
     pub(crate) fn unpack(mut ranges: Ranges) -> Self {
         let mut backlog = Vec::new();
+
         if let Some((first, steps)) = ranges.0.last_mut()
             && first.stage == Stage::Waiting(Parents::Met)
             && steps.iter().all(|(step, _)| step.extra_ms >= -DAY_MS)
@@ -137,10 +143,12 @@ impl Entries {
             // Also decode the range's second entry, so that its first period can start without decoding the rest of the
             // backlog.
             *count -= 1;
-            let unpacked = vec![(*step, 1)];
-            backlog = std::mem::replace(steps, unpacked);
+            let steps_to_decode = vec![(*step, 1)];
+
+            backlog = std::mem::replace(steps, steps_to_decode);
             backlog.retain(|(_, count)| *count > 0);
         }
+
         Self {
             front: ranges.into_map(),
             backlog,
