@@ -49,32 +49,53 @@ pub struct JobDefaults {
 /// Builds the response to a job's report: whether the job should stop, and whether the report came late. Call it once
 /// the report is stored, or if there is nothing to store.
 pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredReport) -> ReportResponse {
-    let answer = |cancel, late| ReportResponse { cancel, late };
-    let Some(state) = state else { return answer(true, false) };
-    let reason = match JobStanding::of(state, ticket) {
-        JobStanding::Unaccepted | JobStanding::Running => return answer(false, false),
-        JobStanding::Unknown => return answer(true, false),
+    const ACKNOWLEDGE: ReportResponse = ReportResponse {
+        cancel: false,
+        late: false,
+    };
+    const STOP: ReportResponse = ReportResponse {
+        cancel: true,
+        late: false,
+    };
+
+    let Some(state) = state else { return STOP };
+    let end_reason = match JobStanding::of(state, ticket) {
+        JobStanding::Unaccepted | JobStanding::Running => return ACKNOWLEDGE,
+        JobStanding::Unknown => return STOP,
         JobStanding::Ended { reason, .. } => reason,
     };
-    // Check the run's outcomes too: a job can lose its heartbeat, and the run can then be cancelled while it waits for
-    // a rerun.
-    let mut outcomes = state
+
+    // This report has ended the job, or repeats the one that did.
+    if reason_of(report) == Some(end_reason) {
+        return ACKNOWLEDGE;
+    }
+    if is_cancellation(end_reason) || is_run_cancelled(state, ticket) {
+        return STOP;
+    }
+
+    // A job that has only lost its heartbeat is not told to stop, so that it can still report its result.
+    let is_over = matches!(
+        end_reason,
+        Reason::JobTimeout | Reason::JobSucceeded | Reason::JobFailed
+    );
+    let is_still_working = report.has_succeeded.is_none();
+    ReportResponse {
+        cancel: is_over && is_still_working,
+        late: true,
+    }
+}
+
+/// Whether the run that `ticket` identifies was cancelled. That can happen after its job has ended, for example while
+/// the run waits for a rerun after a lost heartbeat.
+fn is_run_cancelled(state: &TaskState, ticket: &JobTicket) -> bool {
+    if state.life == Life::Deleted || !is_current(state, ticket.revision) {
+        return true;
+    }
+
+    state
         .outcomes
         .iter()
-        .filter(|outcome| outcome.fire == ticket.fire && outcome.is_undone());
-    let is_cancelled = is_cancellation(reason)
-        || state.life == Life::Deleted
-        || !is_current(state, ticket.revision)
-        || outcomes.any(|outcome| is_cancellation(outcome.reason));
-    if reason_of(report) == Some(reason) {
-        answer(false, false)
-    } else if is_cancelled {
-        answer(true, false)
-    } else {
-        // A job that has only lost its heartbeat is not told to stop, so that it can still report its result.
-        let is_over = matches!(reason, Reason::JobTimeout | Reason::JobSucceeded | Reason::JobFailed);
-        answer(is_over && report.has_succeeded.is_none(), true)
-    }
+        .any(|outcome| outcome.fire == ticket.fire && outcome.is_undone() && is_cancellation(outcome.reason))
 }
 
 fn is_cancellation(reason: Reason) -> bool {
@@ -86,14 +107,11 @@ fn is_cancellation(reason: Reason) -> bool {
 
 /// The reason with which a final report ends its job. `None` for a heartbeat.
 pub fn reason_of(report: &StoredReport) -> Option<Reason> {
-    let reason = |has_succeeded| {
-        if has_succeeded {
-            Reason::JobSucceeded
-        } else {
-            Reason::JobFailed
-        }
-    };
-    report.has_succeeded.map(reason)
+    if report.has_succeeded? {
+        Some(Reason::JobSucceeded)
+    } else {
+        Some(Reason::JobFailed)
+    }
 }
 
 /// Returns the operation that stores a job's report, or `None` if there is nothing to store. `kept` reads the late
@@ -105,34 +123,34 @@ pub fn decide_report<E>(
     defaults: JobDefaults,
     kept: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
 ) -> Result<Option<JobOp>, E> {
-    let (key, fire, state) = (ticket.key, ticket.fire, &view.state);
-    Ok(match (JobStanding::of(state, &ticket), report.has_succeeded) {
+    let state = &view.state;
+    let JobTicket { key, fire, .. } = ticket;
+
+    let op = match (JobStanding::of(state, &ticket), report.has_succeeded) {
         (JobStanding::Unknown, _) => None,
         (JobStanding::Unaccepted | JobStanding::Running, None) => {
-            let is_due = state
-                .jobs
-                .get(fire)
-                .is_none_or(|job| takes_heartbeat(job, report.at_ms));
-            is_due.then_some(JobOp::Heartbeat { ticket, report })
+            // The first heartbeat is always stored, because it may be the only sign that the job was accepted.
+            let job = state.jobs.get(fire);
+            let is_worth_storing = job.is_none_or(|job| takes_heartbeat(job, report.at_ms));
+            is_worth_storing.then_some(JobOp::Heartbeat { ticket, report })
         }
         (JobStanding::Unaccepted | JobStanding::Running, Some(has_succeeded)) => {
             let attempts = attempts_with(state, &ticket);
-            let ending = ending(view, (fire, attempts), has_succeeded, report.at_ms, defaults);
+            let ending = ending(view, fire, attempts, has_succeeded, report.at_ms, defaults);
             Some(JobOp::Finish { ticket, report, ending })
         }
-        (
-            JobStanding::Ended {
-                attempt: number,
-                reason,
-            },
-            has_succeeded,
-        ) => {
-            let was_silent = matches!(reason, Reason::JobTimeout | Reason::HeartbeatLost);
-            let is_news = has_succeeded.map_or(was_silent, |_| reason_of(&report) != Some(reason));
-            let attempt = AttemptKey { fire, number };
-            (is_news && replaces(&report, kept(attempt)?.as_ref())).then_some(JobOp::Late { key, attempt, report })
+        (JobStanding::Ended { attempt, reason }, _) => {
+            if !contradicts(&report, reason) {
+                return Ok(None);
+            }
+
+            let attempt = AttemptKey { fire, number: attempt };
+            let stored = kept(attempt)?;
+            replaces(&report, stored.as_ref()).then_some(JobOp::Late { key, attempt, report })
         }
-    })
+    };
+
+    Ok(op)
 }
 
 /// The number of attempts of the run that `ticket` identifies, including the attempt for which the ticket was issued,
@@ -142,6 +160,16 @@ pub(crate) fn attempts_with(state: &TaskState, ticket: &JobTicket) -> u16 {
     live.map_or(0, |live| live.attempts).max(ticket.attempt)
 }
 
+/// Whether a late report contradicts the reason with which its job ended: it has another result, or shows that a job
+/// which was given up is still working.
+fn contradicts(report: &StoredReport, end_reason: Reason) -> bool {
+    match reason_of(report) {
+        Some(reported) => reported != end_reason,
+        None => matches!(end_reason, Reason::JobTimeout | Reason::HeartbeatLost),
+    }
+}
+
+/// Whether enough time has passed since the job's last stored heartbeat to store another.
 pub(crate) fn takes_heartbeat(job: &LongJob, at_ms: u64) -> bool {
     job.heard_ms.is_none_or(|heard_ms| is_next_heartbeat(heard_ms, at_ms))
 }
@@ -170,88 +198,113 @@ pub struct JobWatch {
 /// Returns one operation for each job that is past its timeout or heartbeat deadline. The operation ends the job, or
 /// extends the deadline if reports may have been unable to reach a leader.
 pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -> Vec<JobOp> {
-    let decide = |(live, running): (&LiveFire, &LongJob)| {
+    let mut ops = Vec::new();
+
+    for (live, running) in view.state.running_jobs() {
+        if live.at_ms() > watch.now_ms {
+            continue;
+        }
         let job = OverdueJob {
             key: view.task.id.key(),
             generation: watch.generation,
             fire: live.fire,
             expected_ms: live.at_ms(),
         };
-        let (until_ms, at_ms) = (last_chance_ms(running, watch.since_ms), watch.now_ms);
-        if at_ms < until_ms {
-            return JobOp::Extend { job, until_ms };
+
+        let until_ms = last_chance_ms(running, watch.since_ms);
+        if watch.now_ms < until_ms {
+            ops.push(JobOp::Extend { job, until_ms });
+            continue;
         }
-        let is_timeout = running.deadline_ms() <= until_ms;
-        JobOp::TimeOut {
+
+        let reason = if running.deadline_ms() <= until_ms {
+            Reason::JobTimeout
+        } else {
+            Reason::HeartbeatLost
+        };
+        ops.push(JobOp::TimeOut {
             job,
-            reason: if is_timeout {
-                Reason::JobTimeout
-            } else {
-                Reason::HeartbeatLost
-            },
-            at_ms,
-            ending: ending(view, (live.fire, live.attempts), false, at_ms, defaults),
-        }
-    };
-    let jobs = view.state.running_jobs();
-    jobs.filter(|(live, _)| live.at_ms() <= watch.now_ms)
-        .map(decide)
-        .collect()
+            reason,
+            at_ms: watch.now_ms,
+            ending: ending(view, live.fire, live.attempts, false, watch.now_ms, defaults),
+        });
+    }
+
+    ops
 }
 
 /// The time at which the job is ended unless it reports, given that the leader has been reachable since `since_ms`.
 fn last_chance_ms(job: &LongJob, since_ms: u64) -> u64 {
-    let heartbeat_ms = job.terms.heartbeat_ms.unwrap_or(u64::MAX);
     let silent_ms = job.silent_ms().unwrap_or(u64::MAX);
     if job.accepted_ms >= since_ms {
         return job.deadline_ms().min(silent_ms);
     }
+
+    // Heartbeats may have been lost before this leader was reachable, so the job gets a whole interval from then.
+    let heartbeat_ms = job.terms.heartbeat_ms.unwrap_or(u64::MAX);
+    let silent_ms = silent_ms.max(since_ms.saturating_add(heartbeat_ms));
+
     // Allow extra time after a leader change: the job may have finished in time and still be retrying its report.
-    let own_ms = job
-        .deadline_ms()
-        .min(silent_ms.max(since_ms.saturating_add(heartbeat_ms)));
-    own_ms.max(since_ms.saturating_add(JOB_TAKEOVER_MS))
+    let takeover_end_ms = since_ms.saturating_add(JOB_TAKEOVER_MS);
+    job.deadline_ms().min(silent_ms).max(takeover_end_ms)
 }
 
+/// Decides whether the run `fire` gets another attempt after its job ends at `at_ms`, and when its task may expire.
 fn ending(
-    TaskView { task, state }: &TaskView,
-    (fire, attempts): (FireKey, u16),
+    view: &TaskView,
+    fire: FireKey,
+    attempts: u16,
     has_succeeded: bool,
     at_ms: u64,
     defaults: JobDefaults,
 ) -> Ending {
-    let callback = &task.definition.callback;
-    let rerun = || {
-        let delay_ms = task.definition.schedule.fixed_delay_ms();
-        let policy = task
-            .definition
-            .retry
-            .unwrap_or(defaults.retry.for_fixed_delay(delay_ms));
-        let is_awaited = state.extract.is_queued && fire.trigger == Trigger::Schedule && delay_ms.is_none();
-        let tried = Tried {
-            attempt: attempts,
-            due_ms: state.aging_since_ms(fire, policy.is_persistent(), at_ms),
-            next_from_ms: (state.next_start_ms()).filter(|_| is_awaited && state.next_due_ms > Some(fire.due_ms)),
-            success: &callback.success,
-        };
-        // The key is a hash, which is random enough to spread the retries of jobs that failed together.
-        let random = u64::from_be_bytes(*task.id.key().0.first_chunk()?) ^ at_ms;
-        let kind = NoAnswer::Other;
-        match policy.decide(tried, &TargetAnswer::None { kind }, at_ms, random) {
-            AttemptResult::Retry { at_ms } => Some(at_ms),
-            _ => None,
-        }
-    };
+    let state = &view.state;
+    let definition = &view.task.definition;
+
     let is_done = has_succeeded || state.tracking.resolution(state.run(fire)).is_some();
-    let may_rerun = !is_done && callback.completion().is_some_and(|completion| completion.rerun);
+    let completion = definition.callback.completion();
+    let retry_ms = if !is_done && completion.is_some_and(|completion| completion.rerun) {
+        rerun_ms(view, fire, attempts, at_ms, defaults)
+    } else {
+        None
+    };
+
+    let has_failures = !has_succeeded || !state.failed.is_empty();
+    let kept_ms = retention_ms(definition.retention_ms, has_failures, defaults);
+
     Ending {
         attempts,
-        retry_ms: may_rerun.then(rerun).flatten(),
-        expire_ms: at_ms.saturating_add(retention_ms(
-            task.definition.retention_ms,
-            !has_succeeded || !state.failed.is_empty(),
-            defaults,
-        )),
+        retry_ms,
+        expire_ms: at_ms.saturating_add(kept_ms),
+    }
+}
+
+/// When to rerun a job that failed at `at_ms`. `None` if the task's retry policy allows no further attempt.
+fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults: JobDefaults) -> Option<u64> {
+    let TaskView { task, state } = view;
+    let fixed_delay_ms = task.definition.schedule.fixed_delay_ms();
+    let default_policy = defaults.retry.for_fixed_delay(fixed_delay_ms);
+    let policy = task.definition.retry.unwrap_or(default_policy);
+
+    let blocks_next_run = state.extract.is_queued
+        && fire.trigger == Trigger::Schedule
+        && fixed_delay_ms.is_none()
+        && state.next_due_ms > Some(fire.due_ms);
+    let tried = Tried {
+        attempt: attempts,
+        due_ms: state.aging_since_ms(fire, policy.is_persistent(), at_ms),
+        next_from_ms: if blocks_next_run { state.next_start_ms() } else { None },
+        success: &task.definition.callback.success,
+    };
+
+    // The key is a hash, which is random enough to spread the retries of jobs that failed together.
+    let random = u64::from_be_bytes(*task.id.key().0.first_chunk()?) ^ at_ms;
+
+    // The policy treats a failed job like a request that got no response.
+    let no_response = TargetAnswer::None { kind: NoAnswer::Other };
+    match policy.decide(tried, &no_response, at_ms, random) {
+        AttemptResult::Retry { at_ms } => Some(at_ms),
+        _ => None,
     }
 }
 
@@ -263,32 +316,44 @@ fn retention_ms(own_ms: Option<u64>, has_failed: bool, defaults: JobDefaults) ->
 /// Returns the operation that cancels the run `id`. Without an id, it cancels all running and retrying runs and the
 /// rest of a backfill. `None` if no run matches.
 pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults: JobDefaults) -> Option<JobOp> {
-    let (key, state) = (view.task.id.key(), &view.state);
-    let is_meant = |live: &&LiveFire| match id {
-        Some(id) => state.run(live.fire).id(key) == id,
-        None => {
-            xcron_types::task::Trigger::from(live.fire.trigger) == xcron_types::task::Trigger::Backfill
-                || matches!(live.phase, Phase::Running { .. } | Phase::Retrying { .. })
+    let key = view.task.id.key();
+    let state = &view.state;
+
+    let mut fires = Vec::new();
+    for live in state.live.iter().filter(|live| can_cancel(live)) {
+        let is_selected = match id {
+            Some(id) => state.run(live.fire).id(key) == id,
+            None => is_started_or_backfill(live),
+        };
+        if is_selected {
+            fires.push(live.fire);
         }
-    };
-    let live = state.live.iter().filter(|live| can_cancel(live));
-    let resumed = state
-        .tracking
-        .holders()
-        .filter(|holder| holder.is_resumed() && id.is_none_or(|id| holder.run.id(key) == id));
-    let fires: Vec<_> = live
-        .filter(is_meant)
-        .map(|live| live.fire)
-        .chain(resumed.map(|holder| holder.fire))
-        .collect();
+    }
+
+    // A worker that resumed its heartbeats after its job was given up must be told to stop too.
+    for execution in state.tracking.holders() {
+        if execution.is_resumed() && id.is_none_or(|id| execution.run.id(key) == id) {
+            fires.push(execution.fire);
+        }
+    }
+
+    if fires.is_empty() {
+        return None;
+    }
+
     let kept_ms = retention_ms(view.task.definition.retention_ms, !state.failed.is_empty(), defaults);
-    (!fires.is_empty()).then(|| JobOp::Cancel {
+    Some(JobOp::Cancel {
         key,
         revision: state.revision,
         fires,
         stamp,
         expire_ms: stamp.at_ms.saturating_add(kept_ms),
     })
+}
+
+fn is_started_or_backfill(live: &LiveFire) -> bool {
+    let is_backfill = xcron_types::task::Trigger::from(live.fire.trigger) == xcron_types::task::Trigger::Backfill;
+    is_backfill || matches!(live.phase, Phase::Running { .. } | Phase::Retrying { .. })
 }
 
 /// Whether a client may cancel `live`. An at-most-once attempt cannot be taken back once the log records that it is

@@ -20,6 +20,7 @@ use xcron_types::id::{NodeId, TaskKey};
 use xcron_types::limits::RUNNING_MESSAGE_BYTES_MAX;
 
 impl<V: View> Batch<'_, V> {
+    /// Applies an operation on a long job.
     pub(crate) fn job(&mut self, op: &JobOp) -> Result<Reply, V::Error> {
         match op {
             JobOp::Accept {
@@ -30,35 +31,35 @@ impl<V: View> Batch<'_, V> {
             JobOp::Heartbeat { ticket, report } => self.heartbeat(ticket, report),
             JobOp::Finish { ticket, report, ending } => self.finish_job(ticket, report, *ending),
             JobOp::Late { key, attempt, report } => self.keep_late(*key, *attempt, report),
+            // Only the current leader can tell that a job has not reported.
             JobOp::Extend { job, .. } | JobOp::TimeOut { job, .. } if job.generation != self.group.generation => {
                 Ok(Reply::Stale)
             }
-            JobOp::Extend { job, until_ms } => {
-                let live = overdue(self.touch(job.key)?.0, job);
-                let extended = live.map(|live| live.phase = Phase::Running { at_ms: *until_ms });
-                Ok(extended.map_or(Reply::Changed, |()| Reply::Done))
-            }
+            JobOp::Extend { job, until_ms } => self.extend_job(job, *until_ms),
             JobOp::TimeOut {
                 job,
                 reason,
                 at_ms,
                 ending,
-            } => self.time_out(job, (*at_ms, *reason), *ending),
+            } => self.time_out(job, *at_ms, *reason, *ending),
             JobOp::Cancel {
                 key,
                 revision,
                 fires,
                 stamp,
                 expire_ms,
-            } => self.cancel_fires((*key, *revision), fires, *stamp, *expire_ms),
+            } => self.cancel_fires(*key, *revision, fires, *stamp, *expire_ms),
         }
     }
 
+    /// Records an attempt that got a 202 response, and marks its job as running.
     fn accept(&mut self, settle: &Settle, captured: Option<&Captured>, terms: JobTerms) -> Result<Reply, V::Error> {
         let of = &settle.of;
         if of.generation != self.group.generation {
             return Ok(Reply::Stale);
         }
+
+        // A 202 begins a job in the same way as a first report, so build the ticket that such a report would have.
         let ticket = JobTicket {
             key: of.key,
             revision: of.revision,
@@ -75,6 +76,7 @@ impl<V: View> Batch<'_, V> {
         if let Some(state) = &mut touched.after {
             begin(state, &ticket, settle.at_ms, tally);
         }
+
         self.attempted(settle, captured)
     }
 
@@ -85,107 +87,149 @@ impl<V: View> Batch<'_, V> {
         Ok(settle_accepted(touched, settle, standing, recorded_by, tally))
     }
 
+    /// Stores a job's heartbeat with its progress, and postpones the time at which the job counts as lost.
     fn heartbeat(&mut self, ticket: &JobTicket, report: &StoredReport) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(ticket.key)?;
         let Some(state) = touched.after.as_mut().filter(|state| is_open(state, ticket)) else {
             return Ok(Reply::Changed);
         };
+
         // If this heartbeat is the first sign that the job was accepted, stop any retry that is about to be sent.
-        touched.is_cancelled |= begin(state, ticket, report.at_ms, tally) && state.claimed().is_none();
-        let job = state.jobs.get_mut(ticket.fire);
-        let Some(job) = job.filter(|job| takes_heartbeat(job, report.at_ms)) else {
+        let is_first_sign = begin(state, ticket, report.at_ms, tally);
+        touched.is_cancelled |= is_first_sign && state.claimed().is_none();
+
+        let Some(job) = state.jobs.get_mut(ticket.fire) else {
             return Ok(Reply::Changed);
         };
+        if !takes_heartbeat(job, report.at_ms) {
+            return Ok(Reply::Changed);
+        }
+
         job.heard_ms = Some(report.at_ms);
         job.progress = report.progress.or(job.progress);
         if !report.message.is_empty() {
             let end = report.message.floor_char_boundary(RUNNING_MESSAGE_BYTES_MAX);
             report.message[..end].clone_into(&mut job.message);
         }
+
+        // The run's phase holds the job's next deadline.
         let phase = job.phase();
         let attempts = attempts_with(state, ticket);
         if let Some(live) = live_mut(state, ticket.fire) {
-            (live.attempts, live.phase) = (attempts, phase);
+            live.attempts = attempts;
+            live.phase = phase;
         }
         Ok(Reply::Done)
     }
 
+    /// Ends a job with its final report, and stores that report.
     fn finish_job(&mut self, ticket: &JobTicket, report: &StoredReport, ending: Ending) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(ticket.key)?;
-        let fits = |state: &&mut TaskState| is_open(state, ticket) && attempts_with(state, ticket) == ending.attempts;
-        let (Some(state), Some(reason)) = (touched.after.as_mut().filter(fits), reason_of(report)) else {
+        let Some(state) = &mut touched.after else {
             return Ok(Reply::Changed);
         };
+        let Some(reason) = reason_of(report) else {
+            return Ok(Reply::Changed);
+        };
+        if !is_open(state, ticket) || attempts_with(state, ticket) != ending.attempts {
+            return Ok(Reply::Changed);
+        }
+
+        // A quick job can report its result before its 202 is recorded.
         begin(state, ticket, report.at_ms, tally);
-        let job = end(touched, ticket.fire, (report.at_ms, reason), ending, tally);
+        let job = end(touched, ticket.fire, report.at_ms, reason, ending, tally);
+
+        let last_progress = job.and_then(|job| job.progress);
         let report = StoredReport {
-            progress: report.progress.or(job.and_then(|job| job.progress)),
+            progress: report.progress.or(last_progress),
             ..report.clone()
         };
-        self.keep_report(ticket.key, (ticket.fire, ending.attempts), Some(report))?;
+        self.keep_report(ticket.key, ticket.fire, ending.attempts, report)?;
         Ok(Reply::Done)
     }
 
-    fn time_out(&mut self, job: &OverdueJob, when: (u64, Reason), ending: Ending) -> Result<Reply, V::Error> {
+    fn extend_job(&mut self, job: &OverdueJob, until_ms: u64) -> Result<Reply, V::Error> {
+        let (touched, _) = self.touch(job.key)?;
+        let Some(live) = overdue(touched, job) else {
+            return Ok(Reply::Changed);
+        };
+
+        live.phase = Phase::Running { at_ms: until_ms };
+        Ok(Reply::Done)
+    }
+
+    /// Ends a job that has exceeded its timeout or lost its heartbeat, and keeps its last heartbeat as its report.
+    fn time_out(&mut self, job: &OverdueJob, at_ms: u64, reason: Reason, ending: Ending) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(job.key)?;
         if overdue(touched, job).is_none_or(|live| live.attempts != ending.attempts) {
             return Ok(Reply::Changed);
         }
-        let heartbeat = end(touched, job.fire, when, ending, tally).and_then(|ended| last_heartbeat(&ended));
-        self.keep_report(job.key, (job.fire, ending.attempts), heartbeat)?;
+
+        let ended = end(touched, job.fire, at_ms, reason, ending, tally);
+        if let Some(heartbeat) = ended.as_ref().and_then(last_heartbeat) {
+            self.keep_report(job.key, job.fire, ending.attempts, heartbeat)?;
+        }
         Ok(Reply::Done)
     }
 
+    /// Cancels the runs in `fires` at a client's request, and asks the workers that still work on them to stop.
     fn cancel_fires(
         &mut self,
-        (key, revision): (TaskKey, u32),
+        key: TaskKey,
+        revision: u32,
         fires: &[FireKey],
         stamp: Stamp,
         expire_ms: u64,
     ) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(key)?;
-        let is_meant = |live: &LiveFire| can_cancel(live) && fires.contains(&live.fire);
-        let is_resumed = |execution: &Execution| execution.is_resumed() && fires.contains(&execution.fire);
-        let fits = |state: &&mut TaskState| {
-            !is_done(state, stamp) && (state.live.iter().any(is_meant) || state.tracking.holders().any(is_resumed))
-        };
-        let Some(state) = touched.live(revision).filter(fits) else {
+        let Some(state) = touched.live(revision) else {
             return Ok(Reply::Changed);
         };
-        let jobs = state.running_jobs().filter(|(live, _)| is_meant(live));
-        let heartbeats: Vec<_> = jobs
-            .map(|(live, job)| ((live.fire, live.attempts), last_heartbeat(job)))
-            .collect();
-        cancel(
-            state,
-            |live| !is_meant(live),
-            None,
-            (stamp.at_ms, Reason::Cancelled),
-            tally,
-        );
+
+        let is_selected = |live: &LiveFire| can_cancel(live) && fires.contains(&live.fire);
+        let must_stop = |execution: &Execution| execution.is_resumed() && fires.contains(&execution.fire);
+        let has_effect = state.live.iter().any(is_selected) || state.tracking.holders().any(must_stop);
+        if is_done(state, stamp) || !has_effect {
+            return Ok(Reply::Changed);
+        }
+
+        // Cancelling removes the jobs, so save their last heartbeats first.
+        let mut heartbeats = Vec::new();
+        for (live, job) in state.running_jobs() {
+            if is_selected(live)
+                && let Some(heartbeat) = last_heartbeat(job)
+            {
+                heartbeats.push((live.fire, live.attempts, heartbeat));
+            }
+        }
+
+        let keeps_run = |live: &LiveFire| !is_selected(live);
+        cancel(state, keeps_run, None, (stamp.at_ms, Reason::Cancelled), tally);
         state.tracking.edit_executions(|execution| {
-            if is_resumed(execution) {
+            if must_stop(execution) {
                 execution.status = execution.stopping(stamp.at_ms);
             }
         });
+
         answered(state, stamp);
         finish_if_done(state, expire_ms);
         touched.is_cancelled |= state.claimed().is_none();
-        for (attempt, heartbeat) in heartbeats {
-            self.keep_report(key, attempt, heartbeat)?;
+
+        for (fire, attempts, heartbeat) in heartbeats {
+            self.keep_report(key, fire, attempts, heartbeat)?;
         }
         Ok(Reply::Done)
     }
 
+    /// Stores `report` with attempt `number` of the run `fire`. A report without output keeps the output that the job
+    /// wrote while it was running.
     fn keep_report(
         &mut self,
         key: TaskKey,
-        (fire, number): (FireKey, u16),
-        report: Option<StoredReport>,
+        fire: FireKey,
+        number: u16,
+        mut report: StoredReport,
     ) -> Result<(), V::Error> {
-        let Some(mut report) = report else {
-            return Ok(());
-        };
         self.edit_detail(key, AttemptKey { fire, number }, |detail| {
             // Only `save_output` stores a heartbeat with output, so the logs of earlier releases replay unchanged.
             if let Some(saved) = detail.report.take()
@@ -198,6 +242,7 @@ impl<V: View> Batch<'_, V> {
         })
     }
 
+    /// Stores the output that a running job has written so far.
     pub(crate) fn save_output(
         &mut self,
         key: TaskKey,
@@ -211,7 +256,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         };
 
-        let attempt = (fire, live.attempts);
+        let attempts = live.attempts;
         let report = StoredReport {
             at_ms,
             has_succeeded: None,
@@ -219,16 +264,20 @@ impl<V: View> Batch<'_, V> {
             message: job.message.clone(),
             output: output.to_owned(),
         };
-        self.keep_report(key, attempt, Some(report))?;
+        self.keep_report(key, fire, attempts, report)?;
         Ok(Reply::Done)
     }
 
     fn keep_late(&mut self, key: TaskKey, attempt: AttemptKey, report: &StoredReport) -> Result<Reply, V::Error> {
-        let exists = (self.touch(key)?.0.after.as_ref()).is_some_and(|state| state.life != Life::Deleted);
-        let kept = self.detail(key, attempt.fire, attempt.number)?;
-        if !exists || !replaces(report, kept.and_then(|kept| kept.late_report).as_ref()) {
+        let (touched, _) = self.touch(key)?;
+        let exists = touched.after.as_ref().is_some_and(|state| state.life != Life::Deleted);
+
+        let detail = self.detail(key, attempt.fire, attempt.number)?;
+        let stored = detail.and_then(|detail| detail.late_report);
+        if !exists || !replaces(report, stored.as_ref()) {
             return Ok(Reply::Changed);
         }
+
         self.edit_detail(key, attempt, |detail| detail.late_report = Some(report.clone()))?;
         Ok(Reply::Done)
     }
@@ -243,30 +292,37 @@ fn settle_accepted(
     recorded_by: (NodeId, u64),
     tally: &mut Tally,
 ) -> Reply {
-    let (fire, Some(state)) = (settle.of.fire, &mut touched.after) else {
+    let Some(state) = &mut touched.after else {
         return Reply::Repeat;
     };
-    let is_new = record_new_attempt(state, settle, recorded_by);
+    let fire = settle.of.fire;
+    let is_running = standing == JobStanding::Running;
+
+    let is_new_attempt = record_new_attempt(state, settle, recorded_by);
     let mut attempts = settle.attempt;
-    if let Some(live) = live_mut(state, fire).filter(|_| standing == JobStanding::Running) {
+    if is_running && let Some(live) = live_mut(state, fire) {
         attempts = live.attempts.max(attempts);
         live.attempts = attempts;
     }
+
+    // A response can end the whole task, whatever becomes of the job.
     if settle.result.ends_task() && state.life == Life::Pending && is_current(state, settle.of.revision) {
         end_task(state, fire, settle.at_ms, tally);
         finish_if_done(state, settle.expire_ms);
     }
+
     let is_delivered = matches!(settle.result, AttemptResult::Delivered | AttemptResult::DeliveredLast);
-    if standing == JobStanding::Running && is_delivered && settle.reason != Reason::Http(ACCEPTED) {
+    if is_running && is_delivered && settle.reason != Reason::Http(ACCEPTED) {
         let ending = Ending {
             attempts,
             retry_ms: None,
             expire_ms: settle.expire_ms,
         };
-        end(touched, fire, (settle.at_ms, settle.reason), ending, tally);
+        end(touched, fire, settle.at_ms, settle.reason, ending, tally);
         return Reply::Done;
     }
-    if is_new { Reply::Done } else { Reply::Repeat }
+
+    if is_new_attempt { Reply::Done } else { Reply::Repeat }
 }
 
 fn is_open(state: &TaskState, ticket: &JobTicket) -> bool {
@@ -293,28 +349,17 @@ pub(crate) fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally
     if JobStanding::of(state, ticket) != JobStanding::Unaccepted {
         return false;
     }
-    let (fire, attempts) = (ticket.fire, attempts_with(state, ticket));
-    let (expected_ms, skipped) = if state.next_due_ms == Some(ticket.expected_ms) {
-        (ticket.expected_ms, ticket.skipped)
-    } else {
-        (fire.due_ms, Skipped::default())
-    };
-    let of = FireRef {
-        key: ticket.key,
-        generation: 0,
-        revision: ticket.revision,
-        fire,
-        expected_ms,
-        skipped,
-        next_due_ms: ticket.next_due_ms,
-    };
+    let attempts = attempts_with(state, ticket);
+
     // Pass the highest attempt number: this attempt may already be recorded as failed, and must not be rejected as a
     // duplicate.
-    let Some(taken) = take(state, &of, u16::MAX, at_ms, tally) else {
+    let run = run_of_ticket(state, ticket);
+    let Some(mut live) = take(state, &run, u16::MAX, at_ms, tally) else {
         return false;
     };
+
     let job = LongJob {
-        fire,
+        fire: ticket.fire,
         revision: ticket.revision,
         terms: ticket.terms,
         accepted_ms: at_ms,
@@ -322,17 +367,32 @@ pub(crate) fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally
         progress: None,
         message: String::new(),
     };
-    let phase = job.phase();
-    put_back(
-        state,
-        LiveFire {
-            attempts,
-            phase,
-            ..taken
-        },
-    );
+    live.attempts = attempts;
+    live.phase = job.phase();
+
+    put_back(state, live);
     state.jobs.begin(job);
     true
+}
+
+/// Describes the ticket's run as the leader that sent it would have recorded it.
+fn run_of_ticket(state: &TaskState, ticket: &JobTicket) -> FireRef {
+    let mut run = FireRef {
+        key: ticket.key,
+        generation: 0,
+        revision: ticket.revision,
+        fire: ticket.fire,
+        expected_ms: ticket.expected_ms,
+        skipped: ticket.skipped,
+        next_due_ms: ticket.next_due_ms,
+    };
+
+    // If the schedule has moved on, the due times before this run have been skipped already.
+    if state.next_due_ms != Some(ticket.expected_ms) {
+        run.expected_ms = ticket.fire.due_ms;
+        run.skipped = Skipped::default();
+    }
+    run
 }
 
 /// Ends a running job and returns it. The run gets its outcome, or waits for another attempt if `retry_ms` is set.
@@ -340,49 +400,50 @@ pub(crate) fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally
 fn end(
     touched: &mut Touched,
     fire: FireKey,
-    (at_ms, reason): (u64, Reason),
-    Ending {
-        attempts,
-        retry_ms,
-        expire_ms,
-    }: Ending,
+    at_ms: u64,
+    reason: Reason,
+    ending: Ending,
     tally: &mut Tally,
 ) -> Option<LongJob> {
     let state = touched.after.as_mut()?;
-    let place = state
+    let position = state
         .live
         .iter()
         .position(|live| live.fire == fire && live.is_running())?;
-    let live = LiveFire {
-        attempts,
-        ..state.live.remove(place)
-    };
-    let job = state.end_job(fire, attempts, reason)?;
-    let is_sent = true;
-    if let Some(at_ms) = retry_ms {
-        let phase = Phase::Retrying { at_ms, reason, is_sent };
-        put_back(state, LiveFire { phase, ..live });
+
+    let mut live = state.live.remove(position);
+    let job = state.end_job(fire, ending.attempts, reason)?;
+
+    if let Some(retry_ms) = ending.retry_ms {
+        live.attempts = ending.attempts;
+        live.phase = Phase::Retrying {
+            at_ms: retry_ms,
+            reason,
+            is_sent: true,
+        };
+        put_back(state, live);
     } else {
-        let is_success = matches!(reason, Reason::JobSucceeded | Reason::Http(_));
+        // An HTTP status ends a job only if it means success.
+        let verdict = match reason {
+            Reason::JobSucceeded | Reason::Http(_) => Verdict::Delivered,
+            _ => Verdict::Failed,
+        };
         let outcome = Outcome {
             fire,
             revision: job.revision,
             count: 1,
-            attempts,
-            verdict: if is_success {
-                Verdict::Delivered
-            } else {
-                Verdict::Failed
-            },
+            attempts: ending.attempts,
+            verdict,
             reason,
-            is_sent,
+            is_sent: true,
             at_ms,
             edits: 0,
             has_reported_doubt: false,
         };
         conclude(state, outcome, tally);
-        finish_if_done(state, expire_ms);
+        finish_if_done(state, ending.expire_ms);
     }
+
     // Make the dispatcher read the task again: it may be sleeping until the job's deadline, or be about to send a
     // retry.
     touched.is_cancelled |= state.claimed().is_none();

@@ -29,82 +29,122 @@ pub fn decide_claimed<E>(
     defaults: JobDefaults,
     kept: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
 ) -> Result<ReportDecision, E> {
-    let (state, has_succeeded, at_ms) = (&view.state, report.has_succeeded, report.at_ms);
+    let state = &view.state;
     let ticket = adjust_ticket(view, ticket, sender);
-    let ruling = ruling(state, &ticket, sender, has_succeeded, at_ms);
+    let ruling = ruling(state, &ticket, sender, report.has_succeeded, report.at_ms);
+
     let mut job = match ruling {
         Ruling::Refused | Ruling::Adopted => None,
         // The run's current job belongs to another worker, so this report must not change it.
         Ruling::Late(_) if is_open(JobStanding::of(state, &ticket)) => None,
         _ => decide_report(view, ticket, report.clone(), defaults, kept)?,
     };
-    if let Some(JobOp::Finish { ending, .. }) = &mut job
-        && sender.is_in_doubt
+
+    // A job whose work may be done must not be rerun automatically.
+    if sender.is_in_doubt
+        && let Some(JobOp::Finish { ending, .. }) = &mut job
     {
         ending.retry_ms = None;
     }
-    let plain = response(Some(state), &ticket, report);
-    let fence = claimed_execution(state, &ticket, sender)
-        .and_then(|(_, own)| own.claim)
-        .map(|(_, fence)| fence);
-    let stop = ClaimResponse::new(ReportResponse { cancel: true, ..plain }, None);
-    let (changes_state, response) = match ruling {
-        Ruling::Claim | Ruling::Adopted => (true, None),
-        Ruling::Refused => (false, Some(stop)),
-        Ruling::Current => (false, Some(ClaimResponse::new(plain, fence))),
-        Ruling::Late(change) => {
-            let is_changed = change.is_some_and(|(place, status)| state.tracking.executions[place].status != status);
-            // A late success must still resolve the run's open failure, even if the task no longer remembers the job.
-            let resolves =
-                has_succeeded == Some(true) && state.failed.iter().any(|failed| failed.run() == ticket.run());
-            let goes_on = change.is_none_or(|(_, status)| matches!(status, ExecutionStatus::Resumed { .. }));
-            let response = if goes_on || has_succeeded.is_some() {
-                ClaimResponse::new(plain, fence.filter(|_| !plain.cancel))
-            } else {
-                stop
-            };
-            (
-                is_changed
-                    || resolves
-                    || (has_succeeded.is_some() && change.is_some() && plain != ReportResponse::default()),
-                Some(response),
-            )
-        }
-    };
-    let expire_ms = at_ms.saturating_add(retention_ms(view.task.definition.retention_ms, true, defaults));
-    let op = (changes_state || job.is_some()).then_some(RuledReport {
+
+    let response = claim_response(state, &ticket, sender, report, ruling);
+    if job.is_none() && !changes_tracking(state, &ticket, report, ruling) {
+        return Ok(ReportDecision { op: None, response });
+    }
+
+    let kept_ms = retention_ms(view.task.definition.retention_ms, true, defaults);
+    let op = RuledReport {
         ticket,
         sender,
-        has_succeeded,
-        at_ms,
-        expire_ms,
+        has_succeeded: report.has_succeeded,
+        at_ms: report.at_ms,
+        expire_ms: report.at_ms.saturating_add(kept_ms),
         ruling,
         job,
-    });
-    Ok(ReportDecision { op, response })
+    };
+    Ok(ReportDecision { op: Some(op), response })
+}
+
+/// The response to a report, with the fencing token if its sender may go on. `None` if the response is known only after
+/// the report has been applied.
+fn claim_response(
+    state: &TaskState,
+    ticket: &JobTicket,
+    sender: ReportSender,
+    report: &StoredReport,
+    ruling: Ruling,
+) -> Option<ClaimResponse> {
+    let must_stop = match ruling {
+        Ruling::Claim | Ruling::Adopted => return None,
+        Ruling::Refused => true,
+        Ruling::Current | Ruling::Late(None | Some((_, ExecutionStatus::Resumed { .. }))) => false,
+        // A worker that reports its result has stopped already.
+        Ruling::Late(Some(_)) => report.has_succeeded.is_none(),
+    };
+
+    let mut response = response(Some(state), ticket, report);
+    response.cancel |= must_stop;
+    if response.cancel && ruling != Ruling::Current {
+        return Some(ClaimResponse::new(response, None));
+    }
+
+    let claim = claimed_execution(state, ticket, sender).and_then(|(_, execution)| execution.claim);
+    Some(ClaimResponse::new(response, claim.map(|(_, fence)| fence)))
+}
+
+/// Whether a report changes the task's record of workers or its open failures, and so must be committed even if the
+/// report itself is not stored.
+fn changes_tracking(state: &TaskState, ticket: &JobTicket, report: &StoredReport, ruling: Ruling) -> bool {
+    let status_update = match ruling {
+        Ruling::Claim | Ruling::Adopted => return true,
+        Ruling::Current | Ruling::Refused => return false,
+        Ruling::Late(status_update) => status_update,
+    };
+
+    // A late success must still resolve the run's open failure, even if the task no longer remembers the job.
+    if report.has_succeeded == Some(true) && state.failed.iter().any(|failed| failed.run() == ticket.run()) {
+        return true;
+    }
+
+    let Some((index, status)) = status_update else {
+        return false;
+    };
+    if state.tracking.executions[index].status != status {
+        return true;
+    }
+
+    // A result counts if it is late, or if its run was cancelled.
+    report.has_succeeded.is_some() && response(Some(state), ticket, report) != ReportResponse::default()
 }
 
 /// Returns the operation that lets other runs start once a blocking worker has been silent for too long, or `None` if
 /// no worker has. A worker blocks other runs after its job has ended if it has resumed its heartbeats, or was told to
 /// stop and may still be working.
 pub fn decide_release(view: &TaskView, watch: JobWatch) -> Option<TrackingOp> {
-    let mut holds = view
-        .state
-        .tracking
-        .executions
-        .iter()
-        .filter_map(|execution| Some((execution.holds_until_ms()?, execution.silence_ms)));
-    let (until_ms, silence_ms) = holds.find(|(until_ms, _)| *until_ms <= watch.now_ms)?;
-    let was_unheard = until_ms.saturating_sub(silence_ms) < watch.since_ms;
-    Some(TrackingOp::Release {
-        key: view.task.id.key(),
-        at_ms: watch.now_ms,
-        not_before_ms: if was_unheard {
+    for execution in &view.state.tracking.executions {
+        let Some(until_ms) = execution.holds_until_ms() else {
+            continue;
+        };
+        if until_ms > watch.now_ms {
+            continue;
+        }
+
+        // If the silence began before this leader was reachable, heartbeats may have been lost, so allow extra time.
+        let silent_since_ms = until_ms.saturating_sub(execution.silence_ms);
+        let not_before_ms = if silent_since_ms < watch.since_ms {
             watch.since_ms.saturating_add(JOB_TAKEOVER_MS)
         } else {
             0
-        },
-    })
+        };
+
+        return Some(TrackingOp::Release {
+            key: view.task.id.key(),
+            at_ms: watch.now_ms,
+            not_before_ms,
+        });
+    }
+
+    None
 }
 
 /// The running job whose output the sender may write. `None` if the job is not running, or if another worker has
@@ -117,6 +157,7 @@ pub fn job_of_sender(view: &TaskView, ticket: JobTicket, sender: ReportSender, n
     }
 }
 
+/// Classifies a job's report by the state of the job and by who sent it. `has_succeeded` is `None` for a heartbeat.
 pub(crate) fn ruling(
     state: &TaskState,
     ticket: &JobTicket,
@@ -125,41 +166,54 @@ pub(crate) fn ruling(
     at_ms: u64,
 ) -> Ruling {
     let standing = JobStanding::of(state, ticket);
-    let mut of_fire = state
-        .tracking
-        .executions
-        .iter()
-        .enumerate()
-        .filter(|(_, known)| known.fire == ticket.fire && known.run == ticket.run());
-    let late = |(place, own): (usize, &Execution)| {
-        let status = if has_succeeded.is_some() {
-            ExecutionStatus::Ended
-        } else {
-            after_heartbeat(state, ticket, own, at_ms)
-        };
-        Ruling::Late(Some((place, status)))
-    };
-    let own = claimed_execution(state, ticket, sender);
+    let own_execution = claimed_execution(state, ticket, sender);
+
+    // An unfinished job goes to the first worker that claims it.
     if is_open(standing) {
-        let winner = of_fire.find(|(_, known)| known.status == ExecutionStatus::Running);
+        let winner = executions_of(state, ticket).find(|(_, execution)| execution.status == ExecutionStatus::Running);
         return match (sender.claimant, winner) {
             (Some(_), None) if has_succeeded.is_none() => Ruling::Claim,
-            (Some(_), Some((_, winner))) if winner.claimant() != sender.claimant => own.map_or(Ruling::Refused, late),
+            (Some(_), Some((_, winner))) if winner.claimant() != sender.claimant => match own_execution {
+                Some((index, _)) => late_ruling(state, ticket, index, has_succeeded, at_ms),
+                None => Ruling::Refused,
+            },
             _ => Ruling::Current,
         };
     }
-    if let Some(own) = own {
-        return late(own);
+
+    if let Some((index, _)) = own_execution {
+        return late_ruling(state, ticket, index, has_succeeded, at_ms);
     }
     if sender.is_from_before_restore && can_adopt(state, ticket, standing) {
         return Ruling::Adopted;
     }
-    let of_job = of_fire.find(|(_, known)| ticket.attempt <= known.attempt);
-    if sender.claimant.is_some() && (has_succeeded.is_none() || of_job.is_some_and(|(_, known)| known.claim.is_some()))
-    {
+
+    // The job has ended, so a new worker can neither claim it nor report in place of the worker that did.
+    let execution = executions_of(state, ticket).find(|(_, execution)| ticket.attempt <= execution.attempt);
+    let was_claimed = execution.is_some_and(|(_, execution)| execution.claim.is_some());
+    if sender.claimant.is_some() && (has_succeeded.is_none() || was_claimed) {
         return Ruling::Refused;
     }
-    of_job.map_or(Ruling::Late(None), late)
+
+    match execution {
+        Some((index, _)) => late_ruling(state, ticket, index, has_succeeded, at_ms),
+        None => Ruling::Late(None),
+    }
+}
+
+/// The ruling on a late report from the worker whose record has `index` in the task's `executions`.
+fn late_ruling(state: &TaskState, ticket: &JobTicket, index: usize, has_succeeded: Option<bool>, at_ms: u64) -> Ruling {
+    let status = match has_succeeded {
+        Some(_) => ExecutionStatus::Ended,
+        None => after_heartbeat(state, ticket, &state.tracking.executions[index], at_ms),
+    };
+    Ruling::Late(Some((index, status)))
+}
+
+/// The records of all workers of the ticket's run, each with its index in the task's `executions`.
+fn executions_of<'s>(state: &'s TaskState, ticket: &JobTicket) -> impl Iterator<Item = (usize, &'s Execution)> {
+    let executions = state.tracking.executions.iter().enumerate();
+    executions.filter(move |(_, execution)| execution.fire == ticket.fire && execution.run == ticket.run())
 }
 
 fn is_open(standing: JobStanding) -> bool {
@@ -173,17 +227,32 @@ fn claimed_execution<'s>(
     ticket: &JobTicket,
     sender: ReportSender,
 ) -> Option<(usize, &'s Execution)> {
-    let claimant = Some(sender.claimant?);
-    state
-        .tracking
-        .executions
-        .iter()
-        .enumerate()
-        .find(|(_, known)| (known.run, known.claimant()) == (ticket.run(), claimant))
+    let claimant = sender.claimant?;
+    let mut executions = state.tracking.executions.iter().enumerate();
+    executions.find(|(_, execution)| execution.run == ticket.run() && execution.claimant() == Some(claimant))
 }
 
-/// The new status of the worker `own`, which has sent a heartbeat after its job was recorded as ended.
-fn after_heartbeat(state: &TaskState, ticket: &JobTicket, own: &Execution, at_ms: u64) -> ExecutionStatus {
+/// The new status of a `worker` that has sent a heartbeat after its job was recorded as ended.
+fn after_heartbeat(state: &TaskState, ticket: &JobTicket, worker: &Execution, at_ms: u64) -> ExecutionStatus {
+    let may_continue = may_continue(state, ticket, worker, at_ms);
+
+    // Heartbeats that closely follow a stored one are not stored, so each deadline has a margin that covers them.
+    let heard_until_ms = at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS);
+    let is_within_margin = worker.holds_until_ms() > Some(at_ms.saturating_add(worker.silence_ms));
+
+    match worker.status {
+        ExecutionStatus::Running | ExecutionStatus::Ended => worker.status,
+        ExecutionStatus::Stopping { .. } if is_within_margin => worker.status,
+        ExecutionStatus::Resumed { .. } if may_continue && is_within_margin => worker.status,
+        ExecutionStatus::Silent | ExecutionStatus::Resumed { .. } if may_continue => ExecutionStatus::Resumed {
+            until_ms: heard_until_ms.saturating_add(worker.silence_ms),
+        },
+        _ => worker.stopping(heard_until_ms),
+    }
+}
+
+/// Whether the work of a `worker` whose job was recorded as ended is still wanted at `at_ms`.
+fn may_continue(state: &TaskState, ticket: &JobTicket, worker: &Execution, at_ms: u64) -> bool {
     let heartbeat = StoredReport {
         at_ms,
         has_succeeded: None,
@@ -191,76 +260,75 @@ fn after_heartbeat(state: &TaskState, ticket: &JobTicket, own: &Execution, at_ms
         message: String::new(),
         output: String::new(),
     };
+    let is_cancelled = response(Some(state), ticket, &heartbeat).cancel;
+    if is_cancelled || state.tracking.resolution(worker.run).is_some() {
+        return false;
+    }
+
     // While the job is being rerun, do not stop this worker at the old job's deadline: a worker that does not use
     // claims may be doing the rerun too.
-    let is_rerun = state.jobs.running().iter().any(|job| state.run(job.fire) == own.run);
-    let is_wanted = !response(Some(state), ticket, &heartbeat).cancel
-        && state.tracking.resolution(own.run).is_none()
-        && (at_ms < own.deadline_ms || is_rerun);
-    // Heartbeats that closely follow this one are not stored, so extend the deadline enough to cover them.
-    let counted_ms = at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS);
-    let is_counted = own.holds_until_ms() > Some(at_ms.saturating_add(own.silence_ms));
-    match own.status {
-        ExecutionStatus::Running | ExecutionStatus::Ended => own.status,
-        ExecutionStatus::Stopping { .. } if is_counted => own.status,
-        ExecutionStatus::Resumed { .. } if is_wanted && is_counted => own.status,
-        ExecutionStatus::Silent | ExecutionStatus::Resumed { .. } if is_wanted => ExecutionStatus::Resumed {
-            until_ms: counted_ms.saturating_add(own.silence_ms),
-        },
-        _ => own.stopping(counted_ms),
-    }
+    let is_rerun = state.jobs.running().iter().any(|job| state.run(job.fire) == worker.run);
+    at_ms < worker.deadline_ms || is_rerun
 }
 
 /// Whether a restored task can take over a job that the old cluster started. The task must not have sent this run
 /// itself, and must have room for another run.
 fn can_adopt(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -> bool {
-    let is_unsent = matches!(
-        standing,
-        JobStanding::Unknown
-            | JobStanding::Ended {
-                reason: Reason::Misfire | Reason::Grace | Reason::Overlap | Reason::Paused,
-                ..
-            }
-    );
-    let is_ahead = ticket.fire.trigger == Trigger::Schedule
+    if state.life == Life::Deleted || !is_current(state, ticket.revision) {
+        return false;
+    }
+
+    let is_unsent = match standing {
+        JobStanding::Unknown => true,
+        JobStanding::Ended { reason, .. } => matches!(
+            reason,
+            Reason::Misfire | Reason::Grace | Reason::Overlap | Reason::Paused
+        ),
+        JobStanding::Unaccepted | JobStanding::Running => false,
+    };
+
+    // A run that the schedule has yet to reach would be sent a second time.
+    let is_ahead_of_schedule = ticket.fire.trigger == Trigger::Schedule
         && state.is_recurring()
         && state.next_due_ms.is_some_and(|next_ms| next_ms < ticket.fire.due_ms);
-    is_unsent
-        && !is_ahead
-        && state.life != Life::Deleted
-        && is_current(state, ticket.revision)
-        && state.live.len() < LIVE_FIRES_MAX + REPLAYS_MAX
+    let has_room = state.live.len() < LIVE_FIRES_MAX + REPLAYS_MAX;
+
+    is_unsent && !is_ahead_of_schedule && has_room
 }
 
 /// Adjusts a ticket (the data in a job's report URL that identifies the job) to the task's current state, so that a
 /// report URL from before a restore or a rerun still finds its job.
 fn adjust_ticket(TaskView { task, state }: &TaskView, mut ticket: JobTicket, sender: ReportSender) -> JobTicket {
+    // The restore has lost the edits that were made after the backup.
     if sender.is_from_before_restore && ticket.revision > state.revision {
         ticket.revision = state.revision;
         ticket.edits = state.revision - state.tracking.id_revision(state.revision);
     }
+
     // The backup's next due time is earlier than this run. The results of the due times in between are unknown, so
     // count them as misfires (due times that passed while no node could run them).
     if sender.is_from_before_restore
         && ticket.fire.trigger == Trigger::Schedule
-        && let Some(next_ms) = state.next_due_ms.filter(|next_ms| *next_ms < ticket.fire.due_ms)
+        && let Some(next_ms) = state.next_due_ms
+        && next_ms < ticket.fire.due_ms
         && let Ok(Some(timetable)) = task.timetable()
     {
-        let misfires = timetable.missed(next_ms, ticket.fire.due_ms - 1).skipped + 1;
-        (ticket.expected_ms, ticket.skipped) = (
-            next_ms,
-            Skipped {
-                misfires,
-                ..Skipped::default()
-            },
-        );
+        ticket.expected_ms = next_ms;
+        ticket.skipped = Skipped {
+            misfires: timetable.missed(next_ms, ticket.fire.due_ms - 1).skipped + 1,
+            ..Skipped::default()
+        };
     }
+
     // A worker that has claimed the rerun of its own job may still report to the earlier attempt's URL.
-    let won = claimed_execution(state, &ticket, sender).filter(|(_, own)| own.status == ExecutionStatus::Running);
-    if let Some(live) = won.and_then(|(_, own)| state.live.iter().find(|live| live.fire == own.fire))
+    if let Some((_, execution)) = claimed_execution(state, &ticket, sender)
+        && execution.status == ExecutionStatus::Running
+        && let Some(live) = state.live.iter().find(|live| live.fire == execution.fire)
         && !is_open(JobStanding::of(state, &ticket))
     {
-        (ticket.fire, ticket.attempt) = (live.fire, live.attempts);
+        ticket.fire = live.fire;
+        ticket.attempt = live.attempts;
     }
+
     ticket
 }

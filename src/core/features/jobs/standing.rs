@@ -23,23 +23,36 @@ pub enum JobStanding {
 }
 
 impl JobStanding {
+    /// Looks up the job that `ticket` identifies in the task's state.
     pub fn of(state: &TaskState, ticket: &JobTicket) -> Self {
         let fire = ticket.fire;
-        if let Some(known) = job_of_attempt(state, ticket.revision, fire, ticket.attempt) {
-            return known;
+        if let Some(standing) = job_of_attempt(state, ticket.revision, fire, ticket.attempt) {
+            return standing;
         }
+
         // The run is still next if the task's next due time is the one that the ticket expected, or the run's own. The
         // latter happens if another leader has meanwhile skipped the due times before this run.
-        let is_next = |due_ms| fire.trigger == Trigger::Schedule && [ticket.expected_ms, fire.due_ms].contains(&due_ms);
-        let is_open = state.live.iter().any(|live| live.fire == fire) || state.next_due_ms.is_some_and(is_next);
-        if is_open && state.life == Life::Pending && is_current(state, ticket.revision) {
+        let is_next = fire.trigger == Trigger::Schedule
+            && (state.next_due_ms == Some(ticket.expected_ms) || state.next_due_ms == Some(fire.due_ms));
+        let is_unfinished = is_next || state.live.iter().any(|live| live.fire == fire);
+        if is_unfinished && state.life == Life::Pending && is_current(state, ticket.revision) {
             return Self::Unaccepted;
         }
-        let outcome = state.outcomes.iter().rev().find(|outcome| outcome.fire == fire);
-        outcome.map_or(Self::Unknown, |outcome| Self::Ended {
-            attempt: outcome.attempts.max(ticket.attempt),
-            reason: outcome.reason,
-        })
+
+        match state.outcomes.iter().rfind(|outcome| outcome.fire == fire) {
+            Some(outcome) => Self::Ended {
+                attempt: outcome.attempts.max(ticket.attempt),
+                reason: outcome.reason,
+            },
+            None => Self::Unknown,
+        }
+    }
+
+    fn ended(job: &EndedJob) -> Self {
+        Self::Ended {
+            attempt: job.attempt,
+            reason: job.reason,
+        }
     }
 }
 
@@ -55,26 +68,30 @@ pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, at
     if !state.is_running() && state.jobs.ended().is_empty() {
         return None;
     }
+
     // Compare revisions too, because a new schedule may have the same due time as an old one.
-    let goes_on = is_current(state, revision);
-    let is_of_fire = |ended: &&EndedJob| ended.fire == fire && is_current(state, ended.revision) == goes_on;
-    let mut ended = state.jobs.ended().iter().filter(is_of_fire);
-    let live = state.live.iter().find(|live| goes_on && live.fire == fire);
-    let ended = match (ended.clone().find(|ended| attempt <= ended.attempt), live) {
-        (Some(ended), _) => ended,
-        (None, Some(live)) => return live.is_running().then_some(JobStanding::Running),
-        (None, None) => {
-            // If the run had further attempts after its last job, those were never accepted and do not belong to that
-            // job.
-            let is_final = |last: &&EndedJob| {
-                let mut outcomes = state.outcomes.iter();
-                !outcomes.any(|outcome| outcome.fire == fire && outcome.attempts > last.attempt)
-            };
-            ended.next_back().filter(is_final)?
-        }
-    };
-    Some(JobStanding::Ended {
-        attempt: ended.attempt,
-        reason: ended.reason,
-    })
+    let is_current_schedule = is_current(state, revision);
+    let mut ended_jobs = state
+        .jobs
+        .ended()
+        .iter()
+        .filter(|job| job.fire == fire && is_current(state, job.revision) == is_current_schedule);
+    if let Some(job) = ended_jobs.clone().find(|job| attempt <= job.attempt) {
+        return Some(JobStanding::ended(job));
+    }
+
+    if is_current_schedule && let Some(live) = state.live.iter().find(|live| live.fire == fire) {
+        return live.is_running().then_some(JobStanding::Running);
+    }
+
+    // If the run had further attempts after its last job, those were never accepted and do not belong to that job.
+    let last_job = ended_jobs.next_back()?;
+    let has_later_attempts = state
+        .outcomes
+        .iter()
+        .any(|outcome| outcome.fire == fire && outcome.attempts > last_job.attempt);
+    if has_later_attempts {
+        return None;
+    }
+    Some(JobStanding::ended(last_job))
 }
