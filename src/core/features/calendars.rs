@@ -79,10 +79,14 @@ impl CalendarCopy {
     }
 
     pub fn read<V: View>(view: &V, id: CalendarId) -> Result<Option<Self>, V::Error> {
-        let decoded = view.auxiliary(&id.row(view.home()))?.map(|bytes| Self::decode(&bytes));
-        decoded
-            .transpose()
-            .or_else(|error| view.unreadable(error).map_or(Ok(None), Err))
+        let Some(bytes) = view.auxiliary(&id.row(view.home()))? else {
+            return Ok(None);
+        };
+
+        match Self::decode(&bytes) {
+            Ok(copy) => Ok(Some(copy)),
+            Err(error) => view.unreadable(error).map_or(Ok(None), Err),
+        }
     }
 }
 
@@ -117,6 +121,8 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
     if state.life != Life::Pending || state.calendar_ms == business.calendar.since_ms {
         return None;
     }
+
+    // Even a move that changes no due time records that the task is up to date.
     let mut moved = Move {
         key,
         revision: state.revision,
@@ -125,37 +131,46 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
         moved_from_ms: state.moved_from_ms,
         expire_ms,
     };
-    // A calendar change never affects the runs that were due before it.
     let Some(change_ms) = business.calendar.first_change_after(state.calendar_ms) else {
         return Some(moved);
     };
+
     if state.moved_from_ms != 0 {
         // A client has moved this run, so keep its time. Update `moved_from_ms`, the scheduled due time that the run
         // replaces. Otherwise the replaced run would reappear on the day to which the new calendar shifts it.
         moved.moved_from_ms = business.moved_ms(state.moved_from_ms);
-    } else if state
-        .next_due_ms
-        .map_or(state.extract.stays_pending, |due_ms| due_ms > change_ms)
-    {
-        let over_ms = change_ms
-            .max(business.created_ms)
-            .max(state.latest_due_ms().unwrap_or(0));
-        moved.next_due_ms = unspent(timetable, state, timetable.next_after(over_ms));
+        return Some(moved);
+    }
+
+    // A calendar change never affects the runs that were due before it.
+    let is_affected = match state.next_due_ms {
+        Some(due_ms) => due_ms > change_ms,
+        None => state.extract.stays_pending,
+    };
+    if is_affected {
+        let latest_due_ms = state.latest_due_ms().unwrap_or(0);
+        let after_ms = change_ms.max(business.created_ms).max(latest_due_ms);
+        moved.next_due_ms = unspent(timetable, state, timetable.next_after(after_ms));
     }
     Some(moved)
 }
 
 /// A warning that the calendar will expire or has expired. `None` until [`CALENDAR_WARNING_DAYS`] before `valid_until`.
 pub fn expiry_warning(name: &str, days: &BusinessDays, now_ms: u64, language: Language) -> Option<String> {
-    let (last, today) = (days.valid_until?, Day::at(now_ms));
-    let warning = if today > last {
+    let last = days.valid_until?;
+    let days_left = last.0 - Day::at(now_ms).0;
+    if days_left > CALENDAR_WARNING_DAYS.into() {
+        return None;
+    }
+
+    let warning = if days_left < 0 {
         language.t(
             "Calendar {} was valid until {}: only its weekend counts now. Add the holidays, and a later valid_until.",
         )
     } else {
         language.t("Calendar {} is valid until {}: after that only its weekend counts. Add the holidays, and a later valid_until.")
     };
-    (last.0 - today.0 <= CALENDAR_WARNING_DAYS.into()).then(|| warning.with(name).with(last).into())
+    Some(warning.with(name).with(last).into())
 }
 
 /// The last date that the calendar covers, if that date is past or within [`CALENDAR_WARNING_DAYS`].
@@ -168,12 +183,20 @@ pub fn runs_out_after(days: &BusinessDays, now_ms: u64) -> Option<Day> {
     if let Some(last) = days.valid_until {
         return (last <= horizon).then_some(last);
     }
-    [today, Day(horizon.0 + 1)].into_iter().find_map(|day| {
+
+    // Check this year, and the next one if it begins soon.
+    for day in [today, Day(horizon.0 + 1)] {
         let date = day.date().0;
-        let (first, last) = (Day::of(date.first_of_year()), Day::of(date.last_of_year()));
-        let latest_holiday = days.holidays.iter().rfind(|holiday| **holiday <= last)?;
-        (*latest_holiday < first).then_some(Day(first.0 - 1))
-    })
+        let year_start = Day::of(date.first_of_year());
+        let year_end = Day::of(date.last_of_year());
+
+        let latest_holiday = days.holidays.iter().rfind(|holiday| **holiday <= year_end);
+        if latest_holiday.is_some_and(|holiday| *holiday < year_start) {
+            return Some(Day(year_start.0 - 1));
+        }
+    }
+
+    None
 }
 
 /// Like [`expiry_warning`], but also warns of a year without holidays in a calendar that has no `valid_until`.

@@ -80,10 +80,13 @@ impl<V: View> Batch<'_, V> {
         let Some(task) = self.definition(key)? else {
             return Ok(());
         };
+
         let delay_ms = task.definition.schedule.fixed_delay_ms();
         let start_ms = task.definition.bounds.start_ms.unwrap_or(0);
         let is_tracking = self.is_tracking()?;
-        let (Some(delay_ms), Some(state)) = (delay_ms, self.state_mut(key)) else {
+
+        let Some(delay_ms) = delay_ms else { return Ok(()) };
+        let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
 

@@ -59,16 +59,15 @@ impl RunSummary {
     pub fn new(state: &TaskState, fire: FireKey, task: Option<&Task>, excerpt: &str) -> Option<Self> {
         // Take the latest attempt numbered 1, because an earlier revision may have had a run with the same key. If that
         // record was dropped, take the oldest one left.
-        let attempts = || state.attempts.iter().filter(|attempt| attempt.fire == fire);
-        let first = attempts()
-            .rfind(|attempt| attempt.number == 1)
-            .or_else(|| attempts().next());
-        let origin = task.and_then(|task| origin_text(&task.definition.callback.url));
+        let mut attempts = state.attempts.iter().filter(|attempt| attempt.fire == fire);
+        let numbered_one = attempts.clone().rfind(|attempt| attempt.number == 1);
+        let first_attempt = numbered_one.or_else(|| attempts.next());
+
         Some(Self {
             task: state.extract.id.clone()?,
-            started_ms: first.map(|attempt| attempt.at_ms.saturating_sub(attempt.took_ms)),
+            started_ms: first_attempt.map(|attempt| attempt.at_ms.saturating_sub(attempt.took_ms)),
             target: state.target,
-            origin,
+            origin: task.and_then(|task| origin_text(&task.definition.callback.url)),
             labels: state.extract.labels.clone(),
             excerpt: excerpt[..excerpt.floor_char_boundary(RUN_EXCERPT_BYTES_MAX)].to_owned(),
         })
@@ -200,13 +199,16 @@ impl RunUsage {
 
     /// Adds a finished run to the count and bytes of the namespace's list of runs with that verdict.
     pub fn add_run(&mut self, key: &AuxKey, row: &RunRow) {
-        let (list, at_ms) = (&mut self.lists[row.outcome.verdict as usize], row.outcome.at_ms);
-        list.oldest_ms = if list.runs == 0 {
-            at_ms
-        } else {
-            list.oldest_ms.min(at_ms)
-        };
-        list.oldest_added_ms = Some(list.oldest_added_ms.map_or(at_ms, |oldest_ms| oldest_ms.min(at_ms)));
+        let list = &mut self.lists[row.outcome.verdict as usize];
+        let at_ms = row.outcome.at_ms;
+
+        if list.runs == 0 || at_ms < list.oldest_ms {
+            list.oldest_ms = at_ms;
+        }
+        if list.oldest_added_ms.is_none_or(|oldest_ms| at_ms < oldest_ms) {
+            list.oldest_added_ms = Some(at_ms);
+        }
+
         list.runs += 1;
         list.bytes += row.bytes(key);
     }

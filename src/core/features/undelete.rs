@@ -59,46 +59,70 @@ pub fn check(
         last_delete: state.map(last_delete),
         exported_due_ms: query.next_due_at.map(Timestamp::as_millis),
     };
-    let Some(state) = state else {
-        return (query.include_forgotten == Some(true))
-            .then_some(checked)
-            .ok_or(UndeleteResult::Forgotten);
+
+    let state = match state {
+        Some(state) => state,
+        None if query.include_forgotten == Some(true) => return Ok(checked),
+        None => return Err(UndeleteResult::Forgotten),
     };
-    let window = query.deleted_since.map_or(0, Timestamp::as_millis)
-        ..=query.deleted_until.map_or(u64::MAX, Timestamp::as_millis);
-    let is_selected = deleted_ms.is_some_and(|at_ms| window.contains(&at_ms))
-        && (query.only_bulk != Some(true) || was_deleted_in_bulk(state));
-    let cleared = cleared_state(state);
+    if state.life != Life::Deleted {
+        return Err(UndeleteResult::Exists);
+    }
+    if !is_selected(query, state, deleted_ms) {
+        return Err(UndeleteResult::NotSelected);
+    }
+
     // Even a finished task with `period` is worth restoring, because child tasks may still depend on its periods.
+    let cleared = cleared_state(state);
     let has_periods = definition.period.is_some() && state.lifecycle.was_deleted(state.revision);
     let has_work = !cleared.runs.is_empty() || !cleared.failed.is_empty() || state.extract.stays_pending || has_periods;
-    let is_deleted_again = !state.lifecycle.deletes_of(state.revision).skip(1).all(is_bulk);
-    if state.life != Life::Deleted {
-        Err(UndeleteResult::Exists)
-    } else if !is_selected {
-        Err(UndeleteResult::NotSelected)
-    } else if !has_work {
-        Err(UndeleteResult::Finished)
-    } else if is_deleted_again && query.include_deleted_again != Some(true) {
-        Err(UndeleteResult::DeletedAgain)
-    } else if state.revision != query.revision || is_other_task(definition, state, &cleared.runs) {
-        Err(UndeleteResult::Changed)
-    } else {
-        Ok(checked)
+    if !has_work {
+        return Err(UndeleteResult::Finished);
     }
+
+    // A later delete of this one task shows that its application no longer wants it.
+    let mut later_deletes = state.lifecycle.deletes_of(state.revision).skip(1);
+    let is_deleted_again = later_deletes.any(|key| !is_bulk(key));
+    if is_deleted_again && query.include_deleted_again != Some(true) {
+        return Err(UndeleteResult::DeletedAgain);
+    }
+
+    if state.revision != query.revision || is_other_task(definition, state, &cleared.runs) {
+        return Err(UndeleteResult::Changed);
+    }
+    Ok(checked)
+}
+
+/// Whether the delete has the time and the kind that `query` asks for.
+fn is_selected(query: &UndeleteQuery, state: &TaskState, deleted_ms: Option<u64>) -> bool {
+    if query.only_bulk == Some(true) && !was_deleted_in_bulk(state) {
+        return false;
+    }
+
+    let since_ms = query.deleted_since.map_or(0, Timestamp::as_millis);
+    let until_ms = query.deleted_until.map_or(u64::MAX, Timestamp::as_millis);
+    deleted_ms.is_some_and(|at_ms| (since_ms..=until_ms).contains(&at_ms))
 }
 
 /// Whether the deleted task's record, `state`, evidently belongs to a different task than `definition`. Equal revisions
 /// prove nothing, because revisions restart once an id has expired.
 fn is_other_task(definition: &Definition, state: &TaskState, runs: &[Outcome]) -> bool {
-    let mut units = definition.period.iter().zip(state.any_ledger());
+    if let Some(rule) = &definition.period
+        && let Some(ledger) = state.any_ledger()
+        && rule.unit != ledger.unit
+    {
+        return true;
+    }
+
+    let Schedule::Once { at_ms } = definition.schedule else {
+        return false;
+    };
+    let Some(run) = runs.last() else { return false };
+
     // Compare the due time only for a run without attempts, because only then does the state show whether a client
     // moved it.
-    let unmoved = runs
-        .last()
-        .filter(|run| run.fire.trigger == Trigger::Schedule && run.attempts == 0 && !state.is_touched);
-    units.any(|(rule, ledger)| rule.unit != ledger.unit)
-        || matches!(definition.schedule, Schedule::Once { at_ms } if unmoved.is_some_and(|run| run.fire.due_ms != at_ms))
+    let is_unmoved = run.fire.trigger == Trigger::Schedule && run.attempts == 0 && !state.is_touched;
+    is_unmoved && run.fire.due_ms != at_ms
 }
 
 /// Whether a delete has cancelled this run. Runs of periods do not count, because the task's period ledger outlives the
@@ -111,23 +135,27 @@ pub(crate) fn is_cancelled_by_delete(outcome: &Outcome) -> bool {
 /// deleted task) has no copy of that state for a plain timer, or if an older release wrote it. In those cases the state
 /// is rebuilt from the last outcomes.
 pub(crate) fn cleared_state(tombstone: &TaskState) -> ClearedState {
-    let mut cleared = tombstone.lifecycle.cleared().cloned().unwrap_or_else(|| {
-        let last = tombstone
-            .outcomes
-            .rsplit(|outcome| !is_cancelled_by_delete(outcome))
-            .next()
-            .unwrap_or_default();
-        let mut cleared = ClearedState {
-            runs: last.to_vec(),
-            ..ClearedState::default()
-        };
-        cleared
-            .tracking
-            .edit(|tracked| tracked.id_revision = last.last().map(Outcome::id_revision));
-        cleared
-    });
+    let mut cleared = match tombstone.lifecycle.cleared() {
+        Some(stored) => stored.clone(),
+        None => rebuild_cleared_state(&tombstone.outcomes),
+    };
+
     cleared
         .runs
         .retain(|run| is_cancelled_by_delete(run) && run.fire.trigger != Trigger::Result);
+    cleared
+}
+
+/// Rebuilds the cleared state from the runs that the delete cancelled, which are at the end of `outcomes`.
+fn rebuild_cleared_state(outcomes: &[Outcome]) -> ClearedState {
+    let last_unrelated = outcomes.iter().rposition(|outcome| !is_cancelled_by_delete(outcome));
+    let cancelled = &outcomes[last_unrelated.map_or(0, |index| index + 1)..];
+    let id_revision = cancelled.last().map(Outcome::id_revision);
+
+    let mut cleared = ClearedState {
+        runs: cancelled.to_vec(),
+        ..ClearedState::default()
+    };
+    cleared.tracking.edit(|tracked| tracked.id_revision = id_revision);
     cleared
 }

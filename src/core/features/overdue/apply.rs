@@ -19,22 +19,23 @@ impl<V: View> Batch<'_, V> {
     /// read that task. The leader's next scan finds the other tasks again.
     pub(crate) fn report_overdue(&mut self, report: &OverdueReport) -> Result<bool, V::Error> {
         for (key, marks) in &report.marks {
-            let stored = self
-                .touch(*key)?
-                .0
-                .after
-                .as_ref()
-                .and_then(|state| state.overdue.as_ref());
+            let (touched, _) = self.touch(*key)?;
+            let stored = touched.after.as_ref().and_then(|state| state.overdue.as_ref());
             if stored.is_some_and(|stored| stored.version != marks.version) {
                 return Ok(false);
             }
         }
+
         for (key, marks) in &report.marks {
             let Some(state) = self.state_mut(*key) else { continue };
+
+            // Keep `resumed_ms`, which a resume may have changed since the leader read the task.
             let stored: &mut OverdueMarks = state.overdue.get_or_insert_default();
             let resumed_ms = stored.resumed_ms;
             stored.clone_from(marks);
-            (stored.version, stored.resumed_ms) = (marks.version.wrapping_add(1), resumed_ms);
+            stored.resumed_ms = resumed_ms;
+            stored.version = marks.version.wrapping_add(1);
+
             // Remember which rules alerted, so that they report the recovery later.
             if state.life == Life::Pending {
                 state.alerted.edit(|alerted| {
@@ -44,6 +45,7 @@ impl<V: View> Batch<'_, V> {
                 });
             }
         }
+
         for (rule, events) in &report.events {
             self.add_digest(*rule, events.clone())?;
         }
@@ -53,43 +55,47 @@ impl<V: View> Batch<'_, V> {
     /// Resumes a task. If the pause had an end time, records when it ended, because the overdue deadline of the runs
     /// that the pause held back counts from then.
     pub(crate) fn resume_and_note_end(&mut self, resume: &Resume) -> Result<Reply, V::Error> {
-        let until_ms = self
-            .touch(resume.key)?
-            .0
-            .after
-            .as_ref()
-            .and_then(|state| state.pause.as_ref()?.until_ms);
+        let (touched, _) = self.touch(resume.key)?;
+        let pause = touched.after.as_ref().and_then(|state| state.pause.as_ref());
+        let planned_end_ms = pause.and_then(|pause| pause.until_ms);
+
         let reply = self.resume(resume)?;
-        if let Some(until_ms) = until_ms
+
+        // Replicas that are too old to keep ledgers cannot store this time either.
+        if let Some(planned_end_ms) = planned_end_ms
             && self.keeps_ledgers()?
-            && let Some(state) = self.state_mut(resume.key).filter(|state| state.pause.is_none())
+            && let Some(state) = self.state_mut(resume.key)
+            && state.pause.is_none()
         {
-            state.overdue.get_or_insert_default().resumed_ms = until_ms.min(resume.stamp.at_ms);
+            state.overdue.get_or_insert_default().resumed_ms = planned_end_ms.min(resume.stamp.at_ms);
         }
         Ok(reply)
     }
 
     /// Adds the open failures of a task that expires at `at_ms` to the count of its namespace.
     pub(crate) fn count_expiring_failures(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
-        let state = self.touch(key)?.0.after.as_ref();
-        let expiring = state.filter(|state| {
-            state.life == Life::Finished
-                && !state.failed.is_empty()
-                && state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms)
-        });
-        if let Some((count, id)) = expiring.and_then(|state| Some((state.open_failures(), state.extract.id.clone()?)))
-            && self.keeps_ledgers()?
-        {
-            let row = ExpiredFailures::key(id.namespace(), self.view.home());
-            let before: ExpiredFailures = self.row(&row)?.unwrap_or_default();
-            self.put_row(
-                row,
-                &ExpiredFailures {
-                    count: before.count + count,
-                },
-            )?;
+        let (touched, _) = self.touch(key)?;
+        let Some(state) = &touched.after else { return Ok(()) };
+
+        let expires = state.life == Life::Finished && state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
+        if !expires || state.failed.is_empty() {
+            return Ok(());
         }
-        Ok(())
+
+        let open_failures = state.open_failures();
+        let Some(id) = state.extract.id.clone() else {
+            return Ok(());
+        };
+
+        // Replicas that are too old to keep ledgers cannot store this count either.
+        if !self.keeps_ledgers()? {
+            return Ok(());
+        }
+
+        let row = ExpiredFailures::key(id.namespace(), self.view.home());
+        let mut expired: ExpiredFailures = self.row(&row)?.unwrap_or_default();
+        expired.count += open_failures;
+        self.put_row(row, &expired)
     }
 
     /// Marks failures of expired tasks as resolved, by subtracting `seen` from the count in `row`. `seen` is the count

@@ -83,28 +83,27 @@ pub fn may_owe(state: &TaskState, now_ms: u64) -> bool {
 }
 
 impl<'a> Assessment<'a> {
+    /// Collects the task's unfinished runs and periods, and computes when each becomes overdue.
     pub fn new(task: Option<&'a Task>, state: &'a TaskState, context: &'a OverdueContext) -> Self {
-        let mut items = Vec::new();
-        // List the unfinished periods within a small search budget. If the schedule is too expensive for that, its next
-        // due time is assessed instead, as for a task without `period`.
-        let has_all_periods = steps::quickly(|| items = owed_periods(task, state, context.now_ms)).is_some();
-        let has_plain_dues = state.ledger.is_none() || !has_all_periods;
-        if state.life == Life::Pending {
-            items.extend(
-                owed_runs(state, context.now_ms).filter(|run| has_plain_dues || run.fire.trigger != Trigger::Schedule),
-            );
-        }
+        let items = owed_work(task, state, context.now_ms);
         let obstacle = if items.is_empty() {
             None
         } else {
             obstacle(task, &context.directory)
         };
+
         let job_excuse_ms = task.map_or(0, |task| job_excuse_ms(task, state));
         let earliest_ms = task.map_or(0, |task| task.created_ms).max(context.restored_ms);
+        let overdue_after_ms = task.and_then(|task| task.definition.overdue_after_ms);
         let policy = task.and_then(|task| task.definition.retry);
         let is_persistent = policy.is_some_and(|policy| policy.is_persistent());
-        let with_deadline = |mut item: Owed| {
-            if let (Some(obstacle), Cause::Queued | Cause::Retrying(_)) = (&obstacle, &item.cause) {
+
+        let mut owed = Vec::with_capacity(items.len());
+        for mut item in items {
+            // Replace a general cause by a more helpful one.
+            if let Some(obstacle) = &obstacle
+                && matches!(item.cause, Cause::Queued | Cause::Retrying(_))
+            {
                 item.cause = obstacle.clone();
             }
             if is_persistent && let Cause::Retrying(reason) = item.cause {
@@ -113,17 +112,18 @@ impl<'a> Assessment<'a> {
             }
 
             let since_ms = item.due_ms.max(earliest_ms);
-            let deadline_ms = match task.and_then(|task| task.definition.overdue_after_ms) {
-                Some(explicit_ms) => since_ms.saturating_add(explicit_ms),
+            let deadline_ms = match overdue_after_ms {
+                Some(after_ms) => since_ms.saturating_add(after_ms),
                 None => default_deadline_ms(&item, state, since_ms, job_excuse_ms),
             };
-            (item, deadline_ms)
-        };
+            owed.push((item, deadline_ms));
+        }
+
         Self {
             task,
             state,
             context,
-            owed: items.into_iter().map(with_deadline).collect(),
+            owed,
         }
     }
 
@@ -149,19 +149,18 @@ impl<'a> Assessment<'a> {
 /// deadline.
 fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, job_excuse_ms: u64) -> u64 {
     let excused_ms = match item.cause {
+        // A wait for a parent has its own limit, `needs.alert_after`.
         Cause::Parent { has_alerted: true, .. } => return since_ms,
         Cause::Parent { has_alerted: false, .. } => return u64::MAX,
-        Cause::Paused => state.pause.as_ref().and_then(|pause| pause.until_ms),
-        Cause::Queued | Cause::Running => latest_progress_ms(state),
-        _ => None,
+        Cause::Paused => state.pause.as_ref().and_then(|pause| pause.until_ms).unwrap_or(0),
+        Cause::Queued | Cause::Running => latest_progress_ms(state).unwrap_or(0),
+        _ => 0,
     };
-    let resumed_ms = state.overdue.as_ref().map(|marks| marks.resumed_ms);
-    let from_ms = [excused_ms, resumed_ms, Some(item.excused_until_ms)]
-        .into_iter()
-        .flatten()
-        .fold(since_ms, u64::max);
 
+    let resumed_ms = state.overdue.as_ref().map_or(0, |marks| marks.resumed_ms);
+    let from_ms = since_ms.max(excused_ms).max(resumed_ms).max(item.excused_until_ms);
     let deadline_ms = from_ms.saturating_add(DEFAULT_OVERDUE_AFTER_MS);
+
     match item.cause {
         Cause::Queued | Cause::Running => deadline_ms.max(job_excuse_ms),
         _ => deadline_ms,
@@ -191,46 +190,72 @@ fn latest_progress_ms(state: &TaskState) -> Option<u64> {
     ended.map(|outcome| outcome.at_ms).chain(advancing).max()
 }
 
-/// The task's due or started runs that have no outcome yet, except runs that process a period. A run that has failed
-/// for good is not included, because it is reported as an open failure instead.
-fn owed_runs(state: &TaskState, now_ms: u64) -> impl Iterator<Item = Owed> {
-    let is_run = |live: &&LiveFire| !matches!(live.fire.trigger, Trigger::Result | Trigger::Period(_));
-    let live = state.live.iter().filter(is_run).map(|live| {
+/// The task's unfinished periods, followed by its other unfinished runs.
+fn owed_work(task: Option<&Task>, state: &TaskState, now_ms: u64) -> Vec<Owed> {
+    // List the unfinished periods within a small search budget. If the schedule is too expensive for that, its next
+    // due time is assessed instead, as for a task without `period`.
+    let mut items = Vec::new();
+    let has_all_periods = steps::quickly(|| items = owed_periods(task, state, now_ms)).is_some();
+    if state.life != Life::Pending {
+        return items;
+    }
+
+    let counts_due_times = state.ledger.is_none() || !has_all_periods;
+    let runs = owed_runs(state).chain(owed_next_run(state, now_ms));
+    items.extend(runs.filter(|run| counts_due_times || run.fire.trigger != Trigger::Schedule));
+    items
+}
+
+/// The task's stored runs that have no outcome yet, except runs that process a period. A run that has failed for good
+/// is not included, because it is reported as an open failure instead.
+fn owed_runs(state: &TaskState) -> impl Iterator<Item = Owed> {
+    let is_plain_run = |live: &&LiveFire| !matches!(live.fire.trigger, Trigger::Result | Trigger::Period(_));
+
+    state.live.iter().filter(is_plain_run).map(|live| {
         let due_ms = if live.fire.trigger.is_replay() {
             requested_ms(state, live)
         } else {
             state.start_ms(live.fire)
         };
         Owed::new(live.fire, due_ms, Cause::of_live(state, live))
-    });
+    })
+}
+
+/// The run for the task's next due time, if that time has come.
+fn owed_next_run(state: &TaskState, now_ms: u64) -> Option<Owed> {
+    let due_ms = state.firm_next_due_ms()?;
+    if due_ms > now_ms {
+        return None;
+    }
+
     // A paused recurring task without `period` skips its due times on purpose, so they cannot become overdue.
-    let is_skipped = state.pause.is_some() && state.is_recurring() && state.ledger.is_none();
-    let next = state
-        .firm_next_due_ms()
-        .filter(|due_ms| *due_ms <= now_ms && !is_skipped)
-        .map(FireKey::scheduled);
-    let cause = if state.pause.is_some() {
-        Cause::Paused
-    } else {
-        Cause::Queued
-    };
-    live.chain(next.map(|fire| Owed::new(fire, state.start_ms(fire), cause)))
+    let is_paused = state.pause.is_some();
+    if is_paused && state.is_recurring() && state.ledger.is_none() {
+        return None;
+    }
+
+    let fire = FireKey::scheduled(due_ms);
+    let cause = if is_paused { Cause::Paused } else { Cause::Queued };
+    Some(Owed::new(fire, state.start_ms(fire), cause))
 }
 
 /// When a client requested this backfill or redrive (retry of a failed run). Used instead of the run's due time, which
 /// is deliberately in the past.
 fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
-    let oldest_attempt = state.attempts.iter().find(|attempt| attempt.fire == live.fire);
-    match (live.phase, oldest_attempt) {
-        (Phase::Queued { at_ms }, _) => at_ms,
-        (_, Some(attempt)) if attempt.number == 1 => attempt.at_ms,
-        // The first attempt is no longer on record, so the last write before the recorded ones is the best estimate.
-        _ => {
-            let before_ms = oldest_attempt.map_or(u64::MAX, |attempt| attempt.at_ms);
-            let writes = state.answered.iter().map(|write| write.at_ms);
-            writes
-                .filter(|at_ms| *at_ms <= before_ms)
-                .fold(live.fire.due_ms, u64::max)
-        }
+    if let Phase::Queued { at_ms } = live.phase {
+        return at_ms;
     }
+
+    let oldest_attempt = state.attempts.iter().find(|attempt| attempt.fire == live.fire);
+    if let Some(attempt) = oldest_attempt
+        && attempt.number == 1
+    {
+        return attempt.at_ms;
+    }
+
+    // The first attempt is no longer on record, so the last write before the recorded ones is the best estimate.
+    let before_ms = oldest_attempt.map_or(u64::MAX, |attempt| attempt.at_ms);
+    let write_times = state.answered.iter().map(|write| write.at_ms);
+    let last_write_ms = write_times.filter(|at_ms| *at_ms <= before_ms).max();
+    last_write_ms.unwrap_or(0).max(live.fire.due_ms)
 }

@@ -24,41 +24,55 @@ impl Assessment<'_> {
     /// and its schedule.
     pub fn findings(&self) -> Vec<HealthFinding> {
         let overdue: Vec<&Owed> = self.overdue().collect();
-        let owed = self.owed.iter().map(|(item, _)| item);
-        let retrying: Vec<&Owed> = owed
-            .clone()
-            .filter(|item| overdue.is_empty() && matches!(item.cause, Cause::Retrying(_) | Cause::Recovering { .. }))
-            .collect();
-        let plain = || {
-            self.state
-                .listed_failures()
-                .filter(|outcome| outcome.fire.trigger.period().is_none())
-        };
-        let displaced: u64 = plain().map(|outcome| outcome.count.saturating_sub(1)).sum();
-        let cause = |outcome| {
-            if self.state.failed.contains(&outcome) {
-                Cause::Failed(outcome)
-            } else {
-                Cause::Redriving(outcome)
+
+        let mut findings = Vec::new();
+        findings.extend(self.finding(FindingKind::Overdue, &overdue, 0));
+        findings.extend(self.open_failures());
+
+        if overdue.is_empty() {
+            let retrying = self.owed_because(|cause| matches!(cause, Cause::Retrying(_) | Cause::Recovering { .. }));
+            findings.extend(self.finding(FindingKind::Retrying, &retrying, 0));
+        }
+
+        findings.extend(self.coarse_schedule());
+        findings
+    }
+
+    fn owed_because(&self, is_wanted: impl Fn(&Cause) -> bool) -> Vec<&Owed> {
+        let items = self.owed.iter().map(|(item, _)| item);
+        items.filter(|item| is_wanted(&item.cause)).collect()
+    }
+
+    /// The finding for the task's failed periods and failed runs, if it has any.
+    fn open_failures(&self) -> Option<HealthFinding> {
+        let mut failed_runs = Vec::new();
+        let mut unlisted = 0;
+
+        for outcome in self.state.listed_failures() {
+            // Failed periods are among the owed items already.
+            if outcome.fire.trigger.period().is_some() {
+                continue;
             }
-        };
-        let plain: Vec<Owed> = plain()
-            .map(|outcome| Owed::new(outcome.fire, outcome.fire.due_ms, cause(*outcome)))
-            .collect();
-        let is_open = |item: &&Owed| {
+
+            let cause = if self.state.failed.contains(outcome) {
+                Cause::Failed(*outcome)
+            } else {
+                Cause::Redriving(*outcome)
+            };
+            failed_runs.push(Owed::new(outcome.fire, outcome.fire.due_ms, cause));
+
+            // One outcome can stand for many old failures.
+            unlisted += outcome.count.saturating_sub(1);
+        }
+
+        let mut failures = self.owed_because(|cause| {
             matches!(
-                item.cause,
+                cause,
                 Cause::Failed(_) | Cause::Retired(_) | Cause::Parent { has_alerted: true, .. }
             )
-        };
-        let failed: Vec<&Owed> = owed.filter(is_open).chain(&plain).collect();
-        let all = [
-            self.finding(FindingKind::Overdue, &overdue, 0),
-            self.finding(FindingKind::OpenFailures, &failed, displaced),
-            self.finding(FindingKind::Retrying, &retrying, 0),
-            self.coarse_schedule(),
-        ];
-        all.into_iter().flatten().collect()
+        });
+        failures.extend(&failed_runs);
+        self.finding(FindingKind::OpenFailures, &failures, unlisted)
     }
 
     fn coarse_schedule(&self) -> Option<HealthFinding> {
@@ -76,22 +90,21 @@ impl Assessment<'_> {
 
     /// For each task that this one needs, its id and the finding to report if it does not exist.
     pub fn findings_if_parents_are_gone(&self) -> Vec<(String, HealthFinding)> {
-        let (Some(task), Life::Pending) = (self.task, self.state.life) else {
+        let Some(task) = self.task else { return Vec::new() };
+        if self.state.life != Life::Pending {
             return Vec::new();
-        };
+        }
 
-        let parents = task.definition.period.iter().flat_map(|rule| &rule.needs);
-        let finding = |parent: &String| {
+        let mut findings = Vec::new();
+        for parent in task.definition.period.iter().flat_map(|rule| &rule.needs) {
             let message = format!(
                 "Task {} needs {parent}, which was deleted or has no `period`. Put {parent} back, or remove it from `needs`",
                 task.id.id()
             );
-            (
-                parent.clone(),
-                self.task_finding(task, &format!("parent_gone:{parent}"), message),
-            )
-        };
-        parents.map(finding).collect()
+            let finding = self.task_finding(task, &format!("parent_gone:{parent}"), message);
+            findings.push((parent.clone(), finding));
+        }
+        findings
     }
 
     /// A finding about the definition of a recurring task.
@@ -130,33 +143,42 @@ impl Assessment<'_> {
     /// Builds one finding for `items`, with the details of the oldest. `unlisted` is the number of further runs of
     /// which the task keeps only a count. `None` if `items` is empty.
     pub(super) fn finding(&self, kind: FindingKind, items: &[&Owed], unlisted: u64) -> Option<HealthFinding> {
-        let (oldest, id) = (items.first()?, self.state.extract.id.as_ref()?);
-        let (advice, count) = (oldest.advice(id, self.state), items.len() as u64 + unlisted);
+        let oldest = items.first()?;
+        let id = self.state.extract.id.as_ref()?;
+        let definition = self.task.map(|task| &task.definition);
+        let count = items.len() as u64 + unlisted;
+
+        let advice = oldest.advice(id, self.state);
         let due = local_time(oldest.due_ms, self.task.and_then(|task| task.definition.timezone()));
         let message = format!(
             "Task {} has unfinished work since {due}. {}: {}",
             id.id(),
             self.subject(items, count),
-            advice.why
+            advice.explanation
         );
+
         let mut finding = HealthFinding::new(kind, Some(id.namespace()), message);
+        finding.task = Some(id.id().to_owned());
         finding.name = self.timer_key().map(str::to_owned);
+        finding.count = count;
         finding.periods = labels(items);
         finding.recurring = self.state.is_recurring() || !finding.periods.is_empty();
-        (finding.task, finding.count) = (Some(id.id().to_owned()), count);
+
         finding.fire_id = Some(oldest.run(self.state).id(id.key()).to_string());
         finding.since = Some(Timestamp::from_millis(oldest.due_ms));
         finding.reason = oldest.cause.reason().map(|reason| reason.name().into_owned());
-        (finding.cause, finding.command) = (Some(advice.name.to_owned()), Some(advice.command));
+        finding.cause = Some(advice.name.to_owned());
+        finding.command = Some(advice.command);
 
-        let definition = self.task.map(|task| &task.definition);
+        // A deleted task has no definition, but can still have unfinished periods.
         if let Some(definition) = definition {
             finding.target = Some(event::target(&definition.callback.url));
             finding.has_deadline = definition.overdue_after_ms.is_some();
             finding.at_most_once = definition.delivery == Delivery::AtMostOnce;
         }
-        let labels = definition.map_or(&[][..], |definition| &definition.labels);
-        finding.alert_rules = matching_rules(&self.context.directory, id, labels);
+
+        let task_labels = definition.map_or(&[][..], |definition| &definition.labels);
+        finding.alert_rules = matching_rules(&self.context.directory, id, task_labels);
         Some(finding)
     }
 }
@@ -197,25 +219,51 @@ impl Bucket {
         self.others.iter().position(is_alike).or(shared)
     }
 
+    /// Adds `finding` to the summary of similar tasks, instead of listing its task.
     fn count(&mut self, finding: HealthFinding) {
-        let place = self.place_of(&finding).unwrap_or_else(|| {
-            let mut count = HealthFinding::new(finding.kind, finding.namespace.as_deref(), "");
-            if self.others.len() < COUNTS_MAX {
-                count.target = finding.target;
+        let index = self.place_of(&finding).unwrap_or(self.others.len());
+        if index == self.others.len() {
+            let mut summary = HealthFinding::new(finding.kind, finding.namespace.as_deref(), "");
+            // The last summary is shared by all further targets, so it names none.
+            if index < COUNTS_MAX {
+                summary.target = finding.target;
             }
-            self.others.push(count);
-            self.others.len() - 1
-        });
+            self.others.push(summary);
+        }
 
-        let count = &mut self.others[place];
-        count.count += finding.count;
-        count.has_deadline |= finding.has_deadline;
-        count.at_most_once |= finding.at_most_once;
-        count.reason = count.reason.take().or(finding.reason);
+        let summary = &mut self.others[index];
+        summary.count += finding.count;
+        summary.has_deadline |= finding.has_deadline;
+        summary.at_most_once |= finding.at_most_once;
+        summary.reason = summary.reason.take().or(finding.reason);
+
         for rule in finding.alert_rules {
-            if !count.alert_rules.contains(&rule) {
-                count.alert_rules.push(rule);
+            if !summary.alert_rules.contains(&rule) {
+                summary.alert_rules.push(rule);
             }
+        }
+    }
+
+    /// The heading and the suggested subcommand for the summaries of the tasks that are not listed.
+    fn summary_texts(&self, kind: FindingKind) -> (&'static str, &'static str) {
+        match kind {
+            FindingKind::Task => ("Further tasks whose schedule is coarser than their period", "task list"),
+            FindingKind::Overdue => {
+                // A retry does not help work that is overdue without a failed attempt.
+                let has_failed_attempts = self.named.iter().any(|finding| finding.reason.is_some());
+                let verb = if has_failed_attempts {
+                    RETRY_MANY
+                } else {
+                    "task list --order due"
+                };
+                ("Overdue runs and periods of further tasks", verb)
+            }
+            FindingKind::Retrying => ("Runs of further tasks that are being retried", RETRY_MANY),
+            FindingKind::ExpiredFailures => (
+                "Failed runs whose tasks have expired (check their work in your own records before you resolve them)",
+                "task resolve --expired --note TEXT",
+            ),
+            _ => ("Open failures of further tasks", RETRY_MANY),
         }
     }
 
@@ -238,28 +286,34 @@ impl WorkSummary {
     }
 
     fn insert(&mut self, finding: HealthFinding, may_be_counted: bool) {
-        let bucket = self
-            .0
-            .entry((finding.namespace.clone().unwrap_or_default(), finding.kind))
-            .or_default();
-        if bucket.named.iter().any(|known| known.task == finding.task) {
+        let namespace = finding.namespace.clone().unwrap_or_default();
+        let bucket = self.0.entry((namespace, finding.kind)).or_default();
+        if bucket.named.iter().any(|listed| listed.task == finding.task) {
             return;
         }
-        if may_be_counted && let Some(place) = bucket.place_of(&finding) {
-            let others = &mut bucket.others[place];
-            others.count = others.count.saturating_sub(finding.count);
+
+        // Take the task's runs out of the summary first, so that they are not counted twice.
+        if may_be_counted && let Some(index) = bucket.place_of(&finding) {
+            let summary = &mut bucket.others[index];
+            summary.count = summary.count.saturating_sub(finding.count);
         }
+
         if finding.task.is_none() {
-            return bucket.count(finding);
+            bucket.count(finding);
+            return;
         }
-        let place = bucket.named.partition_point(|known| {
-            (!known.recurring, known.since, &known.task) < (!finding.recurring, finding.since, &finding.task)
-        });
-        bucket.named.insert(place, finding);
+
+        // Recurring tasks come first, and then the oldest work. A task that no longer fits is only counted.
+        let rank = (!finding.recurring, finding.since, &finding.task);
+        let position = bucket
+            .named
+            .partition_point(|listed| (!listed.recurring, listed.since, &listed.task) < rank);
+        bucket.named.insert(position, finding);
+
         if bucket.named.len() > TASKS_NAMED
-            && let Some(dropped) = bucket.named.pop()
+            && let Some(displaced) = bucket.named.pop()
         {
-            bucket.count(dropped);
+            bucket.count(displaced);
         }
     }
 
@@ -273,40 +327,26 @@ impl WorkSummary {
     /// summary findings per namespace and kind.
     pub fn findings(&self, only: Option<&str>) -> Vec<HealthFinding> {
         let mut findings = Vec::new();
-        for ((namespace, kind), Bucket { named, others }) in &self.0 {
+
+        for ((namespace, kind), bucket) in &self.0 {
             if only.is_some_and(|only| only != namespace) {
                 continue;
             }
-            findings.extend_from_slice(named);
-            // A retry does not help work that is overdue without a failed attempt.
-            let has_failed_attempts = named.iter().any(|finding| finding.reason.is_some());
-            let for_overdue = if has_failed_attempts {
-                RETRY_MANY
-            } else {
-                "task list --order due"
-            };
-            let (what, verb) = match kind {
-                FindingKind::Task => ("Further tasks whose schedule is coarser than their period", "task list"),
-                FindingKind::Overdue => ("Overdue runs and periods of further tasks", for_overdue),
-                FindingKind::Retrying => ("Runs of further tasks that are being retried", RETRY_MANY),
-                FindingKind::ExpiredFailures => (
-                    "Failed runs whose tasks have expired (check their work in your own records before you resolve them)",
-                    "task resolve --expired --note TEXT",
-                ),
-                _ => ("Open failures of further tasks", RETRY_MANY),
-            };
+            findings.extend_from_slice(&bucket.named);
 
-            let counts: Vec<&HealthFinding> = others.iter().filter(|count| count.count > 0).collect();
-            for &count in &counts {
-                let mut rest = count.clone();
-                rest.message = match &count.target {
-                    Some(target) if counts.len() > 1 => format!("{what} at {target}: {}", count.count),
-                    _ => format!("{what}: {}", count.count),
+            let (heading, verb) = bucket.summary_texts(*kind);
+            let summaries: Vec<&HealthFinding> = bucket.others.iter().filter(|summary| summary.count > 0).collect();
+            for &summary in &summaries {
+                let mut finding = summary.clone();
+                finding.message = match &summary.target {
+                    Some(target) if summaries.len() > 1 => format!("{heading} at {target}: {}", summary.count),
+                    _ => format!("{heading}: {}", summary.count),
                 };
-                rest.command = Some(command(namespace, verb, "", ""));
-                findings.push(rest);
+                finding.command = Some(command(namespace, verb, "", ""));
+                findings.push(finding);
             }
         }
+
         findings
     }
 }

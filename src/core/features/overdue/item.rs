@@ -86,7 +86,7 @@ impl Cause {
 pub(super) struct Advice {
     /// The `cause` in the API.
     pub(super) name: &'static str,
-    pub(super) why: String,
+    pub(super) explanation: String,
     pub(super) command: String,
 }
 
@@ -112,24 +112,33 @@ impl Owed {
         }
     }
 
+    fn retry_command(&self, id: &TaskId, state: &TaskState) -> String {
+        if let Some(label) = self.label() {
+            return command(id.namespace(), "task run", id.id(), &format!(" --period {label}"));
+        }
+
+        // Include the run's id, so that the suggested command cannot retry a different failure of the task.
+        let retry = command(id.namespace(), "task retry", id.id(), "");
+        format!("{retry} {}", self.run(state).id(id.key()))
+    }
+
+    fn inspect_command(&self, id: &TaskId) -> String {
+        let verb = match self.fire.trigger.period() {
+            Some(_) => "task periods",
+            None => "task history",
+        };
+        command(id.namespace(), verb, id.id(), "")
+    }
+
     /// Explains why the item is unfinished, and suggests a command. People paste these commands, so none may repeat
     /// work that is in doubt, or resolve work that is not done.
     pub(super) fn advice(&self, id: &TaskId, state: &TaskState) -> Advice {
-        let (namespace, label) = (id.namespace(), self.label());
+        let namespace = id.namespace();
         let on_task = |verb: &str| command(namespace, verb, id.id(), "");
-        let retry = || match &label {
-            Some(label) => command(namespace, "task run", id.id(), &format!(" --period {label}")),
-            // Include the run's id, so that the suggested command cannot retry a different failure of the task.
-            None => format!("{} {}", on_task("task retry"), self.run(state).id(id.key())),
-        };
-        let look = || {
-            on_task(if label.is_some() {
-                "task periods"
-            } else {
-                "task history"
-            })
-        };
-        let (name, why, command) = match &self.cause {
+        let retry = || self.retry_command(id, state);
+        let inspect = || self.inspect_command(id);
+
+        let (name, explanation, command) = match &self.cause {
             Cause::Queued => ("queued", QUEUED.into(), on_task("task explain")),
             Cause::Running => ("running", RUNNING.into(), on_task("task logs")),
             Cause::Retrying(reason) => (
@@ -155,7 +164,7 @@ impl Owed {
                 "xcron cluster unfreeze".into(),
             ),
             Cause::NotStarted => ("not_started", "the due time passed without a run".into(), retry()),
-            Cause::EarlierPeriod(earlier) => ("earlier_period", format!("waiting for period {earlier}"), look()),
+            Cause::EarlierPeriod(earlier) => ("earlier_period", format!("waiting for period {earlier}"), inspect()),
             Cause::Parent { task, .. } => (
                 "parent",
                 format!("waiting for task {task}"),
@@ -164,18 +173,23 @@ impl Owed {
             Cause::Failed(outcome) if may_be_done(outcome) => (
                 "in_doubt",
                 "the work may be done already, so check before you retry".into(),
-                look(),
+                inspect(),
             ),
             Cause::Failed(outcome) => ("failed", format!("not done ({})", in_words(outcome.reason)), retry()),
-            Cause::Redriving(_) => ("redriving", "its retry has not succeeded yet".into(), look()),
+            Cause::Redriving(_) => ("redriving", "its retry has not succeeded yet".into(), inspect()),
             Cause::Retired(_) => (
                 "retired",
                 "the task was deleted or lost its `period`: put it back, or do the work by hand and resolve the period"
                     .into(),
-                look(),
+                inspect(),
             ),
         };
-        Advice { name, why, command }
+
+        Advice {
+            name,
+            explanation,
+            command,
+        }
     }
 }
 
@@ -188,10 +202,10 @@ fn in_words(reason: Reason) -> Cow<'static, str> {
 
 fn recovering(reason: Reason, rests_until_ms: Option<u64>) -> String {
     let reason = in_words(reason);
-    let why = format!("being retried after {reason}, and resumes by itself once the receiver works");
+    let text = format!("being retried after {reason}, and resumes by itself once the receiver works");
     match rests_until_ms {
-        Some(until_ms) => format!("{why}, but not before {}", local_time(until_ms, None)),
-        None => why,
+        Some(until_ms) => format!("{text}, but not before {}", local_time(until_ms, None)),
+        None => text,
     }
 }
 

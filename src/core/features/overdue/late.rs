@@ -67,16 +67,27 @@ impl<'a> FinishedRun<'a> {
         (self.finished_ms > deadline_ms).then(|| self.finished_ms - due_ms)
     }
 
-    /// A period that is caught up has the due time of the catch-up, so its own is looked up. A period with parents is
-    /// due only once they are done.
+    /// The time from which the run's lateness counts.
     fn due_ms(&self) -> u64 {
-        let own_due_ms = || {
-            let index = self.fire.trigger.period()?.index;
-            let dates = Dates::of(self.task?).filter(|dates| dates.rule.needs.is_empty())?;
-            let due_ms = steps::quickly(|| dates.due_of(index))??;
-            (due_ms >= self.created_ms && !self.state.is_touched).then_some(due_ms + self.state.delay_ms)
-        };
-        own_due_ms().unwrap_or_else(|| self.state.start_ms(self.fire))
+        self.period_due_ms().unwrap_or_else(|| self.state.start_ms(self.fire))
+    }
+
+    /// When the schedule made the run's period due. For a period that is caught up, that is earlier than the run's own
+    /// due time. `None` if the run's own due time applies.
+    fn period_due_ms(&self) -> Option<u64> {
+        let index = self.fire.trigger.period()?.index;
+        let dates = Dates::of(self.task?)?;
+
+        // A period with parents is due only once they are done.
+        if !dates.rule.needs.is_empty() {
+            return None;
+        }
+
+        let due_ms = steps::quickly(|| dates.due_of(index))??;
+        if due_ms < self.created_ms || self.state.is_touched {
+            return None;
+        }
+        Some(due_ms + self.state.delay_ms)
     }
 }
 
@@ -116,19 +127,22 @@ impl LateWork {
         finding.cause = Some("finished_late".to_owned());
 
         let episodes = self.0.entry(namespace.to_owned()).or_default();
-        let known = episodes.iter().position(|episode| episode.includes(&finding));
-        let earlier = known.map(|place| episodes.remove(place));
-        let earlier = earlier.filter(|episode| run.finished_ms < episode.last_ms + EPISODE_GAP_MS);
-        let mut episode = earlier.unwrap_or_else(|| Episode {
-            finding,
-            first_task: run.id.id().to_owned(),
-            longest_ms: 0,
-            last_ms: 0,
-        });
+        let position = episodes.iter().position(|episode| episode.includes(&finding));
 
+        // Continue a recent episode of the same kind. It moves to the end of the list, so that it is evicted last.
+        let mut episode = match position.map(|position| episodes.remove(position)) {
+            Some(earlier) if run.finished_ms < earlier.last_ms + EPISODE_GAP_MS => earlier,
+            _ => Episode {
+                finding,
+                first_task: run.id.id().to_owned(),
+                longest_ms: 0,
+                last_ms: 0,
+            },
+        };
         episode.finding.count += 1;
         episode.longest_ms = episode.longest_ms.max(delay_ms);
         episode.last_ms = run.finished_ms;
+
         if episodes.len() >= FINDINGS_MAX {
             episodes.remove(0);
         }

@@ -10,6 +10,7 @@ use crate::features::overdue::assess::Assessment;
 use crate::features::overdue::item::{Cause, Owed, command};
 use crate::op::alert::OverdueReport;
 use crate::reason::Reason;
+use crate::task::overdue::OverdueMarks;
 use crate::task::{FireKey, Outcome, Verdict};
 use xcron_types::id::TaskKey;
 
@@ -19,153 +20,185 @@ impl Assessment<'_> {
     /// Adds to `report` the task's overdue work that matching rules have not reported yet, and any daily reminder that
     /// is due.
     pub fn report(&self, key: TaskKey, rules: &RuleSet, report: &mut OverdueReport) {
-        let (overdue, now_ms) = (self.overdue().collect::<Vec<_>>(), self.context.now_ms);
+        let now_ms = self.context.now_ms;
+        let overdue: Vec<&Owed> = self.overdue().collect();
+        if overdue.is_empty() {
+            return;
+        }
+
         let is_watching = |rule: &&GroupRule| rule.when.reports_overdue() && rule.matches(key, self.state);
-        let rules: Vec<&GroupRule> = rules
-            .rules
-            .iter()
-            .take_while(|_| !overdue.is_empty())
-            .filter(is_watching)
-            .collect();
+        let rules: Vec<&GroupRule> = rules.rules.iter().filter(is_watching).collect();
         if rules.is_empty() {
             return;
         }
-        let old = self.state.overdue.as_deref().cloned().unwrap_or_default();
-        let mut marks = old.clone();
-        let is_known = |item: &Owed| old.has_reported(item.fire);
-        if !self.owed.iter().any(|(item, _)| is_known(item)) {
-            // Count the day until the first reminder from the original failure alert. A period that failed long before
-            // the cluster supported reminders therefore gets one at once.
-            let failed_ms = overdue
+
+        let old_marks = self.state.overdue.as_deref().cloned().unwrap_or_default();
+        let mut marks = old_marks.clone();
+        marks.rules = rules.iter().map(|rule| rule.id).collect();
+
+        // Count the day until the first reminder from the original failure alert. A period that failed long before
+        // the cluster supported reminders therefore gets one at once.
+        let is_first_report = !self.owed.iter().any(|(item, _)| old_marks.has_reported(item.fire));
+        if is_first_report {
+            let alert_times = overdue
                 .iter()
                 .filter_map(|item| self.failure_alerted_ms(rules[0], item));
-            marks.reminded_ms = failed_ms.fold(now_ms, u64::min);
+            marks.reminded_ms = alert_times.fold(now_ms, u64::min);
         }
-        let has_reminder = marks.reminded_ms + REMINDER_MS <= now_ms && overdue.iter().any(|item| is_period(item));
-        marks.rules = rules.iter().map(|rule| rule.id).collect();
-        if !has_reminder && marks.rules == old.rules && overdue.iter().all(|item| is_known(item)) {
+
+        let is_reminder_due = marks.reminded_ms + REMINDER_MS <= now_ms && overdue.iter().any(|item| is_period(item));
+        let has_new_work = overdue.iter().any(|item| !old_marks.has_reported(item.fire));
+        if !is_reminder_due && !has_new_work && marks.rules == old_marks.rules {
             return;
         }
+
         for rule in rules {
-            let was_notified = |item: &&Owed| {
-                (old.rules.contains(&rule.id) && is_known(item))
-                    || self.failure_alerted_ms(rule, item).is_some()
-                    || (self.state.is_timer_redrive(item.fire) && self.state.alerted.by(rule.id).is_some())
-            };
-            let (mut reminded, new): (Vec<&Owed>, Vec<&Owed>) = overdue.iter().copied().partition(was_notified);
-            reminded.retain(|item| has_reminder && is_period(item));
-            for event in [
-                self.event(EventKind::Overdue, &new),
-                self.event(EventKind::StillOverdue, &reminded),
-            ]
-            .into_iter()
-            .flatten()
-            {
-                report.events.entry(rule.id).or_default().merge(event.into());
-            }
+            self.add_events(rule, &old_marks, is_reminder_due, report);
         }
-        if has_reminder {
+        if is_reminder_due {
             marks.reminded_ms = now_ms;
         }
+
         // A run or period stays marked as reported until it finishes, even while it is not overdue, so that another
         // delay does not raise a second alert.
         let reported = self
             .owed
             .iter()
-            .filter(|(item, deadline_ms)| *deadline_ms <= now_ms || is_known(item));
+            .filter(|(item, deadline_ms)| *deadline_ms <= now_ms || old_marks.has_reported(item.fire));
         marks.set_reported(reported.map(|(item, _)| item.fire));
         report.marks.push((key, marks));
+    }
+
+    /// Adds one event for the overdue work that is new to `rule`, and one for the periods that it must be reminded of.
+    fn add_events(&self, rule: &GroupRule, marks: &OverdueMarks, is_reminder_due: bool, report: &mut OverdueReport) {
+        let mut newly_overdue = Vec::new();
+        let mut still_overdue = Vec::new();
+        for item in self.overdue() {
+            if !self.was_notified(rule, marks, item) {
+                newly_overdue.push(item);
+            } else if is_reminder_due && is_period(item) {
+                still_overdue.push(item);
+            }
+        }
+
+        let alert = self.event(EventKind::Overdue, &newly_overdue);
+        let reminder = self.event(EventKind::StillOverdue, &still_overdue);
+        for event in [alert, reminder].into_iter().flatten() {
+            report.events.entry(rule.id).or_default().merge(event.into());
+        }
+    }
+
+    /// Whether `rule` has already reported `item`, as overdue or as failed.
+    fn was_notified(&self, rule: &GroupRule, marks: &OverdueMarks, item: &Owed) -> bool {
+        let was_reported_overdue = marks.rules.contains(&rule.id) && marks.has_reported(item.fire);
+        if was_reported_overdue || self.failure_alerted_ms(rule, item).is_some() {
+            return true;
+        }
+
+        // The retry of a timer continues the failure for which the rule has alerted.
+        self.state.is_timer_redrive(item.fire) && self.state.alerted.by(rule.id).is_some()
     }
 
     /// The first instant after `after_ms` at which there may be something new to report. A test clock that is being
     /// advanced stops at that instant, so that the report is made on time.
     pub fn next_report_ms(&self, after_ms: u64) -> Option<u64> {
-        let reminder_ms = self.state.overdue.as_ref().map(|marks| marks.reminded_ms + REMINDER_MS);
-        // A report being made at `after_ms` is not stored yet, so also include the reminder one day after it.
-        let reminders = reminder_ms
-            .into_iter()
-            .chain([after_ms + REMINDER_MS])
-            .filter(|_| self.overdue().any(is_period));
         let deadlines = self.owed.iter().map(|(_, deadline_ms)| *deadline_ms);
-        deadlines.chain(reminders).filter(|at_ms| *at_ms > after_ms).min()
+        if !self.overdue().any(is_period) {
+            return deadlines.filter(|at_ms| *at_ms > after_ms).min();
+        }
+
+        // A report being made at `after_ms` is not stored yet, so also include the reminder one day after it.
+        let stored_reminder_ms = self.state.overdue.as_ref().map(|marks| marks.reminded_ms + REMINDER_MS);
+        let candidates = deadlines.chain(stored_reminder_ms).chain([after_ms + REMINDER_MS]);
+        candidates.filter(|at_ms| *at_ms > after_ms).min()
     }
 
     /// The time at which `rule` reported this item as a failure. `None` if it has not.
     fn failure_alerted_ms(&self, rule: &GroupRule, item: &Owed) -> Option<u64> {
-        let after = rule.when.failed_after?;
-        let alerted_ms = |outcome: &Outcome| {
-            let was_alerted = match outcome.reason {
-                Reason::Missed | Reason::Restored => true,
-                Reason::Cancelled | Reason::Deleted | Reason::Updated => false,
-                _ => outcome.verdict == Verdict::Failed && self.state.consecutive_failures().max(1) >= after,
-            };
-            was_alerted.then_some(outcome.at_ms)
+        let threshold = rule.when.failed_after?;
+        let raised_alert = |outcome: &Outcome| match outcome.reason {
+            Reason::Missed | Reason::Restored => true,
+            Reason::Cancelled | Reason::Deleted | Reason::Updated => false,
+            _ => outcome.verdict == Verdict::Failed && self.state.consecutive_failures().max(1) >= threshold,
         };
-        let at_ms = match &item.cause {
-            Cause::Parent { has_alerted: true, .. } => self.state.alerted.by(rule.id).map(|_| self.context.now_ms)?,
-            Cause::Failed(outcome) | Cause::Retired(Some(outcome)) => alerted_ms(outcome)?,
+
+        let alerted_ms = match &item.cause {
+            Cause::Parent { has_alerted: true, .. } => {
+                self.state.alerted.by(rule.id)?;
+                self.context.now_ms
+            }
+            Cause::Failed(outcome) | Cause::Retired(Some(outcome)) => {
+                if !raised_alert(outcome) {
+                    return None;
+                }
+                outcome.at_ms
+            }
             // A failed period that is being retried is no longer `Cause::Failed`, so look for its failure among the
             // task's outcomes.
             _ if is_period(item) => {
                 let run = item.run(self.state);
-                self.state
-                    .outcomes
-                    .iter()
-                    .filter(|outcome| outcome.run() == run)
-                    .find_map(alerted_ms)?
+                let mut outcomes = self.state.outcomes.iter();
+                let failure = outcomes.find(|outcome| outcome.run() == run && raised_alert(outcome))?;
+                failure.at_ms
             }
             _ => return None,
         };
-        let stored = self
-            .context
-            .directory
-            .rules
-            .get(&format!("{}/{}", rule.namespace, rule.name))?;
-        (stored.created_ms <= at_ms).then_some(at_ms)
+
+        // A rule cannot have reported a failure from before its creation.
+        let rule_key = format!("{}/{}", rule.namespace, rule.name);
+        let created_ms = self.context.directory.rules.get(&rule_key)?.created_ms;
+        (created_ms <= alerted_ms).then_some(alerted_ms)
     }
 
+    /// Builds one alert event for `items`, with the details of the oldest. `None` if `items` is empty.
     fn event(&self, kind: EventKind, items: &[&Owed]) -> Option<AlertEvent> {
-        let (oldest, id, count) = (items.first()?, self.state.extract.id.as_ref()?, items.len() as u64);
-        let (mut advice, definition) = (oldest.advice(id, self.state), self.task.map(|task| &task.definition));
-        // The renderer would break the URL in this command to prevent link previews. Suggest `flow list` instead, which
-        // shows the flow's name intact.
-        if advice.command.contains("://") {
+        let oldest = items.first()?;
+        let id = self.state.extract.id.as_ref()?;
+        let count = items.len() as u64;
+
+        // The renderer breaks URLs to prevent link previews. If a flow is named after its URL, suggest `flow list`
+        // instead, which shows the name intact.
+        let mut advice = oldest.advice(id, self.state);
+        if matches!(&oldest.cause, Cause::FlowPaused(flow) if flow.contains("://")) {
             advice.command = command(id.namespace(), "flow list", "", "");
         }
-        let live = self.state.live.iter().find(|live| live.fire == oldest.fire);
+        let subject = self.subject(items, count);
+
+        let timezone = self.task.and_then(|task| task.definition.timezone());
+        let callback = self.task.map(|task| &task.definition.callback);
+        let target = match callback {
+            Some(callback) => event::target(&callback.url),
+            None => "a deleted task".to_owned(),
+        };
+
         Some(AlertEvent {
             kind,
             at_ms: self.context.now_ms,
             task: id.id().to_owned(),
-            timezone: definition
-                .and_then(|definition| definition.timezone())
-                .map(str::to_owned),
-            target: definition.map_or_else(
-                || "a deleted task".to_owned(),
-                |definition| event::target(&definition.callback.url),
-            ),
-            run: Some(EventRun {
-                id: oldest.run(self.state).id(id.key()),
-                fire: FireKey {
-                    due_ms: oldest.due_ms.min(oldest.fire.due_ms),
-                    ..oldest.fire
-                },
-                attempts: live.map_or(0, |live| live.attempts),
-                reason: oldest.cause.reason(),
-            }),
+            timezone: timezone.map(str::to_owned),
+            target,
+            run: Some(self.event_run(id.key(), oldest)),
             count,
             consecutive_failures: self.state.consecutive_failures(),
             elapsed_ms: Some(self.context.now_ms.saturating_sub(oldest.due_ms)),
-            excerpt: format!(
-                "{}: {}\nRun: {}",
-                self.subject(items, count),
-                advice.why,
-                advice.command
-            ),
+            excerpt: format!("{subject}: {}\nRun: {}", advice.explanation, advice.command),
             open_failures: 0,
-            is_prominent: self.state.is_recurring()
-                || definition.is_none_or(|definition| definition.callback.completion().is_some()),
+            is_prominent: self.state.is_recurring() || callback.is_none_or(|callback| callback.completion().is_some()),
         })
+    }
+
+    fn event_run(&self, key: TaskKey, item: &Owed) -> EventRun {
+        let live = self.state.live.iter().find(|live| live.fire == item.fire);
+
+        EventRun {
+            id: item.run(self.state).id(key),
+            fire: FireKey {
+                due_ms: item.due_ms.min(item.fire.due_ms),
+                ..item.fire
+            },
+            attempts: live.map_or(0, |live| live.attempts),
+            reason: item.cause.reason(),
+        }
     }
 }
 

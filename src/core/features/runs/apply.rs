@@ -38,14 +38,22 @@ impl<V: View> Batch<'_, V> {
     /// Adds a run that has just ended to its namespace's hourly counts and, if `is_listed` says so, to the list of
     /// runs.
     pub(crate) fn list_run(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
-        let state = self.touched.get(&key).and_then(|touched| touched.after.as_ref());
-        let Some(state) = state.filter(|_| outcome.fire.trigger != Trigger::Result) else {
+        // A call to `on_result` is not a run.
+        if outcome.fire.trigger == Trigger::Result {
+            return Ok(());
+        }
+        let Some(state) = self.touched.get(&key).and_then(|touched| touched.after.as_ref()) else {
             return Ok(());
         };
+
         let namespace = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
-        let (is_listed, hour) = (is_listed(state, outcome), outcome.at_ms / HOUR_MS);
-        let mut open = self.counts.get_mut(namespace).into_iter().flatten();
-        if let Some(counts) = open.find(|counts| counts.hour == hour) {
+        let is_listed = is_listed(state, outcome);
+        let hour = outcome.at_ms / HOUR_MS;
+
+        // The batch keeps the counts in memory, so that many outcomes cause only one write.
+        if let Some(hours) = self.counts.get_mut(namespace)
+            && let Some(counts) = hours.iter_mut().find(|counts| counts.hour == hour)
+        {
             counts.add(outcome);
         } else {
             let namespace = namespace.to_owned();
@@ -53,6 +61,7 @@ impl<V: View> Batch<'_, V> {
             counts.add(outcome);
             self.counts.entry(namespace).or_default().push(counts);
         }
+
         if is_listed { self.add_run(key, outcome) } else { Ok(()) }
     }
 
@@ -79,55 +88,77 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
+    /// Stores a finished run in the list of runs, unless it is there already.
     fn add_run(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
-        let excerpt = excerpt(self.detail(key, outcome.fire, outcome.attempts)?);
-        let touched = &self.touched[&key];
+        let last_attempt = self.detail(key, outcome.fire, outcome.attempts)?;
         let task = self.definition(key)?;
-        let summary = |state| RunSummary::new(state, outcome.fire, task.as_ref(), &excerpt);
-        let Some(mut summary) = touched.after.as_ref().and_then(summary) else {
+        let Some(state) = &self.touched[&key].after else {
             return Ok(());
         };
+        let Some(mut summary) = RunSummary::new(state, outcome.fire, task.as_ref(), &excerpt(last_attempt)) else {
+            return Ok(());
+        };
+
         // A run without attempts has no start time. Any attempt records with its key belong to an earlier revision.
-        summary.started_ms = summary.started_ms.filter(|_| outcome.attempts > 0);
-        let outcome = *outcome;
-        let row = RunRow { outcome, summary };
-        let key = row.own_key();
-        if self.row::<RunRow>(&key)?.is_some() {
+        if outcome.attempts == 0 {
+            summary.started_ms = None;
+        }
+
+        let row = RunRow {
+            outcome: *outcome,
+            summary,
+        };
+        let row_key = row.own_key();
+        if self.row::<RunRow>(&row_key)?.is_some() {
             return Ok(());
         }
-        self.edit_usage(row.summary.task.namespace(), |usage| usage.add_run(&key, &row))?;
-        self.put_row(key, &row)
+
+        self.edit_usage(row.summary.task.namespace(), |usage| usage.add_run(&row_key, &row))?;
+        self.put_row(row_key, &row)
     }
 
+    /// Removes the runs that the leader has chosen from a list, unless another removal was applied since it chose them.
     fn remove_runs(&mut self, remove: &RemoveRuns) -> Result<Reply, V::Error> {
         let usage = self.row::<RunUsage>(&RunUsage::key_of(&remove.namespace, self.view.home()))?;
         let list = usage.map(|usage| usage.lists[remove.verdict as usize]);
         let Some(mut list) = list.filter(|list| list.removals == remove.removals) else {
             return Ok(Reply::Changed);
         };
+
         let prefix = RunRow::prefix(&remove.namespace, remove.verdict);
         let is_of_list = |key: &&AuxKey| key.kind == RunRow::KIND && key.order.starts_with(&prefix);
         for key in remove.keys.iter().filter(is_of_list) {
             let Some(row) = self.row::<RunRow>(key)? else { continue };
             self.remove_row(key.clone())?;
+
             list.runs = list.runs.saturating_sub(1);
             list.bytes = list.bytes.saturating_sub(row.bytes(key));
             list.truncated_ms = list.truncated_ms.max(row.outcome.at_ms.saturating_add(1));
         }
+
+        // The leader's scan may have missed recently added runs, so the lower bound must not pass them.
         let unseen_ms = list.oldest_added_ms.take().unwrap_or(u64::MAX);
         list.oldest_ms = list.oldest_ms.max(remove.before_ms.min(unseen_ms));
         list.removals += 1;
+
         self.edit_usage(&remove.namespace, |usage| usage.lists[remove.verdict as usize] = list)?;
         Ok(Reply::Done)
     }
 
+    /// Removes the hourly counts of a namespace that the leader has chosen.
     fn remove_counts(&mut self, remove: &RemoveCounts) -> Result<Reply, V::Error> {
+        // Write the batch's pending counts first, so that they cannot bring a removed row back.
         self.close_counts();
-        let (prefix, mut removed) = (namespace_prefix(&remove.namespace), 0);
-        let is_own = |key: &&AuxKey| key.kind == HourCounts::KIND && key.order.starts_with(&prefix);
-        for key in remove.keys.iter().filter(is_own) {
-            removed += u64::from(self.remove_row(key.clone())?);
+
+        let prefix = namespace_prefix(&remove.namespace);
+        let mut removed = 0;
+        for key in &remove.keys {
+            let is_of_namespace = key.kind == HourCounts::KIND && key.order.starts_with(&prefix);
+            if is_of_namespace && self.remove_row(key.clone())? {
+                removed += 1;
+            }
         }
+
         self.edit_usage(&remove.namespace, |usage| {
             usage.hours = usage.hours.saturating_sub(removed);
             usage.first_hour = remove.first_hour;

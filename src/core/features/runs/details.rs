@@ -40,36 +40,43 @@ impl<V: View> Batch<'_, V> {
     /// Records an attempt together with its response.
     pub(crate) fn attempted(&mut self, settle: &Settle, captured: Option<&Captured>) -> Result<Reply, V::Error> {
         let reply = self.settle(settle)?;
-        let (key, attempt) = (
-            settle.of.key,
-            AttemptKey {
-                fire: settle.of.fire,
-                number: settle.attempt,
-            },
-        );
-        let state = self.state_mut(key).filter(|_| reply != Reply::Stale);
-        let Some(state) = state.filter(|state| captured.is_some() || !state.details.is_empty()) else {
+        if reply == Reply::Stale {
+            return Ok(reply);
+        }
+
+        let key = settle.of.key;
+        let Some(state) = self.state_mut(key) else {
             return Ok(reply);
         };
-        let is_same = |record: &AttemptRecord| record.fire == attempt.fire && record.number == attempt.number;
-        let (last, earlier) = state.attempts.split_last().unzip();
+        if captured.is_none() && state.details.is_empty() {
+            return Ok(reply);
+        }
+
+        let attempt = AttemptKey {
+            fire: settle.of.fire,
+            number: settle.attempt,
+        };
+        let is_same_attempt = |record: &AttemptRecord| record.fire == attempt.fire && record.number == attempt.number;
+
         // Check the task's last attempt record instead of `reply`, because `settle` also records the attempt of a run
         // that was cancelled while its request was in flight.
-        let is_recorded = last.is_some_and(|last| is_same(last) && last.at_ms == settle.at_ms);
+        let last_record = state.attempts.last();
+        let is_recorded = last_record.is_some_and(|record| is_same_attempt(record) && record.at_ms == settle.at_ms);
+
         // One due time can run twice if the task got a new schedule that also contains it. The earlier run's details
         // must then be replaced.
-        let is_second = is_recorded && earlier.unwrap_or_default().iter().any(is_same);
-        if is_second && state.details.contains(&attempt) {
+        let is_second_run = is_recorded && state.attempts.iter().rev().skip(1).any(is_same_attempt);
+        if is_second_run && state.details.contains(&attempt) {
             let started_ms = settle.at_ms.saturating_sub(settle.took_ms.unwrap_or(0));
             self.edit_detail(key, attempt, |detail| {
                 detail.captured = captured.cloned();
-                for report in [&mut detail.report, &mut detail.late_report] {
-                    report.take_if(|report| report.at_ms < started_ms);
-                }
+                detail.report.take_if(|report| report.at_ms < started_ms);
+                detail.late_report.take_if(|report| report.at_ms < started_ms);
             })?;
         } else if captured.is_some() && (is_recorded || reply == Reply::Done) {
             self.edit_detail(key, attempt, |detail| detail.captured = captured.cloned())?;
         }
+
         Ok(reply)
     }
 
@@ -127,13 +134,10 @@ impl<V: View> Batch<'_, V> {
         number: u16,
     ) -> Result<Option<AttemptDetail>, V::Error> {
         let attempt = AttemptKey { fire, number };
-        if !self
-            .state_mut(key)
-            .is_some_and(|state| state.details.contains(&attempt))
-        {
-            return Ok(None);
+        match self.state_mut(key) {
+            Some(state) if state.details.contains(&attempt) => self.row(&attempt.row(key)),
+            _ => Ok(None),
         }
-        self.row(&attempt.row(key))
     }
 
     pub(crate) fn drop_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
@@ -163,35 +167,47 @@ impl<V: View> Batch<'_, V> {
         attempt: AttemptKey,
         detail: Option<&AttemptDetail>,
     ) -> Result<(), V::Error> {
-        let encoded = detail.map(AuxRow::encode);
-        let bytes = encoded.as_ref().map_or(0, |encoded| encoded.len() as u64);
-        match encoded {
-            Some(encoded) => self.restore_row(attempt.row(key), encoded.into())?,
-            None => _ = self.remove_row(attempt.row(key))?,
+        let mut bytes = 0;
+        if let Some(detail) = detail {
+            let encoded = detail.encode();
+            bytes = encoded.len() as u64;
+            self.restore_row(attempt.row(key), encoded.into())?;
+        } else {
+            self.remove_row(attempt.row(key))?;
         }
-        if !self.is_tracking()? {
-            return Ok(());
+
+        if self.is_tracking()? {
+            self.record_output_size(key, attempt, bytes)?;
         }
+        Ok(())
+    }
+
+    /// Records that an attempt's detail now takes `bytes`, and updates the total of its namespace.
+    fn record_output_size(&mut self, key: TaskKey, attempt: AttemptKey, bytes: u64) -> Result<(), V::Error> {
+        // If this batch has removed the task, only its earlier state has the id.
         let id = self.touched.get(&key).and_then(|touched| {
-            touched
-                .after
-                .iter()
-                .chain(&touched.before)
-                .find_map(|state| state.extract.id.clone())
+            let mut states = touched.after.iter().chain(&touched.before);
+            states.find_map(|state| state.extract.id.clone())
         });
         let namespace = id.as_ref().map_or(DEFAULT, TaskId::namespace);
-        let row = KeptOutput::row(namespace, key, attempt);
-        let before = self.row::<KeptOutput>(&row)?.map_or(0, |kept| kept.bytes);
+
+        let size_row = KeptOutput::row(namespace, key, attempt);
+        let old_bytes = self.row::<KeptOutput>(&size_row)?.map_or(0, |kept| kept.bytes);
         if bytes == 0 {
-            self.remove_row(row)?;
+            self.remove_row(size_row)?;
         } else {
-            self.put_row(row, &KeptOutput { attempt, bytes })?;
+            self.put_row(size_row, &KeptOutput { attempt, bytes })?;
         }
-        let row = OutputUsage::row(namespace, self.view.home());
-        match (self.row::<OutputUsage>(&row)?.unwrap_or_default().0 + bytes).saturating_sub(before) {
-            0 => self.remove_row(row).map(drop),
-            used => self.put_row(row, &OutputUsage(used)),
+
+        let total_row = OutputUsage::row(namespace, self.view.home());
+        let OutputUsage(old_total) = self.row(&total_row)?.unwrap_or_default();
+        let total = (old_total + bytes).saturating_sub(old_bytes);
+        if total == 0 {
+            self.remove_row(total_row)?;
+        } else {
+            self.put_row(total_row, &OutputUsage(total))?;
         }
+        Ok(())
     }
 }
 
