@@ -16,6 +16,7 @@ use crate::{drift, release, stored};
 use xcron_types::id::TaskId;
 use xcron_types::json::Invalid;
 use xcron_types::json::merge::merge;
+use xcron_types::limits::FAILED_KEPT;
 
 const START_MS: u64 = 1_800_000_000_000;
 const DELAY_MS: u64 = 5_000;
@@ -46,6 +47,7 @@ struct Chain {
     id: TaskId,
     now_ms: u64,
     requests: u128,
+    failure_reason: Reason,
 }
 
 impl Chain {
@@ -59,6 +61,7 @@ impl Chain {
             id: TaskId::parse("t").expect("valid"),
             now_ms: START_MS,
             requests: 0,
+            failure_reason: Reason::Http(500),
         };
         chain.group.apply(Op::Tracking(Box::new(TrackingOp::KeepCauses)));
         chain
@@ -125,7 +128,10 @@ impl Chain {
             },
             attempt: attempt.attempt,
             result,
-            reason: Reason::Http(if result == AttemptResult::Delivered { 200 } else { 500 }),
+            reason: match result {
+                AttemptResult::Delivered => Reason::Http(200),
+                _ => self.failure_reason,
+            },
             is_sent: true,
             at_ms: self.now_ms,
             took_ms: Some(1),
@@ -236,6 +242,26 @@ fn a_success_closes_any_number_of_failures_unless_their_requests_differ() {
         chain.run(AttemptResult::Delivered);
         assert_eq!(chain.state().open_failures(), open);
     }
+}
+
+#[test]
+fn a_success_leaves_a_count_of_failures_open_if_one_of_them_is_in_doubt() {
+    // The count takes its reason from the oldest failure, so the doubt belongs to the second one.
+    let mut chain = Chain::new();
+    chain.run(AttemptResult::Failed);
+    chain.failure_reason = Reason::HeartbeatLost;
+    chain.run(AttemptResult::Failed);
+
+    // Further failures push both out of the list, and into the count.
+    chain.failure_reason = Reason::Http(500);
+    for _ in 0..=FAILED_KEPT {
+        chain.run(AttemptResult::Failed);
+    }
+    let count = chain.state().failed[0];
+    assert!(count.is_count() && count.count == 3, "{count:?}");
+
+    chain.run(AttemptResult::Delivered);
+    assert_eq!(chain.state().failed, [count]);
 }
 
 #[test]
