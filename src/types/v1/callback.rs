@@ -55,7 +55,7 @@ object! {
         /// `at_most_once`.
         completion: Option<Completion> => CompletionPatch,
         /// Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with
-        /// `at_most_once`, `completion`, `success_if` or `template`.
+        /// `at_most_once`, `completion`, `period`, `success_if` or `template`.
         batch: Option<Batching> => BatchingPatch,
         /// Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query.
         template: Option<bool> => bool,

@@ -32,8 +32,8 @@ pub struct PeriodPolicy {
     /// 0, a run processes the latest period that has begun.
     #[serde(default, skip_serializing_if = "is_default")]
     pub offset: Option<i32>,
-    /// The label of the first period to process, at most ten years back. Can be corrected until the task has opened its
-    /// first period, that is, recorded it as due. Default: the period of the first due time.
+    /// The label of the first period to process, at most ten years back or one year ahead. Can be corrected until the
+    /// task has opened its first period, that is, recorded it as due. Default: the period of the first due time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub first: Option<String>,
     /// The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older
