@@ -5,26 +5,29 @@
 //! `fire.rs` those on fires.
 //! There is no clock, no random number and no time zone in here, so that all replicas compute the same bytes. The digest in
 //! [`GroupState`] proves that they do.
+//!
+//! This file is the dispatch: it passes each operation to the feature that owns it. Imports point only downwards:
+//!
+//! | Layer | Files |
+//! |---|---|
+//! | dispatch | `apply.rs` |
+//! | the effect of each operation | `features/*/apply.rs`, and the other files of `apply/` |
+//! | the working set of a batch | `apply/batch.rs`, `apply/changes.rs`, `apply/touched.rs`, `view.rs` |
+//! | stored types | `op/`, `directory.rs`, `task/`, and each feature's rows |
+//! | shared rows and keys | `auxiliary.rs`, `group.rs` |
 
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
-
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-use crate::auxiliary::{AuxKey, AuxRow, GroupTracking, LedgersKept};
+use crate::auxiliary::{AuxRow, LedgersKept};
 use crate::directory::Directory;
-use crate::features::runs::HourCounts;
 use crate::flow::RateLimitSlots;
 use crate::op::{Op, Reply};
-use crate::stored::{RecordError, decode_state, decode_task};
-use crate::task::{HistoryPage, Life, Task, TaskState};
-use xcron_types::id::{NodeId, TaskKey};
+use crate::stored::decode_state;
+use crate::task::{Life, TaskState};
+use xcron_types::id::TaskKey;
 
 pub(crate) mod archive;
 mod auxiliary;
+mod batch;
 mod changes;
-mod digest;
 pub(crate) mod failures;
 pub(crate) mod fire;
 mod ledger;
@@ -36,141 +39,20 @@ mod schedule;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub(crate) mod timers;
+mod touched;
 pub(crate) mod tracking;
 mod undelete;
 pub(crate) mod write;
 
+pub use crate::group::{GroupState, digest_of_row};
+pub use crate::view::View;
+pub use batch::Batch;
 pub use changes::{Changes, DueChange, FacetChange, IdChange, Tally};
-pub use digest::digest_of_row;
 pub use timers::{DueEntry, TimerKind, timers_of};
+use touched::TaskChange;
+pub(crate) use touched::Touched;
 
-/// Read access to the state before the batch.
-pub trait View {
-    type Error;
-    /// The state of the task, if the task exists.
-    fn state(&self, key: TaskKey) -> Result<Option<TaskState>, Self::Error>;
-    /// The definition of the task; a deleted task has none.
-    fn task(&self, key: TaskKey) -> Result<Option<Task>, Self::Error>;
-    /// A page of the task's history.
-    fn page(&self, _key: TaskKey, _number: u32) -> Result<Option<HistoryPage>, Self::Error> {
-        Ok(None)
-    }
-    /// The directory. Only the group of the directory has one; elsewhere it stays at its default.
-    fn directory(&self) -> Result<Directory, Self::Error> {
-        Ok(Directory::default())
-    }
-    /// The value of an auxiliary row.
-    fn auxiliary(&self, _key: &AuxKey) -> Result<Option<Bytes>, Self::Error> {
-        Ok(None)
-    }
-    /// Whether the group keeps [`crate::task::tracking`].
-    fn is_tracking(&self) -> Result<bool, Self::Error> {
-        Ok(self.auxiliary(&GroupTracking::key([], self.home()))?.is_some())
-    }
-
-    /// Whether the group upgrades its ledgers, because every replica has [`crate::release::Feature::Ledgers`].
-    fn keeps_ledgers(&self) -> Result<bool, Self::Error> {
-        Ok(self.auxiliary(&LedgersKept::key([], self.home()))?.is_some())
-    }
-
-    /// A key in this group: the home of the auxiliary rows that are about the whole group.
-    fn home(&self) -> TaskKey {
-        TaskKey([0; 16])
-    }
-    /// The error for a row that cannot be decoded. `None` for a view that cannot fail.
-    fn unreadable(&self, _error: RecordError) -> Option<Self::Error> {
-        None
-    }
-}
-
-/// The replicated state of a group as a whole.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupState {
-    /// Raised by every new leader. Receivers and replicas use it to reject an old leader.
-    pub generation: u64,
-    pub leader: Option<NodeId>,
-    /// Number of tasks in [`Life::Pending`].
-    pub pending: u64,
-    /// Digest of all states, the auxiliary rows and the directory. It is equal on all replicas at the same log position, whatever batches they applied.
-    pub digest: u64,
-}
-
-enum TaskChange {
-    Keep,
-    Put(Vec<u8>),
-    Drop,
-}
-
-/// A task that this batch has read, with its changes.
-pub(crate) struct Touched {
-    pub(crate) before: Option<TaskState>,
-    pub(crate) after: Option<TaskState>,
-    task: TaskChange,
-    /// Pages of the history that are added, or removed (`None`), by number.
-    pages: BTreeMap<u32, Option<HistoryPage>>,
-    /// The queued fires of the task must not start any more.
-    pub(crate) is_cancelled: bool,
-    /// How many of the state's outcomes are older than the operation that is being applied.
-    pub(crate) outcomes_seen: usize,
-}
-
-impl Touched {
-    /// The state, if the task exists and has the revision for which the leader has decided.
-    pub(crate) fn live(&mut self, revision: u32) -> Option<&mut TaskState> {
-        let state = self.after.as_mut()?;
-        (state.life != Life::Deleted && state.revision == revision).then_some(state)
-    }
-
-    /// The state for the report of a fire that this revision has begun: the present one, or an earlier one with the same schedule.
-    pub(crate) fn firing(&mut self, revision: u32) -> Option<&mut TaskState> {
-        let state = self.after.as_mut().filter(|state| state.life == Life::Pending)?;
-        let first = state.revision.saturating_sub(state.carried);
-        (first..=state.revision).contains(&revision).then_some(state)
-    }
-}
-
-/// A batch of operations that is being applied. Each operation sees the changes of the earlier ones.
-pub struct Batch<'v, V> {
-    pub(crate) view: &'v V,
-    pub(crate) group: GroupState,
-    /// Hashed, because an outcome looks its task up ten times. Boxed, because the map moves its values when it grows.
-    pub(crate) touched: HashMap<TaskKey, Box<Touched>, foldhash::fast::FixedState>,
-    /// The directory before and after this batch, if it was read.
-    directory: Option<(Directory, Directory)>,
-    rows: BTreeMap<AuxKey, auxiliary::TouchedRow>,
-    /// The changed counts of runs, by namespace. They stay decoded until the end, so that an outcome costs only an addition.
-    pub(crate) counts: BTreeMap<String, Vec<HourCounts>>,
-    /// `None` until it is read.
-    is_recording: Option<bool>,
-    /// Likewise.
-    is_tracking: Option<bool>,
-    /// Likewise.
-    pub(crate) alert_rules: Option<std::sync::Arc<crate::features::alerts::rules::RuleSet>>,
-    pub(crate) tally: Tally,
-    /// The task whose definition the present operation has written, if it has or had `period`.
-    defined: Option<TaskKey>,
-    /// The log entry whose operations are applied next.
-    pub log_index: u64,
-}
-
-impl<'v, V: View> Batch<'v, V> {
-    pub fn new(view: &'v V, group: GroupState) -> Self {
-        Self {
-            view,
-            group,
-            touched: HashMap::default(),
-            directory: None,
-            rows: BTreeMap::new(),
-            counts: BTreeMap::new(),
-            is_recording: None,
-            is_tracking: None,
-            alert_rules: None,
-            tally: Tally::default(),
-            defined: None,
-            log_index: 0,
-        }
-    }
-
+impl<V: View> Batch<'_, V> {
     /// Applies one operation. An error comes from the view: drop the batch then; nothing of it was written.
     #[inline(never)] // Lets `cluster` reuse the copy that `storage` has compiled.
     pub fn apply(&mut self, op: &Op<'_>) -> Result<Reply, V::Error> {
@@ -305,7 +187,7 @@ impl<'v, V: View> Batch<'v, V> {
             self.group.digest = changes::collect(key, *touched, &mut changes, self.group.digest);
         }
         for (key, row) in self.rows {
-            self.group.digest = auxiliary::collect(key, row, &mut changes, self.group.digest);
+            self.group.digest = changes::collect_row(key, row, &mut changes, self.group.digest);
         }
         if let Some((before, after)) = self.directory.filter(|(before, after)| before != after) {
             self.group.digest = changes::collect_directory(&before, &after, &mut changes, self.group.digest);
@@ -358,34 +240,6 @@ impl<'v, V: View> Batch<'v, V> {
             self.remove_row(attempt.row(key))?;
         }
         Ok(Reply::Done)
-    }
-
-    /// The definition of a task that this batch has read, with the batch's changes.
-    pub(crate) fn definition(&self, key: TaskKey) -> Result<Option<Task>, V::Error> {
-        Ok(match self.touched.get(&key).map(|touched| &touched.task) {
-            Some(TaskChange::Keep) => self.view.task(key)?,
-            Some(TaskChange::Put(bytes)) => decode_task(bytes).ok(),
-            Some(TaskChange::Drop) | None => None,
-        })
-    }
-
-    /// The task with the changes of this batch, and the counters. The first call for a task reads it from the view.
-    pub(crate) fn touch(&mut self, key: TaskKey) -> Result<(&mut Touched, &mut Tally), V::Error> {
-        let touched = match self.touched.entry(key) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                let before = self.view.state(key)?;
-                entry.insert(Box::new(Touched {
-                    outcomes_seen: before.as_ref().map_or(0, |state| state.outcomes.len()),
-                    after: before.clone(),
-                    before,
-                    task: TaskChange::Keep,
-                    pages: BTreeMap::new(),
-                    is_cancelled: false,
-                }))
-            }
-        };
-        Ok((touched, &mut self.tally))
     }
 }
 

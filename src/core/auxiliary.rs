@@ -7,7 +7,7 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::apply::digest_of_row;
+use crate::group::digest_of_row;
 use crate::stored::{self, RecordError};
 use xcron_types::id::TaskKey;
 

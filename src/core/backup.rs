@@ -1,18 +1,21 @@
 //! The parts of a backup, their bytes, and the check that they are a whole one.
 //!
 //! A backup has no indexes and no stored keys, so it fits any number of groups. `store/backup.rs` reads and writes the rows, and
-//! `cli/backup.rs` keeps the parts. See doc/design/backups.md#single-backups.
+//! the crate `xcron-backup` keeps the parts. See doc/design/backups.md#single-backups.
 
 pub mod file;
 pub mod log;
+mod secret;
+
+pub use secret::{FINGERPRINT_NAME, OTHER_SECRET, fingerprints, is_other_secret};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::apply::{GroupState, digest_of_row};
 use crate::auxiliary::{AuxKey, AuxKind};
 use crate::auxiliary::{AuxRow, Freeze, FreezeStage};
+use crate::group::{GroupState, digest_of_row};
 use crate::stored::{self, RecordError};
 use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
@@ -42,23 +45,6 @@ pub fn restored_ms(generation: u64) -> u64 {
         return 0;
     }
     TICKS_FROM_MS.saturating_add(generation.saturating_mul(TICK_MS))
-}
-
-/// The signing secrets of this name, in the default namespace, stand for the cluster's secret.
-pub const FINGERPRINT_NAME: &str = "xcron.backup";
-pub const OTHER_SECRET: &str = "The cluster secret is not that of the backup, so receivers refuse all signatures. \
-    Restart the nodes with the old secret, or give each receiver its new one";
-
-/// One for each signing secret of [`FINGERPRINT_NAME`].
-pub fn fingerprints(signing_secrets: &[String]) -> Vec<String> {
-    signing_secrets
-        .iter()
-        .map(|secret| file::checksum(secret.as_bytes())[..16].to_owned())
-        .collect()
-}
-
-pub fn is_other_secret(of_backup: &[String], own: &[String]) -> bool {
-    !of_backup.is_empty() && !own.iter().any(|key| of_backup.contains(key))
 }
 
 /// What a restore knows of its backup, besides the rows.

@@ -133,11 +133,6 @@ impl Edit {
 }
 
 impl Directory {
-    /// The flows that users have limited, by key.
-    pub fn user_flows(&self) -> impl Iterator<Item = (&String, &FlowLimits)> {
-        self.flows.iter().filter(|(key, _)| !key.starts_with(marks::PREFIX))
-    }
-
     /// The namespaces that have limits of their own.
     pub fn with_quotas(&self) -> BTreeSet<&String> {
         self.quotas.keys().chain(self.fire_quotas.keys()).collect()

@@ -21,6 +21,7 @@ pub mod features;
 pub mod flow;
 pub mod forecast;
 pub mod form;
+mod group;
 pub mod intent;
 pub mod op;
 pub mod origin;
@@ -38,6 +39,7 @@ pub mod target;
 pub mod task;
 pub mod template;
 pub mod verify;
+mod view;
 mod widened;
 
 // The paths of release 0.2.0.

@@ -23,38 +23,26 @@
 mod candidates;
 mod ring;
 mod settle;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use candidates::{Known, SETTLED_MS, candidates};
+pub use candidates::{Candidate, Known, SETTLED_MS, candidates};
 use settle::{Bounds, Price, settle};
+pub use shares::{LEAST_PERCENT, MOST_PERCENT};
+use shares::{least, most};
 use xcron_types::id::{GroupCount, GroupId, NodeId};
 pub use zones::ZONES_MIN;
 
 /// Least replicas of the directory, where there are so many nodes: with fewer of the tasks, a lost disk must not cost the cluster what all
 /// nodes need to know.
 pub const DIRECTORY_REPLICAS_MIN: u8 = 3;
-/// Largest share of one node, in percent of the mean.
-pub const MOST_PERCENT: usize = 105;
-/// Smallest share of one node, in percent of the mean.
-pub const LEAST_PERCENT: usize = 95;
 /// Nodes get at most this share, in percent of the mean, even where the cap allows more. The cap falls in steps when nodes join
 /// (with 96 replicas, from three to two at the 51st node). Without this limit all nodes would lose replicas at the same step.
 const ROOM_PERCENT: usize = 110;
-
-/// A node that may be given replicas.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Candidate {
-    pub node: NodeId,
-    /// What fails together with it, such as its rack, room or site; empty if not set.
-    pub zone: String,
-    /// It has been dead for so long that another node should replace it, but there is none. It keeps its replicas and gets no
-    /// others.
-    pub is_lost: bool,
-}
 
 /// The wanted replicas of every group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -171,16 +159,6 @@ pub fn odd(count: usize) -> usize {
     } else {
         count
     }
-}
-
-/// The largest share of `parts` for one of `nodes`.
-fn most(parts: usize, nodes: usize) -> usize {
-    (parts * MOST_PERCENT).div_ceil(100 * nodes)
-}
-
-/// The smallest share of `parts` that one of `nodes` should have.
-fn least(parts: usize, nodes: usize) -> usize {
-    parts * LEAST_PERCENT / (100 * nodes)
 }
 
 /// The candidates by rising id. Elsewhere in this module, a node is its index in this list.

@@ -1,10 +1,12 @@
 //! The changes of one applied batch: rows to write, entries of the due index, and counters for the metrics.
 
-use crate::apply::digest::digest_of_row;
+use bytes::Bytes;
+
 use crate::apply::timers::{DueEntry, TimerKind, timers_of};
-use crate::apply::{TaskChange, Touched};
+use crate::apply::touched::{TaskChange, Touched, TouchedRow};
 use crate::auxiliary::AuxKey;
 use crate::directory::Directory;
+use crate::group::digest_of_row;
 use crate::reason::Reason;
 use crate::secondary_index::{Facet, facets_of, listed_id};
 use crate::stored;
@@ -194,4 +196,16 @@ fn collect_facets(key: TaskKey, (before, after): (Option<&TaskState>, Option<&Ta
             .facets
             .extend(new.map(|facet| FacetChange { facet, key, is_there }));
     }
+}
+
+/// Adds one row's change to `changes`, and returns the group's `digest` updated for that change.
+pub(crate) fn collect_row(key: AuxKey, row: TouchedRow, changes: &mut Changes, digest: u64) -> u64 {
+    if row.before == row.after {
+        return digest;
+    }
+
+    let hash = |value: &Option<Bytes>| value.as_ref().map_or(0, |value| key.digest(value));
+    let digest = digest.wrapping_sub(hash(&row.before)).wrapping_add(hash(&row.after));
+    changes.auxiliary.push((key, row.after.map(Vec::from)));
+    digest
 }

@@ -20,7 +20,7 @@ use crate::secondary_index::{Facet, facets_of, label};
 use crate::stored;
 use crate::target::Target;
 use crate::task::testing::{once, task};
-use crate::task::{Counts, FireKey, LiveFire, Phase, Trigger, Verdict};
+use crate::task::{Counts, FireKey, HistoryPage, LiveFire, Phase, Task, Trigger, Verdict};
 use xcron_types::id::TaskId;
 use xcron_types::limits::{ANSWERED_KEPT, FAILED_KEPT, LIVE_FIRES_MAX, OUTCOMES_KEPT, REPLAYS_MAX};
 

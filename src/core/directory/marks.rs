@@ -7,13 +7,15 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::{OTHER_SECRET, is_other_secret};
 use crate::directory::{Directory, Edit};
 use crate::due::DueAttempt;
-use crate::flow::FlowPause;
+use crate::flow::{FlowLimits, FlowPause};
 use crate::op::AttemptResult;
+use xcron_types::cluster::ClusterProblem;
 use xcron_types::instant::rfc3339_ms;
 
-pub(super) const PREFIX: &str = "xcron.internal/";
+const PREFIX: &str = "xcron.internal/";
 pub(super) const LAST_BACKUP: &str = "xcron.internal/last-backup";
 const FOLLOWED: &str = "xcron.internal/followed";
 const RESTORED: &str = "xcron.internal/restored";
@@ -67,14 +69,19 @@ impl Restored {
     /// after the restore are always sent.
     pub fn withholds(&self, created_ms: u64, at_most_once: bool, attempt: &DueAttempt) -> Option<AttemptResult> {
         let fire = attempt.fire;
+
+        // The due time of a backfill or redrive is old on purpose, so use the time of its attempt.
         let since_ms = if fire.trigger.is_replay() {
             attempt.not_before_ms
         } else {
             fire.due_ms
         };
+
+        // The old cluster may have sent this run after the backup.
         if at_most_once && self.marks(created_ms, false, since_ms).is_some() {
             return Some(AttemptResult::Withheld);
         }
+
         let is_restored = created_ms < self.at_ms && (fire.trigger.is_scheduled() || since_ms < self.at_ms);
         (is_restored && attempt.not_before_ms < self.fail_before_ms).then_some(AttemptResult::Failed)
     }
@@ -182,6 +189,11 @@ impl Edit {
 }
 
 impl Directory {
+    /// The flows that users have limited, by key.
+    pub fn user_flows(&self) -> impl Iterator<Item = (&String, &FlowLimits)> {
+        self.flows.iter().filter(|(key, _)| !key.starts_with(PREFIX))
+    }
+
     /// When the last backup was completed.
     pub fn last_backup_ms(&self) -> Option<u64> {
         Some(self.flows.get(LAST_BACKUP)?.pause.as_ref()?.at_ms)
@@ -227,46 +239,53 @@ impl Directory {
     }
 
     /// The problem to show in the cluster's status while runs are on hold, frozen or in a rehearsal. Otherwise `None`.
-    pub fn hold_problem(&self) -> Option<String> {
+    pub fn hold_finding(&self) -> Option<ClusterProblem> {
         if self.is_rehearsal() {
-            return Some(
-                "This cluster is a restore rehearsal: it never runs tasks, and cannot be backed up".to_owned(),
-            );
+            return Some(ClusterProblem::Rehearsal);
         }
         if self.is_frozen() {
-            return Some(
-                "The cluster is frozen: no task runs or changes. To go on, run 'xcron cluster unfreeze'".to_owned(),
-            );
+            return Some(ClusterProblem::Frozen);
         }
+
         let since = rfc3339_ms(self.firing_held_ms?);
-        Some(format!(
-            "Runs are on hold since {since}. To resume them, run 'xcron cluster resume-runs'"
-        ))
+        Some(ClusterProblem::RunsOnHold { since })
+    }
+
+    /// Like [`Self::hold_finding`], as English text.
+    pub fn hold_problem(&self) -> Option<String> {
+        self.hold_finding().map(|problem| problem.to_string())
     }
 
     /// The backup and restore problems to show in the cluster's status. `secrets` are the fingerprints of this node's
     /// cluster secret.
+    pub fn backup_findings(&self, secrets: &[String], now_ms: u64) -> Vec<ClusterProblem> {
+        let mut problems = Vec::new();
+
+        if let Some(progress) = self.followed() {
+            if progress.restorable_ms + LAG_MS_MAX < now_ms {
+                let since = rfc3339_ms(progress.restorable_ms);
+                problems.push(ClusterProblem::BackupBehind { since });
+            }
+            if let Some(detail) = self.mark(FOLLOWER_PROBLEM) {
+                problems.push(ClusterProblem::BackupFailing { detail });
+            }
+        }
+
+        if let Some(restore) = self.restored() {
+            // Long after the restore, another secret is a deliberate rotation.
+            let is_recent = self.firing_held_ms.is_some() || now_ms < restore.at_ms + SECRET_CHECKED_MS;
+            if is_recent && is_other_secret(&restore.secrets, secrets) {
+                let message = OTHER_SECRET.to_owned();
+                problems.push(ClusterProblem::Other { message });
+            }
+        }
+        problems
+    }
+
+    /// Like [`Self::backup_findings`], as English text.
     pub fn backup_problems(&self, secrets: &[String], now_ms: u64) -> impl Iterator<Item = String> {
-        let lag = self
-            .followed()
-            .filter(|mark| mark.restorable_ms + LAG_MS_MAX < now_ms)
-            .map(|mark| {
-                format!(
-                    "The continuous backup has saved nothing since {}. Check that 'xcron backup follow' is running",
-                    rfc3339_ms(mark.restorable_ms)
-                )
-            });
-        let is_other = |mark: &Restored| {
-            (self.firing_held_ms.is_some() || now_ms < mark.at_ms + SECRET_CHECKED_MS)
-                && crate::backup::is_other_secret(&mark.secrets, secrets)
-        };
-        let reported = self.followed().and(self.mark::<String>(FOLLOWER_PROBLEM));
-        let reported = reported.map(|line| format!("The continuous backup has a problem: {line}"));
-        lag.into_iter().chain(reported).chain(
-            self.restored()
-                .filter(is_other)
-                .map(|_| crate::backup::OTHER_SECRET.to_owned()),
-        )
+        let problems = self.backup_findings(secrets, now_ms);
+        problems.into_iter().map(|problem| problem.to_string())
     }
 }
 

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::features::periods::packed::PackedLedger;
-use crate::op::{Op, Stamp};
+use crate::op::Stamp;
 use crate::task::{FireKey, LiveFire};
 use xcron_types::id::{TaskId, TaskKey};
 
@@ -42,31 +42,4 @@ pub(crate) enum Action {
     Import(TaskId, Box<PackedLedger>),
     /// Removes the period ledger that was kept when its task was deleted or lost its `period`.
     Purge,
-}
-
-impl Action {
-    pub(crate) fn on(self, key: TaskKey, stamp: Stamp) -> Op<'static> {
-        Op::Ledger(Box::new(LedgerOp {
-            key: Some(key),
-            stamp,
-            action: self,
-        }))
-    }
-}
-
-impl LedgerOp {
-    /// The operation that only writes the group's `LedgersKept` marker, which allows period ledgers to be converted
-    /// from the format of release 0.3.0.
-    pub fn start() -> Op<'static> {
-        Op::Ledger(Box::new(Self {
-            key: None,
-            stamp: Stamp::default(),
-            action: Action::Upgrade,
-        }))
-    }
-
-    /// The operation that converts one task's period ledger from the format of release 0.3.0.
-    pub fn upgrade(key: TaskKey, at_ms: u64) -> Op<'static> {
-        Action::Upgrade.on(key, Stamp { request: 0, at_ms })
-    }
 }

@@ -1,7 +1,17 @@
 //! Selects the nodes that a plan may use. Pure. Called by the leaders' loop, and by the command and the API that show the plan.
 
-use crate::plan::Candidate;
 use xcron_types::id::NodeId;
+
+/// A node that may be given replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    pub node: NodeId,
+    /// What fails together with it, such as its rack, room or site; empty if not set.
+    pub zone: String,
+    /// It has been dead for so long that another node should replace it, but there is none. It keeps its replicas and gets no
+    /// others.
+    pub is_lost: bool,
+}
 
 /// A new node gets replicas after it has been known for this time, in milliseconds. A node that restarts is known already. A node
 /// that comes back counts immediately for the groups in which it is still a member.

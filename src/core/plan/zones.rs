@@ -7,7 +7,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::plan::{Candidate, most};
+use crate::plan::candidates::Candidate;
+use crate::plan::shares::most;
 use xcron_types::id::NodeId;
 
 /// Minimum number of named zones for surviving the loss of one. With fewer, one zone always holds a majority of a
@@ -17,28 +18,39 @@ pub const ZONES_MIN: usize = 3;
 /// The maximum number of replicas for each node, in order of node id, such that no zone has to hold a majority of any
 /// Raft group's replicas. `None` if even shares already achieve this, or if no shares can.
 pub(super) fn caps(candidates: &[Candidate], groups: usize, replicas: usize) -> Option<Vec<usize>> {
-    let zone_of: BTreeMap<NodeId, &str> = candidates.iter().map(|one| (one.node, one.zone.as_str())).collect();
-    let mut sizes = BTreeMap::<&str, usize>::new();
+    let zone_of: BTreeMap<NodeId, &str> = candidates
+        .iter()
+        .map(|candidate| (candidate.node, candidate.zone.as_str()))
+        .collect();
+    let mut zone_sizes = BTreeMap::<&str, usize>::new();
     for zone in zone_of.values() {
-        *sizes.entry(zone).or_default() += 1;
+        *zone_sizes.entry(zone).or_default() += 1;
     }
+
     let minority = replicas / 2;
-    let has_zones = sizes.keys().filter(|zone| !zone.is_empty()).count() >= ZONES_MIN;
-    let is_possible = sizes.values().map(|size| minority.min(*size)).sum::<usize>() >= replicas;
-    let is_needed = sizes.values().any(|size| size * replicas > minority * zone_of.len());
-    if !(has_zones && is_possible && is_needed) {
+    let named_zones = zone_sizes.keys().filter(|zone| !zone.is_empty()).count();
+    let safe_replicas: usize = zone_sizes.values().map(|size| minority.min(*size)).sum();
+    let has_oversized_zone = zone_sizes
+        .values()
+        .any(|size| size * replicas > minority * zone_of.len());
+    if named_zones < ZONES_MIN || safe_replicas < replicas || !has_oversized_zone {
         return None;
     }
+
     // Handle the largest zones first, because the smaller zones must absorb the replicas that those may not take.
-    let mut sizes = Vec::from_iter(sizes);
-    sizes.sort_by_key(|(_, size)| Reverse(*size));
-    let (mut replicas_left, mut nodes_left) = (groups * replicas, zone_of.len());
+    let mut zone_sizes = Vec::from_iter(zone_sizes);
+    zone_sizes.sort_by_key(|(_, size)| Reverse(*size));
+
+    let mut replicas_left = groups * replicas;
+    let mut nodes_left = zone_of.len();
     let mut caps = BTreeMap::new();
-    for (zone, size) in sizes {
-        let share = (replicas_left * size).div_ceil(nodes_left).min(groups * minority);
+    for (zone, size) in zone_sizes {
+        let even_share = (replicas_left * size).div_ceil(nodes_left);
+        let share = even_share.min(groups * minority);
         caps.insert(zone, most(share, size));
         replicas_left -= share;
         nodes_left -= size;
     }
+
     Some(zone_of.values().map(|zone| caps[zone]).collect())
 }

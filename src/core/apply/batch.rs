@@ -1,0 +1,88 @@
+//! The working set of a batch of operations. Each feature adds the methods for its own operations, and `apply.rs` calls them.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use crate::apply::changes::Tally;
+use crate::apply::touched::{TaskChange, Touched, TouchedRow};
+use crate::auxiliary::AuxKey;
+use crate::directory::Directory;
+use crate::features::alerts::rules::RuleSet;
+use crate::features::runs::HourCounts;
+use crate::group::GroupState;
+use crate::stored::decode_task;
+use crate::task::Task;
+use crate::view::View;
+use xcron_types::id::TaskKey;
+
+/// A batch of operations that is being applied. Each operation sees the changes of the earlier ones.
+pub struct Batch<'v, V> {
+    pub(crate) view: &'v V,
+    pub(crate) group: GroupState,
+    /// Hashed, because an outcome looks its task up ten times. Boxed, because the map moves its values when it grows.
+    pub(crate) touched: HashMap<TaskKey, Box<Touched>, foldhash::fast::FixedState>,
+    /// The directory before and after this batch, if it was read.
+    pub(super) directory: Option<(Directory, Directory)>,
+    pub(super) rows: BTreeMap<AuxKey, TouchedRow>,
+    /// The changed counts of runs, by namespace. They stay decoded until the end, so that an outcome costs only an addition.
+    pub(crate) counts: BTreeMap<String, Vec<HourCounts>>,
+    /// `None` until it is read.
+    pub(super) is_recording: Option<bool>,
+    /// Likewise.
+    pub(super) is_tracking: Option<bool>,
+    /// Likewise.
+    pub(crate) alert_rules: Option<Arc<RuleSet>>,
+    pub(crate) tally: Tally,
+    /// The task whose definition the present operation has written, if it has or had `period`.
+    pub(super) defined: Option<TaskKey>,
+    /// The log entry whose operations are applied next.
+    pub log_index: u64,
+}
+
+impl<'v, V: View> Batch<'v, V> {
+    pub fn new(view: &'v V, group: GroupState) -> Self {
+        Self {
+            view,
+            group,
+            touched: HashMap::default(),
+            directory: None,
+            rows: BTreeMap::new(),
+            counts: BTreeMap::new(),
+            is_recording: None,
+            is_tracking: None,
+            alert_rules: None,
+            tally: Tally::default(),
+            defined: None,
+            log_index: 0,
+        }
+    }
+
+    /// The definition of a task that this batch has read, with the batch's changes.
+    pub(crate) fn definition(&self, key: TaskKey) -> Result<Option<Task>, V::Error> {
+        Ok(match self.touched.get(&key).map(|touched| &touched.task) {
+            Some(TaskChange::Keep) => self.view.task(key)?,
+            Some(TaskChange::Put(bytes)) => decode_task(bytes).ok(),
+            Some(TaskChange::Drop) | None => None,
+        })
+    }
+
+    /// The task with the changes of this batch, and the counters. The first call for a task reads it from the view.
+    pub(crate) fn touch(&mut self, key: TaskKey) -> Result<(&mut Touched, &mut Tally), V::Error> {
+        let touched = match self.touched.entry(key) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let before = self.view.state(key)?;
+                entry.insert(Box::new(Touched {
+                    outcomes_seen: before.as_ref().map_or(0, |state| state.outcomes.len()),
+                    after: before.clone(),
+                    before,
+                    task: TaskChange::Keep,
+                    pages: BTreeMap::new(),
+                    is_cancelled: false,
+                }))
+            }
+        };
+        Ok((touched, &mut self.tally))
+    }
+}

@@ -1,0 +1,48 @@
+//! Read access to the replicated state of a group. The store implements it, and decisions and operations read through it.
+
+use bytes::Bytes;
+
+use crate::auxiliary::{AuxKey, AuxRow, GroupTracking, LedgersKept};
+use crate::directory::Directory;
+use crate::stored::RecordError;
+use crate::task::{HistoryPage, Task, TaskState};
+use xcron_types::id::TaskKey;
+
+/// Read access to the state before the batch.
+pub trait View {
+    type Error;
+    /// The state of the task, if the task exists.
+    fn state(&self, key: TaskKey) -> Result<Option<TaskState>, Self::Error>;
+    /// The definition of the task; a deleted task has none.
+    fn task(&self, key: TaskKey) -> Result<Option<Task>, Self::Error>;
+    /// A page of the task's history.
+    fn page(&self, _key: TaskKey, _number: u32) -> Result<Option<HistoryPage>, Self::Error> {
+        Ok(None)
+    }
+    /// The directory. Only the group of the directory has one; elsewhere it stays at its default.
+    fn directory(&self) -> Result<Directory, Self::Error> {
+        Ok(Directory::default())
+    }
+    /// The value of an auxiliary row.
+    fn auxiliary(&self, _key: &AuxKey) -> Result<Option<Bytes>, Self::Error> {
+        Ok(None)
+    }
+    /// Whether the group keeps [`crate::task::tracking`].
+    fn is_tracking(&self) -> Result<bool, Self::Error> {
+        Ok(self.auxiliary(&GroupTracking::key([], self.home()))?.is_some())
+    }
+
+    /// Whether the group upgrades its ledgers, because every replica has [`crate::release::Feature::Ledgers`].
+    fn keeps_ledgers(&self) -> Result<bool, Self::Error> {
+        Ok(self.auxiliary(&LedgersKept::key([], self.home()))?.is_some())
+    }
+
+    /// A key in this group: the home of the auxiliary rows that are about the whole group.
+    fn home(&self) -> TaskKey {
+        TaskKey([0; 16])
+    }
+    /// The error for a row that cannot be decoded. `None` for a view that cannot fail.
+    fn unreadable(&self, _error: RecordError) -> Option<Self::Error> {
+        None
+    }
+}
