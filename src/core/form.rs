@@ -5,6 +5,7 @@ pub mod calendar;
 pub mod callback;
 pub mod channel;
 pub mod details;
+pub(crate) mod error;
 pub(crate) mod feature;
 mod fixed_delay;
 mod handling;

@@ -8,9 +8,10 @@ mod tests;
 
 use std::fmt::Write;
 
-use placeholder::{Name, Piece, Values, pieces};
+use placeholder::{Name, Piece, Placeholder, Values, pieces};
 
 use crate::features::periods::dates::entry_of;
+use crate::form::error::DefinitionError;
 use crate::task::{BodyForm, Callback, Definition, FireKey, Overlap, Task, TaskState};
 use xcron_schedule::{LocalClock, Shift, steps};
 use xcron_types::json::{Fault, Invalid};
@@ -34,40 +35,49 @@ enum Place {
 /// Returns the callback with its placeholders replaced for one run. Invalid placeholders are left as they are; they can
 /// occur in stored secrets, which [`check`] cannot see.
 pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
-    let (definition, fixed) = (&task.definition, state.fixed(fire));
-    let previous = || steps::within(SCHEDULE_STEPS_MAX, || task.timetable().ok()??.previous(fire.due_ms))?;
+    let definition = &task.definition;
+    let pinned = state.fixed(fire);
+
+    // A backfill covers only the time since the previous due time, whatever has succeeded since.
     let last_success_ms = if fire.is_backfill() {
-        previous()
+        previous_due_ms(task, fire.due_ms)
     } else {
-        fixed.last_success_ms
+        pinned.last_success_ms
     };
     let start_ms = definition.bounds.start_ms.unwrap_or(task.created_ms);
-    let calendar = definition
-        .bounds
-        .calendar
-        .as_ref()
-        .and_then(|used| used.attached.as_ref());
+    let calendar_use = definition.bounds.calendar.as_ref();
+    let calendar = calendar_use.and_then(|used| used.attached.as_ref());
     let period = entry_of(task, state, fire);
+
     let values = Values {
         task: task.id.id(),
         period: period.as_ref().map(|entry| entry.run.label()).unwrap_or_default(),
         span_ms: period.as_ref().map_or((0, 0), |entry| entry.span_ms),
-        run: fire.id(task.id.key(), fixed.revision).to_string(),
+        run: fire.id(task.id.key(), pinned.revision).to_string(),
         due_ms: period.map_or(fire.due_ms, |entry| entry.due_ms),
         last_success_ms: last_success_ms.unwrap_or(start_ms).min(fire.due_ms),
         clock: clock_of(definition),
-        calendar: calendar.map(|calendar| calendar.as_of(fixed.calendar_ms)),
+        calendar: calendar.map(|calendar| calendar.as_of(pinned.calendar_ms)),
     };
-    rewritten(&definition.callback, |_, place, text| {
-        let piece = |piece: Piece<'_>| match piece {
-            Piece::Text(text) => text.to_owned(),
-            Piece::Placeholder(text, placeholder) => {
-                let value = placeholder.and_then(|placeholder| placeholder.value(&values));
-                value.map_or_else(|_| text.to_owned(), |value| place.escaped(&value))
-            }
-        };
-        pieces(text).map(piece).collect()
-    })
+    rewritten(&definition.callback, |_, place, text| render_text(text, place, &values))
+}
+
+fn previous_due_ms(task: &Task, due_ms: u64) -> Option<u64> {
+    steps::within(SCHEDULE_STEPS_MAX, || task.timetable().ok()??.previous(due_ms))?
+}
+
+fn render_text(template: &str, place: Place, values: &Values<'_>) -> String {
+    let mut rendered = String::new();
+    for piece in pieces(template) {
+        match piece {
+            Piece::Text(text) | Piece::Placeholder(text, Err(_)) => rendered.push_str(text),
+            Piece::Placeholder(text, Ok(placeholder)) => match placeholder.value(values) {
+                Ok(value) => rendered.push_str(&place.escaped(&value)),
+                Err(_) => rendered.push_str(text),
+            },
+        }
+    }
+    rendered
 }
 
 /// Whether the text has a valid placeholder. Other braces may be meant for another template engine.
@@ -76,21 +86,23 @@ pub fn has_placeholder(text: &str) -> bool {
 }
 
 pub fn uses_last_success(callback: &Callback) -> bool {
-    uses(callback, |found| found.name == Name::LastSuccess)
+    uses(callback, |placeholder| placeholder.name == Name::LastSuccess)
 }
 
 /// Whether the callback has a `due` placeholder with a format or offsets, whose offsets satisfy `test`.
 pub(crate) fn uses_due_date(callback: &Callback, test: impl Fn(&[Shift]) -> bool) -> bool {
-    uses(callback, |found| {
-        found.name == Name::Due && (found.format.is_some() || !found.shifts.is_empty()) && test(&found.shifts)
+    uses(callback, |placeholder| {
+        placeholder.name == Name::Due
+            && (placeholder.format.is_some() || !placeholder.shifts.is_empty())
+            && test(&placeholder.shifts)
     })
 }
 
 /// Whether some placeholder's strftime format uses a letter from `year` and a letter from `wanted`, but no letter from
 /// `absent`.
 pub(crate) fn formats_year_with(callback: &Callback, year: &str, wanted: &str, absent: &str) -> bool {
-    uses(callback, |found| {
-        let directives = found
+    uses(callback, |placeholder| {
+        let directives = placeholder
             .format
             .unwrap_or_default()
             .split("%%")
@@ -102,24 +114,36 @@ pub(crate) fn formats_year_with(callback: &Callback, year: &str, wanted: &str, a
     })
 }
 
-fn uses(callback: &Callback, test: impl Fn(&placeholder::Placeholder<'_>) -> bool) -> bool {
+fn uses(callback: &Callback, test: impl Fn(&Placeholder<'_>) -> bool) -> bool {
     let mut is_used = false;
-    rewritten(callback, |_, _, text| {
-        is_used |= pieces(text).any(|piece| matches!(piece, Piece::Placeholder(_, Ok(found)) if test(&found)));
-        String::new()
+    for_each_text(callback, |_, _, text| {
+        is_used |= pieces(text).any(|piece| matches!(piece, Piece::Placeholder(_, Ok(parsed)) if test(&parsed)));
     });
     is_used
 }
 
+/// Visits each text that [`rewritten`] would replace.
+fn for_each_text(callback: &Callback, mut visit: impl FnMut(&str, Place, &str)) {
+    rewritten(callback, |field, place, text| {
+        visit(field, place, text);
+        String::new()
+    });
+}
+
 /// Refuses placeholders that are unknown, or that this task cannot have.
 pub fn check(definition: &Definition) -> Result<(), Invalid> {
+    check_placeholders(definition).map_err(DefinitionError::into_invalid)
+}
+
+/// Like [`check`], with a typed error.
+pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), DefinitionError> {
     let callback = &definition.callback;
-    let invalid = |message: String| Invalid::new(Fault::BadTemplate, message);
     if callback.batch_max().is_some() {
-        let why = "`callback.template` cannot be combined with `callback.batch`: each item of a batch has its task, id and due time";
-        return Err(invalid(why.to_owned()));
+        let message = "`callback.template` cannot be combined with `callback.batch`: each item of a batch has its task, id and due time";
+        return Err(Invalid::new(Fault::BadTemplate, message).into());
     }
-    let values = Values {
+
+    let samples = Values {
         task: "",
         run: String::new(),
         due_ms: SAMPLE_MS,
@@ -129,49 +153,90 @@ pub fn check(definition: &Definition) -> Result<(), Invalid> {
         clock: clock_of(definition),
         calendar: None,
     };
-    let (mut count, mut first_error) = (0, None);
-    rewritten(callback, |field, place, text| {
-        for piece in pieces(text) {
-            let Piece::Placeholder(text, placeholder) = piece else {
+
+    let mut count = 0;
+    let mut result = Ok(());
+    for_each_text(callback, |field, place, template| {
+        for piece in pieces(template) {
+            let Piece::Placeholder(text, parsed) = piece else {
                 continue;
             };
             count += 1;
-            let checked = placeholder.and_then(|placeholder| {
-                let has_business_days = placeholder
-                    .shifts
-                    .iter()
-                    .any(|shift| matches!(shift, Shift::BusinessDays(_)));
-                let problem = match placeholder.value(&values)? {
-                    _ if count > PLACEHOLDERS_MAX => {
-                        return Err(format!("is one too many: the limit is {PLACEHOLDERS_MAX}"));
-                    }
-                    _ if has_business_days && definition.bounds.calendar.is_none() => {
-                        "counts business days, which needs `schedule.calendar`"
-                    }
-                    _ if placeholder.name == Name::LastSuccess && definition.overlap == Overlap::Allow => {
-                        "needs one run at a time: set `overlap` to \"queue_one\" or \"skip\""
-                    }
-                    _ if placeholder.name == Name::LastSuccess && definition.period.is_some() => {
-                        "cannot be combined with `period`: use period_start"
-                    }
-                    _ if matches!(placeholder.name, Name::Period | Name::PeriodStart | Name::PeriodEnd)
-                        && definition.period.is_none() =>
-                    {
-                        "needs `period`"
-                    }
-                    value if place == Place::Header && !value.is_ascii() => "must be ASCII in a header",
-                    _ => return Ok(()),
-                };
-                Err(problem.to_owned())
-            });
-            if let Err(problem) = checked {
-                let shown: String = text.chars().take(40).collect();
-                first_error.get_or_insert(format!("`{field}`: the placeholder {shown:?} {problem}"));
+
+            let checked = match parsed {
+                Ok(placeholder) => check_placeholder(&placeholder, count, place, definition, &samples),
+                Err(message) => Err(PlaceholderError::Malformed(message)),
+            };
+            // Only the first error is reported.
+            if result.is_ok() {
+                result = checked.map_err(|error| error.in_field(field, text));
             }
         }
-        String::new()
     });
-    first_error.map_or(Ok(()), |message| Err(invalid(message)))
+    result
+}
+
+/// Checks that the task can have this placeholder. `number` is its position in the callback, counted from 1.
+fn check_placeholder(
+    placeholder: &Placeholder<'_>,
+    number: usize,
+    place: Place,
+    definition: &Definition,
+    samples: &Values<'_>,
+) -> Result<(), PlaceholderError> {
+    let sample = placeholder.value(samples).map_err(PlaceholderError::Malformed)?;
+    if number > PLACEHOLDERS_MAX {
+        return Err(PlaceholderError::TooMany);
+    }
+
+    let has_business_days = placeholder
+        .shifts
+        .iter()
+        .any(|shift| matches!(shift, Shift::BusinessDays(_)));
+    if has_business_days && definition.bounds.calendar.is_none() {
+        return Err(PlaceholderError::NeedsCalendar);
+    }
+
+    let has_period = definition.period.is_some();
+    match placeholder.name {
+        Name::LastSuccess if definition.overlap == Overlap::Allow => Err(PlaceholderError::ExcludesOverlap),
+        Name::LastSuccess if has_period => Err(PlaceholderError::ExcludesPeriod),
+        Name::Period | Name::PeriodStart | Name::PeriodEnd if !has_period => Err(PlaceholderError::NeedsPeriod),
+        _ if place == Place::Header && !sample.is_ascii() => Err(PlaceholderError::NotAscii),
+        _ => Ok(()),
+    }
+}
+
+/// Why a placeholder is refused. Each text continues a sentence that begins with the placeholder.
+#[derive(Debug, thiserror::Error)]
+enum PlaceholderError {
+    #[error("{0}")]
+    Malformed(String),
+    #[error("is one too many: the limit is {}", PLACEHOLDERS_MAX)]
+    TooMany,
+    #[error("counts business days, which needs `schedule.calendar`")]
+    NeedsCalendar,
+    #[error("needs one run at a time: set `overlap` to \"queue_one\" or \"skip\"")]
+    ExcludesOverlap,
+    #[error("cannot be combined with `period`: use period_start")]
+    ExcludesPeriod,
+    #[error("needs `period`")]
+    NeedsPeriod,
+    #[error("must be ASCII in a header")]
+    NotAscii,
+}
+
+impl PlaceholderError {
+    fn in_field(&self, field: &str, placeholder: &str) -> DefinitionError {
+        let shown: String = placeholder.chars().take(40).collect();
+        let message = format!("`{field}`: the placeholder {shown:?} {self}");
+        let invalid = Invalid::new(Fault::BadTemplate, message);
+
+        match self {
+            Self::NeedsPeriod => DefinitionError::MissingPeriod(invalid),
+            _ => DefinitionError::Other(invalid),
+        }
+    }
 }
 
 /// Refuses a placeholder in the host, before the URL is checked as a whole.
@@ -186,12 +251,11 @@ pub fn check_host(url: &str) -> Result<(), Invalid> {
 }
 
 fn split_origin(url: &str) -> (&str, &str) {
-    let host_at = url.find("://").map_or(0, |at| at + 3);
-    url.split_at(
-        url[host_at..]
-            .find(['/', '\\', '?', '#'])
-            .map_or(url.len(), |at| host_at + at),
-    )
+    let host_start = url.find("://").map_or(0, |at| at + 3);
+    match url[host_start..].find(['/', '\\', '?', '#']) {
+        Some(host_len) => url.split_at(host_start + host_len),
+        None => (url, ""),
+    }
 }
 
 fn clock_of(definition: &Definition) -> LocalClock {
@@ -202,67 +266,72 @@ fn clock_of(definition: &Definition) -> LocalClock {
 /// Copies the callback, passing each text that may contain placeholders through `replace`. `replace` gets the field's
 /// path, the escaping context and the text.
 fn rewritten(callback: &Callback, mut replace: impl FnMut(&str, Place, &str) -> String) -> Callback {
-    let mut new = callback.clone();
-    let (origin, rest) = split_origin(&callback.url);
-    new.url = origin.to_owned() + &replace("callback.url", Place::Url, rest);
-    for (_, value) in &mut new.headers {
+    let mut copy = callback.clone();
+
+    let (origin, path_and_query) = split_origin(&callback.url);
+    copy.url = origin.to_owned() + &replace("callback.url", Place::Url, path_and_query);
+
+    for (_, value) in &mut copy.headers {
         *value = replace("callback.headers", Place::Header, value);
     }
+
     let body = String::from_utf8_lossy(&callback.body);
-    new.body = match callback.form {
-        BodyForm::Json => with_json_values(&body, |text| replace("callback.body", Place::Text, text)).into(),
-        BodyForm::Text => replace(
-            "callback.body_text",
-            Place::of_media_type(callback.content_type()),
-            &body,
-        )
-        .into(),
-        BodyForm::Bytes => return new,
-    };
-    new
+    match callback.form {
+        BodyForm::Json => {
+            copy.body = with_json_values(&body, |text| replace("callback.body", Place::Text, text)).into();
+        }
+        BodyForm::Text => {
+            let place = Place::of_media_type(callback.content_type());
+            copy.body = replace("callback.body_text", place, &body).into();
+        }
+        BodyForm::Bytes => {}
+    }
+    copy
 }
 
 /// Passes each string value that contains `{{` in the valid JSON text `json` through `replace`. Keys and all other
 /// bytes are unchanged.
 fn with_json_values(mut json: &str, mut replace: impl FnMut(&str) -> String) -> String {
-    let mut new = String::with_capacity(json.len());
+    let mut output = String::with_capacity(json.len());
     while let Some(start) = json.find('"') {
-        let mut strings =
-            serde_json::Deserializer::from_str(&json[start..]).into_iter::<&serde_json::value::RawValue>();
-        let Some(Ok(string)) = strings.next() else { break };
-        let (written, rest) = json[start..].split_at(string.get().len());
-        new += &json[..start];
-        match serde_json::from_str::<String>(written) {
-            Ok(text) if text.contains("{{") && !rest.trim_start().starts_with(':') => {
-                new += &serde_json::Value::from(replace(&text)).to_string();
+        // Let the JSON parser find the end of the string, which may contain escaped quotes.
+        let parser = serde_json::Deserializer::from_str(&json[start..]);
+        let Some(Ok(string)) = parser.into_iter::<&serde_json::value::RawValue>().next() else {
+            break;
+        };
+        let (literal, rest) = json[start..].split_at(string.get().len());
+        let is_key = rest.trim_start().starts_with(':');
+
+        output += &json[..start];
+        match serde_json::from_str::<String>(literal) {
+            Ok(text) if text.contains("{{") && !is_key => {
+                output += &serde_json::Value::from(replace(&text)).to_string();
             }
-            _ => new += written,
+            _ => output += literal,
         }
         json = rest;
     }
-    new + json
+
+    output + json
 }
 
 impl Place {
     fn of_media_type(content_type: &str) -> Self {
-        let media_type = content_type
-            .split(';')
-            .next()
-            .unwrap_or_default()
-            .trim()
-            .to_ascii_lowercase();
-        let kinds = [
-            ("x-www-form-urlencoded", Self::Url),
-            ("json", Self::Json),
-            ("xml", Self::Markup),
-            ("html", Self::Markup),
-        ];
-        kinds
-            .iter()
-            .find(|(end, _)| media_type.ends_with(end))
-            .map_or(Self::Text, |(_, place)| *place)
+        let without_parameters = content_type.split(';').next().unwrap_or_default();
+        let media_type = without_parameters.trim().to_ascii_lowercase();
+
+        if media_type.ends_with("x-www-form-urlencoded") {
+            Self::Url
+        } else if media_type.ends_with("json") {
+            Self::Json
+        } else if media_type.ends_with("xml") || media_type.ends_with("html") {
+            Self::Markup
+        } else {
+            Self::Text
+        }
     }
 
+    /// Escapes a placeholder's value, so that it cannot change the structure of the text around it.
     fn escaped(self, value: &str) -> String {
         let mut escaped = String::with_capacity(value.len());
         for c in value.chars() {

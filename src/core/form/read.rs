@@ -3,6 +3,7 @@
 //! A patch is applied to the JSON of the stored definition, and the result is read like a new one. So a field has one reader, and
 //! the task as a whole is always valid.
 
+use crate::features::periods::{self, rule::PeriodRule};
 use crate::form::callback::{self, check_name};
 use crate::form::range::{duration_within, integer_within};
 use crate::form::{fixed_delay, json, outset, retry, schedule, show, sizes};
@@ -20,6 +21,7 @@ use xcron_types::v1::{self as api, DeleteTask, TaskPatch, TaskSpec};
 #[doc(hidden)]
 pub use crate::compat::patch_needs_second_release;
 pub use crate::form::callback::{check_url, refuse_hidden};
+pub use crate::form::error::DefinitionError;
 
 /// Reads a new task of this namespace, and its id if the client has chosen one. The caller checks its [`sizes`].
 pub fn new_task(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<(Option<TaskId>, Definition), Invalid> {
@@ -37,7 +39,7 @@ pub fn with_period(mut members: JsonMembers<'_>) -> Result<WithPeriod<NewTask>, 
 fn read_new(mut task: TaskSpec, namespace: &Namespace, now_ms: u64) -> Result<(Option<TaskId>, Definition), Invalid> {
     check_namespace(task.namespace.as_deref(), namespace.as_str())?;
     let (id, outset) = (task.id.take(), outset::read(task.paused.value(), task.progress.take())?);
-    let mut definition = definition(task, now_ms)?;
+    let mut definition = definition(task, now_ms).map_err(DefinitionError::into_invalid)?;
     if let Some(outset) = outset {
         outset::check(&outset, &definition)?;
         definition.outset = Some(outset);
@@ -97,22 +99,25 @@ pub fn batch_item(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<Ba
 
 /// Reads the whole definition of a task whose id is in the path. The caller checks its [`sizes`].
 pub fn whole(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, Invalid> {
+    replacement(bytes, namespace, now_ms).map_err(DefinitionError::into_invalid)
+}
+
+/// Like [`whole`], but the error tells whether the stored task's `period` could make the definition valid.
+pub fn replacement(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, DefinitionError> {
     let task: TaskSpec =
         from_members(JsonMembers::parse(bytes)?).or_else(|error| of_response(bytes).unwrap_or(Err(error)))?;
     check_namespace(task.namespace.as_deref(), namespace)?;
     if task.id.is_some() {
-        return Err(malformed("`id` belongs in the path, not in the body"));
+        return Err(malformed("`id` belongs in the path, not in the body").into());
     }
 
     if task.progress.is_some() {
-        return Err(malformed("`progress` applies only to POST /v1/tasks"));
+        return Err(malformed("`progress` applies only to POST /v1/tasks").into());
     }
     let outset = outset::read(task.paused.value(), None)?;
     // A null would look like the end of a pause.
     if outset.is_none() && !task.paused.is_keep() {
-        return Err(malformed(
-            "`paused` cannot be changed here: call POST /v1/tasks/{id}/pause or /resume",
-        ));
+        return Err(malformed("`paused` cannot be changed here: call POST /v1/tasks/{id}/pause or /resume").into());
     }
     Ok(Definition {
         outset,
@@ -191,7 +196,7 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
     if old.schedule.is_fixed_delay() {
         fixed_delay::keep_in_patch(&mut merged.schedule, patch);
     }
-    let mut new = definition(merged, now_ms)?;
+    let mut new = definition(merged, now_ms).map_err(DefinitionError::into_invalid)?;
     if keeps_marks {
         let marked = old.callback.secret_headers.iter();
         new.callback.secret_headers = marked.filter(|name| new.callback.has_header(name)).cloned().collect();
@@ -239,7 +244,7 @@ pub fn add_options(bytes: &[u8], definition: &mut Definition) -> Result<(), Inva
     refuse_hidden(&mut definition.callback, None)
 }
 
-fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Invalid> {
+fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, DefinitionError> {
     if given.schedule.fixed_delay == Some(true) {
         fixed_delay::check_periods(&given)?;
     }
@@ -271,7 +276,7 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Invalid> {
     if callback.completion().is_some() && delivery == Some(api::Delivery::AtMostOnce) {
         return Err(malformed(
             "`callback.completion` cannot be combined with `delivery` \"at_most_once\": an accepted job is never sent again anyway",
-        ));
+        ).into());
     }
     crate::form::handling::check_batch(&callback, delivery)?;
     let mut definition = Definition {
@@ -297,11 +302,25 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Invalid> {
     if definition.schedule.is_fixed_delay() {
         fixed_delay::check_policies(&definition)?;
     }
-    definition.period = crate::features::periods::form::read(fields, &definition, now_ms)?;
+    definition.period = period_rule(fields, &definition, now_ms)?;
     if definition.callback.is_template() {
-        template::check(&definition)?;
+        template::check_placeholders(&definition)?;
     }
     Ok(definition)
+}
+
+fn period_rule(
+    fields: PeriodFields,
+    definition: &Definition,
+    now_ms: u64,
+) -> Result<Option<Box<PeriodRule>>, DefinitionError> {
+    let has_period = fields.period.is_some();
+    match periods::form::read(fields, definition, now_ms) {
+        Ok(rule) => Ok(rule),
+        Err(invalid) if has_period => Err(DefinitionError::Other(invalid)),
+        // Without `period`, the only possible error is a field that requires it.
+        Err(invalid) => Err(DefinitionError::MissingPeriod(invalid)),
+    }
 }
 
 fn name(name: Option<String>) -> Result<String, Invalid> {

@@ -4,6 +4,7 @@
 //! [`LATER_FIELDS`] therefore keeps its stored value if the body omits it, unless the client is known to have the field,
 //! or the body contradicts it. `null` always removes a field.
 
+use crate::form::error::DefinitionError;
 use crate::form::json::value_at;
 use crate::form::{fixed_delay, read, retry, show};
 use crate::task::{Definition, Delivery, Misfire, Overlap, Schedule};
@@ -20,14 +21,14 @@ pub fn is_written_back(body: &str) -> bool {
 /// The fields whose stored values a replace keeps. `given` is the result of reading the body alone.
 pub fn fields_to_keep(
     body: &str,
-    given: &Result<Definition, Invalid>,
+    given: &Result<Definition, DefinitionError>,
     is_known: impl Fn(&str) -> bool,
 ) -> Vec<&'static str> {
     let allows_period = match given {
         Ok(definition) => !excludes_period(definition),
         // An error about a missing `period`, caused by `needs` or a placeholder, may go away with the stored one.
-        Err(invalid) if invalid.message.ends_with("`period`") => true,
-        Err(_) => return Vec::new(),
+        Err(DefinitionError::MissingPeriod(_)) => true,
+        Err(DefinitionError::Other(_)) => return Vec::new(),
     };
 
     let mut fields = Vec::new();
@@ -112,7 +113,8 @@ pub fn keeping(
 fn note(kept: &[&str]) -> String {
     let fields = kept.join("` and `");
     // Removing `period` also removes `needs`.
-    let nulls = fields.replace("` and `needs", "");
+    let nulls: Vec<&str> = kept.iter().copied().filter(|field| *field != "needs").collect();
+    let nulls = nulls.join("` and `");
     format!("The task keeps its `{fields}`, which the request omits. To remove `{fields}`, set `{nulls}` to null.")
 }
 

@@ -7,7 +7,7 @@ use crate::task::{Bounds, CalendarUse, Dialect, Exclusion, Schedule};
 use xcron_schedule::{
     Cron, CronError, DayChoice, LocalClock, Rhythm, Seed, Series, Timetable, is_classic, split_timezone,
 };
-use xcron_types::instant::{Written, duration};
+use xcron_types::instant::Written;
 use xcron_types::json::{Fault, Invalid, ScheduleTime, malformed, must_be};
 use xcron_types::limits::{
     BUSINESS_DAYS_MAX, CRON_BYTES_MAX, EXCLUSIONS_MAX, INSTANT_MS_MAX, INTERVAL_MS_MIN, JITTER_MS_MAX, SCHEDULES_MAX,
@@ -15,6 +15,8 @@ use xcron_types::limits::{
 };
 use xcron_types::task::OnHoliday;
 use xcron_types::v1 as api;
+
+pub use crate::form::error::{ScheduleEnd, ScheduleError};
 
 /// The time zone of a cron expression without one.
 pub const TIMEZONE_DEFAULT: &str = "UTC";
@@ -317,34 +319,39 @@ fn is_in_seconds(schedule: &Schedule) -> bool {
 }
 
 /// The first due time after `after_ms`. Refuses a schedule without one, and a jitter that is not below the shortest interval.
-pub fn first_due(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> Result<u64, String> {
-    let first = timetable.and_then(|timetable| Some((timetable, timetable.next_after(after_ms)?)));
-    let (timetable, due_ms) = first.ok_or_else(|| {
-        let why = if let Some(Rhythm::Single(Series::Cron(cron))) = timetable.map(|timetable| &timetable.rhythm)
-            && cron.next_after(after_ms).is_none()
-            && cron.next_after(0).is_some()
-        {
-            "`schedule.cron` has no future runs: its years are over"
-        } else if bounds.calendar.is_some() {
-            "the schedule has no future run on a business day of its calendar"
-        } else if bounds.exclude.is_empty() {
-            "the schedule has no future runs"
-        } else {
-            "`schedule.exclude` excludes all future runs"
-        };
-        why.to_owned()
-    })?;
+pub fn find_first_due(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> Result<u64, ScheduleError> {
+    let ended = || ScheduleError::Ended(cause_of_end(timetable, bounds, after_ms));
+    let timetable = timetable.ok_or_else(ended)?;
+    let due_ms = timetable.next_after(after_ms).ok_or_else(ended)?;
+
     if bounds.jitter_ms > 0
-        && let Some(gap_ms) = timetable
-            .shortest_gap_ms(due_ms)
-            .filter(|gap_ms| *gap_ms <= bounds.jitter_ms)
+        && let Some(gap_ms) = timetable.shortest_gap_ms(due_ms)
+        && gap_ms <= bounds.jitter_ms
     {
-        return Err(format!(
-            "`schedule.jitter` must be shorter than the time between two runs, which is {}",
-            duration(gap_ms)
-        ));
+        return Err(ScheduleError::JitterTooLong { gap_ms });
     }
     Ok(due_ms)
+}
+
+/// Like [`find_first_due`], with the error as text.
+pub fn first_due(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> Result<u64, String> {
+    find_first_due(timetable, bounds, after_ms).map_err(|error| error.to_string())
+}
+
+fn cause_of_end(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> ScheduleEnd {
+    if let Some(timetable) = timetable
+        && let Rhythm::Single(Series::Cron(cron)) = &timetable.rhythm
+        && cron.next_after(after_ms).is_none()
+        && cron.next_after(0).is_some()
+    {
+        ScheduleEnd::YearsOver
+    } else if bounds.calendar.is_some() {
+        ScheduleEnd::NoBusinessDay
+    } else if bounds.exclude.is_empty() {
+        ScheduleEnd::NoRunLeft
+    } else {
+        ScheduleEnd::AllExcluded
+    }
 }
 
 fn bad(message: impl Into<String>) -> Invalid {

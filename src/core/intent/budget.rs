@@ -1,26 +1,35 @@
 //! Refuses schedules and requests for which finding the due times takes too many search steps.
 
-use crate::form::schedule::first_due;
+use crate::form::schedule::{ScheduleError, find_first_due};
 use crate::task::{Bounds, Task};
 use xcron_schedule::{Rhythm, Timetable, steps};
 use xcron_types::limits::{REPLAYS_MAX, REQUEST_STEPS_MAX, SCHEDULE_STEPS_MAX};
 
-/// Like [`first_due`], for a schedule that is not stored yet. Rejects the schedule if validating it and finding its
+/// Like [`find_first_due`], for a schedule that is not stored yet. Rejects the schedule if validating it and finding its
 /// first two due times exceeds one budget of search steps.
 pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> Result<u64, String> {
-    let checked = steps::within(SCHEDULE_STEPS_MAX, || {
-        let due_ms = first_due(timetable, bounds, after_ms)?;
-        if let Some(timetable) = timetable.filter(|timetable| !matches!(timetable.rhythm, Rhythm::Single(_))) {
+    find_first_due_of_new(timetable, bounds, after_ms).map_err(|error| error.to_string())
+}
+
+/// Like [`first_due_of_new`], with a typed error.
+pub(super) fn find_first_due_of_new(
+    timetable: Option<&Timetable>,
+    bounds: &Bounds,
+    after_ms: u64,
+) -> Result<u64, ScheduleError> {
+    let within_budget = steps::within(SCHEDULE_STEPS_MAX, || {
+        let due_ms = find_first_due(timetable, bounds, after_ms)?;
+
+        // The second due time is searched only to charge its cost to the budget.
+        if let Some(timetable) = timetable
+            && !matches!(timetable.rhythm, Rhythm::Single(_))
+        {
             timetable.following(due_ms, 1);
         }
         Ok(due_ms)
     });
-    checked.unwrap_or_else(|| {
-        Err(format!(
-            "`schedule.exclude` excludes all runs, or so many that the next ones cannot be found within \
-             {SCHEDULE_STEPS_MAX} steps: exclude less, use fewer cron expressions and time zones, or set `start_at` or `end_at`"
-        ))
-    })
+
+    within_budget.unwrap_or(Err(ScheduleError::TooManySteps))
 }
 
 /// The due times that a backfill of this range would run. Returns up to one more than the limit, so that the caller can
@@ -29,17 +38,23 @@ pub fn dues_to_backfill(task: &Task, from_ms: u64, to_ms: u64) -> Result<Vec<u64
     if task.definition.schedule.is_fixed_delay() {
         return Err("a backfill cannot be combined with `schedule.fixed_delay`, whose runs have no set times: run the task instead".to_owned());
     }
-    let dues = steps::within(REQUEST_STEPS_MAX, || {
-        task.dues_between(from_ms, to_ms, REPLAYS_MAX + 1).map(|mut dues| {
-            dues.extend(in_hindsight(task, from_ms, to_ms).unwrap_or_default());
-            dues.sort_unstable();
-            dues.dedup();
-            dues.truncate(REPLAYS_MAX + 1);
-            dues
-        })
-    });
-    let dues = dues.ok_or_else(|| too_many_steps("use a shorter time range"))?;
-    dues.map_err(|error| error.to_string())
+
+    match steps::within(REQUEST_STEPS_MAX, || search_past_dues(task, from_ms, to_ms)) {
+        Some(result) => result,
+        None => Err(too_many_steps("use a shorter time range")),
+    }
+}
+
+fn search_past_dues(task: &Task, from_ms: u64, to_ms: u64) -> Result<Vec<u64>, String> {
+    let mut dues = task
+        .dues_between(from_ms, to_ms, REPLAYS_MAX + 1)
+        .map_err(|error| error.to_string())?;
+    dues.extend(in_hindsight(task, from_ms, to_ms).unwrap_or_default());
+
+    dues.sort_unstable();
+    dues.dedup();
+    dues.truncate(REPLAYS_MAX + 1);
+    Ok(dues)
 }
 
 /// The due times in the range as if the current calendar had always applied. This lets a backfill run a day whose

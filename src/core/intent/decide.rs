@@ -9,8 +9,9 @@ use std::convert::Infallible;
 
 use crate::apply::View;
 use crate::form::read;
-use crate::form::schedule::first_due;
-use crate::intent::{Arming, Condition, Intent, Rejection, Request, Written, first_due_of_new};
+use crate::form::schedule::{ScheduleError, find_first_due};
+use crate::intent::budget::find_first_due_of_new;
+use crate::intent::{Arming, Condition, Intent, Rejection, Request, Written};
 use crate::op::calendar::SeenCalendar;
 use crate::op::{Create, Delete, LifecycleOp, Op, Passed, Stamp};
 use crate::spent::unspent;
@@ -359,18 +360,22 @@ impl<V: View> Decider<'_, V> {
         let after_ms = self.received_ms.max(fired_ms);
         // A task whose schedule is over is still imported, for its unfinished periods and for its children.
         if self.imported_ledger().is_some()
-            && first_due_of_new(timetable.as_ref(), &definition.bounds, after_ms)
-                .is_err_and(|why| why.contains("future run"))
+            && let Err(ScheduleError::Ended(_)) =
+                find_first_due_of_new(timetable.as_ref(), &definition.bounds, after_ms)
         {
             return Ok(TaskState::NO_DUE);
         }
-        let search = if is_stored { first_due } else { first_due_of_new };
+        let search = if is_stored {
+            find_first_due
+        } else {
+            find_first_due_of_new
+        };
         // The gaps between runs change over time, so an import must not check its accepted jitter against them again.
         let mut bounds = std::borrow::Cow::Borrowed(&definition.bounds);
         if self.initial_state().is_some_and(|outset| outset.created_ms.is_some()) {
             bounds.to_mut().jitter_ms = 0;
         }
-        Ok(search(timetable.as_ref(), &bounds, after_ms).map_err(Rejection::BadSchedule)?)
+        Ok(search(timetable.as_ref(), &bounds, after_ms).map_err(|error| Rejection::BadSchedule(error.to_string()))?)
     }
 
     /// The due times that passed during a pause. Reads the task only if there are any.

@@ -42,46 +42,65 @@ pub(super) struct Values<'v> {
     pub(super) calendar: Option<CalendarVersion<'v>>,
 }
 
+/// Splits a template into literal text and placeholders.
 pub(super) fn pieces(mut text: &str) -> impl Iterator<Item = Piece<'_>> {
     std::iter::from_fn(move || {
-        let (piece, length) = match text.find("{{") {
-            _ if text.is_empty() => return None,
-            _ if text.starts_with("{{{{") => (Piece::Text("{{"), 4),
-            // Of three braces, the first is literal text, such as the start of a JSON object.
-            _ if text.starts_with("{{{") => (Piece::Text("{"), 1),
-            Some(0) => match text.find("}}") {
-                Some(end) => (
-                    Piece::Placeholder(&text[..end + 2], Placeholder::parse(&text[2..end])),
-                    end + 2,
-                ),
-                None => (
-                    Piece::Placeholder(text, Err("has no closing }}".to_owned())),
-                    text.len(),
-                ),
-            },
-            start => (
-                Piece::Text(&text[..start.unwrap_or(text.len())]),
-                start.unwrap_or(text.len()),
-            ),
-        };
+        if text.is_empty() {
+            return None;
+        }
+
+        let (piece, length) = first_piece(text);
         text = &text[length..];
         Some(piece)
     })
 }
 
+/// The piece with which `text` begins, and the number of bytes that it takes.
+fn first_piece(text: &str) -> (Piece<'_>, usize) {
+    // Four braces are the escape for two.
+    if text.starts_with("{{{{") {
+        return (Piece::Text("{{"), 4);
+    }
+
+    // Of three braces, the first is literal text, such as the start of a JSON object.
+    if text.starts_with("{{{") {
+        return (Piece::Text("{"), 1);
+    }
+
+    let literal_len = text.find("{{").unwrap_or(text.len());
+    if literal_len > 0 {
+        return (Piece::Text(&text[..literal_len]), literal_len);
+    }
+
+    let (source, parsed) = match text.find("}}") {
+        Some(end) => (&text[..end + 2], Placeholder::parse(&text[2..end])),
+        None => (text, Err("has no closing }}".to_owned())),
+    };
+    (Piece::Placeholder(source, parsed), source.len())
+}
+
 impl<'t> Placeholder<'t> {
+    /// Parses the text between the braces, such as `due-1d:%Y-%m-%d`.
     fn parse(text: &'t str) -> Result<Self, String> {
-        let (head, format) = text
-            .trim()
-            .split_once(':')
-            .map_or((text.trim(), None), |(head, format)| (head, Some(format)));
-        let (name, mut offsets) = head.split_at(head.find(['+', '-']).unwrap_or(head.len()));
+        if text.len() > PLACEHOLDER_BYTES_MAX {
+            return Err(too_long());
+        }
+
+        let text = text.trim();
+        let (head, format) = match text.split_once(':') {
+            Some((head, format)) => (head, Some(format)),
+            None => (text, None),
+        };
+        let name_len = head.find(['+', '-']).unwrap_or(head.len());
+        let (name, offsets) = head.split_at(name_len);
+
+        // Only instants can have offsets and a format.
+        let is_bare = name == text;
         let name = match name.trim() {
-            _ if text.len() > PLACEHOLDER_BYTES_MAX => return Err(too_long()),
-            "task" if text.trim() == name => Name::Task,
-            "run" if text.trim() == name => Name::Run,
+            "task" if is_bare => Name::Task,
+            "run" if is_bare => Name::Run,
+            "period" if is_bare => Name::Period,
             "due" => Name::Due,
-            "period" if text.trim() == name => Name::Period,
             "period_start" => Name::PeriodStart,
             "period_end" => Name::PeriodEnd,
             "last_success" => Name::LastSuccess,
@@ -90,22 +109,8 @@ impl<'t> Placeholder<'t> {
         if format.is_some_and(|format| !format.contains('%')) {
             return Err("needs a strftime format, such as %Y-%m-%d for yyyy-MM-dd".to_owned());
         }
-        let mut shifts = Vec::new();
-        while !offsets.is_empty() {
-            let offset;
-            (offset, offsets) = offsets.split_at(offsets[1..].find(['+', '-']).map_or(offsets.len(), |at| at + 1));
-            shifts.push(shift(offset.trim()).ok_or(BAD_OFFSET)?);
-        }
-        let business_days = shifts.iter().map(|shift| {
-            if let Shift::BusinessDays(count) = shift {
-                count.abs()
-            } else {
-                0
-            }
-        });
-        if business_days.sum::<i64>() > BUSINESS_DAYS_MAX.into() {
-            return Err(format!("counts more than {BUSINESS_DAYS_MAX} business days"));
-        }
+
+        let shifts = parse_shifts(offsets)?;
         Ok(Self { name, shifts, format })
     }
 
@@ -119,6 +124,7 @@ impl<'t> Placeholder<'t> {
             Name::PeriodEnd => values.span_ms.1,
             Name::LastSuccess => values.last_success_ms,
         };
+
         match values.clock.write(at_ms, &self.shifts, values.calendar, self.format) {
             Ok(value) if value.len() > PLACEHOLDER_BYTES_MAX => Err(too_long()),
             Ok(value) if value.contains(char::is_control) => Err("must not produce a control character".to_owned()),
@@ -131,9 +137,32 @@ fn too_long() -> String {
     format!("must have at most {PLACEHOLDER_BYTES_MAX} bytes, and so must its value")
 }
 
-fn shift(text: &str) -> Option<Shift> {
+/// Parses a sequence of signed offsets, such as `-1d+2h`.
+fn parse_shifts(mut offsets: &str) -> Result<Vec<Shift>, String> {
+    let mut shifts = Vec::new();
+    let mut business_days = 0;
+    while !offsets.is_empty() {
+        // An offset reaches from its own sign to the next one.
+        let end = offsets[1..].find(['+', '-']).map_or(offsets.len(), |at| at + 1);
+        let shift = parse_shift(offsets[..end].trim()).ok_or(BAD_OFFSET)?;
+        offsets = &offsets[end..];
+
+        if let Shift::BusinessDays(count) = shift {
+            business_days += count.abs();
+        }
+        shifts.push(shift);
+    }
+
+    if business_days > i64::from(BUSINESS_DAYS_MAX) {
+        return Err(format!("counts more than {BUSINESS_DAYS_MAX} business days"));
+    }
+    Ok(shifts)
+}
+
+fn parse_shift(text: &str) -> Option<Shift> {
     let (count, unit) = text.split_at(text.find(char::is_alphabetic)?);
     let count = count.parse::<i64>().ok().filter(|count| (-999..=999).contains(count))?;
+
     Some(match unit {
         "s" => Shift::Seconds(count),
         "m" => Shift::Seconds(count * 60),
