@@ -36,19 +36,21 @@ fn is_wanted(key: &str, only: Option<&str>) -> bool {
 }
 
 pub(super) fn lines(kind: &ResourceKind, directory: &Directory, only: Option<&str>) -> String {
-    let wanted = (kind.export)(directory)
-        .into_iter()
-        .filter(|(key, _)| is_wanted(key, only));
-    let text = |(key, definition): (&String, _)| {
+    let mut text = String::new();
+    for (key, definition) in (kind.export)(directory) {
+        if !is_wanted(key, only) {
+            continue;
+        }
+
         let (namespace, name) = parts_of(key);
-        let named = NamedLine {
+        let resource = NamedLine {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             definition,
         };
-        line(kind.word, &named, directory.owner(kind.word, key))
-    };
-    wanted.map(text).collect()
+        text += &line(kind.word, &resource, directory.owner(kind.word, key));
+    }
+    text
 }
 
 pub(super) fn line(field: &str, value: &impl Serialize, owner: Option<&String>) -> String {

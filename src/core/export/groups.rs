@@ -39,8 +39,12 @@ impl FromStr for GroupSet {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if text == NONE {
+            return Ok(Self::default());
+        }
+
         let mut groups = BTreeSet::new();
-        for range in text.split(',').filter(|_| text != NONE) {
+        for range in text.split(',') {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             match (first.trim().parse::<u16>(), last.trim().parse()) {
                 (Ok(first), Ok(last)) if first <= last => groups.extend(first..=last),
@@ -58,7 +62,7 @@ impl FromStr for GroupSet {
 impl fmt::Display for GroupSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let groups: Vec<u16> = self.0.iter().copied().collect();
-        let ranges = groups.chunk_by(|one, next| one + 1 == *next).map(|run| match run {
+        let ranges = groups.chunk_by(|group, next| group + 1 == *next).map(|run| match run {
             [first, .., last] => format!("{first}-{last}"),
             _ => run[0].to_string(),
         });

@@ -67,25 +67,36 @@ impl QuotaLine {
 /// default quota belongs to no namespace.
 pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
     let is_wanted = |namespace: &str| only.is_none_or(|only| only == namespace);
-    let flows = directory.user_flows().filter(|(key, _)| is_wanted(parts_of(key).0));
-    let flows = flows.map(|(key, limits)| {
+    let mut text = String::new();
+
+    for (key, limits) in directory.user_flows() {
         let (namespace, name) = parts_of(key);
-        let flow = FlowLine {
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-            rate: limits.pace.rate.map(|rate| rate.to_string()),
-            concurrency: limits.pace.concurrency,
-            paused: limits.pause.clone().map(|pause| FlowPauseLine { note: pause.note }),
-        };
-        line("flow", &flow, directory.owner("flow", key))
-    });
-    let own = directory.with_quotas().into_iter();
-    let own = own.map(|namespace| (namespace.as_str(), directory.own_quota(namespace)));
-    let default = (!directory.default_quota.is_free()).then_some((QuotaLine::DEFAULT, directory.default_quota));
-    let quotas = own.chain(default).filter(|(namespace, _)| is_wanted(namespace));
-    let quotas = quotas.map(|(namespace, quota)| {
-        let namespace = namespace.to_owned();
-        line("quota", &QuotaLine { namespace, quota }, None)
-    });
-    flows.chain(quotas).collect::<String>() + &lines(&RESOURCES[0], directory, only)
+        if is_wanted(namespace) {
+            let flow = FlowLine {
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+                rate: limits.pace.rate.map(|rate| rate.to_string()),
+                concurrency: limits.pace.concurrency,
+                paused: limits.pause.clone().map(|pause| FlowPauseLine { note: pause.note }),
+            };
+            text += &line("flow", &flow, directory.owner("flow", key));
+        }
+    }
+
+    for namespace in directory.with_quotas() {
+        if is_wanted(namespace) {
+            text += &quota_line(namespace, directory.own_quota(namespace));
+        }
+    }
+    if is_wanted(QuotaLine::DEFAULT) && !directory.default_quota.is_free() {
+        text += &quota_line(QuotaLine::DEFAULT, directory.default_quota);
+    }
+
+    let calendars = &RESOURCES[0];
+    text + &lines(calendars, directory, only)
+}
+
+fn quota_line(namespace: &str, quota: FullQuota) -> String {
+    let namespace = namespace.to_owned();
+    line("quota", &QuotaLine { namespace, quota }, None)
 }

@@ -86,13 +86,16 @@ impl PlannedTask {
     /// Whether the task exceeds a size limit for new tasks. A node accepts such a task only as a single import, not in
     /// a batch.
     pub fn is_oversize(&self) -> bool {
-        let read = || {
-            let namespace = Namespace::parse(&self.namespace).ok()?;
-            read::new_task(self.definition.as_bytes(), &namespace, 0).ok()
-        };
         // Most definitions are shorter than the smallest size limit, and need not be parsed.
-        self.definition.len() > CONTENT_TYPE_BYTES_MAX
-            && read().is_some_and(|(_, definition)| sizes::check(&definition.callback, None).is_err())
+        if self.definition.len() <= CONTENT_TYPE_BYTES_MAX {
+            return false;
+        }
+        let Ok(namespace) = Namespace::parse(&self.namespace) else {
+            return false;
+        };
+
+        let parsed = read::new_task(self.definition.as_bytes(), &namespace, 0);
+        parsed.is_ok_and(|(_, definition)| sizes::check(&definition.callback, None).is_err())
     }
 }
 
@@ -116,6 +119,12 @@ struct ScheduleOutline {
     calendar: Option<serde::de::IgnoredAny>,
 }
 
+impl ScheduleOutline {
+    fn is_one_shot(&self) -> bool {
+        self.at.is_some() || self.after.is_some()
+    }
+}
+
 #[derive(Deserialize)]
 struct MisfireOutline {
     grace: Option<String>,
@@ -133,54 +142,57 @@ struct TouchOutline {
 
 /// Plans the import of one line at `now_ms`.
 pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<ImportPlan, serde_json::Error> {
-    let (outline, state): (Outline, _) = (serde_json::from_str(line.task.get())?, &line.state);
-    let mut plan = ImportPlan {
-        name: match &outline.namespace {
-            Some(namespace) => format!("{namespace}/{}", outline.id),
-            None => outline.id.clone(),
-        },
-        task: None,
-        losses: Vec::new(),
+    let outline: Outline = serde_json::from_str(line.task.get())?;
+    let state = &line.state;
+    let name = match &outline.namespace {
+        Some(namespace) => format!("{namespace}/{}", outline.id),
+        None => outline.id.clone(),
     };
+
+    let mut losses = Vec::new();
     if state.open_runs > usize::from(state.retrying) {
-        plan.losses.push(Loss::OpenRuns);
+        losses.push(Loss::OpenRuns);
     }
-    plan.losses
-        .extend((state.open_failures > 0).then_some(Loss::OpenFailures));
-    if state.life != "pending" {
-        // A task with a ledger (a record of its periods) loses nothing: the ledger is imported separately, with its
-        // unfinished periods.
-        plan.losses.retain(|_| outline.ledger.is_none());
-        return Ok(plan);
+    if state.open_failures > 0 {
+        losses.push(Loss::OpenFailures);
     }
-    let mut task = PlannedTask {
+
+    let mut task = None;
+    if state.life == "pending" {
+        let mut planned = task_as_exported(line, &outline, now_ms);
+        if outline.schedule.is_one_shot() {
+            plan_once(&mut planned, &outline, state, overdue, now_ms);
+        } else if let Some(loss) = plan_periodic(&mut planned, &outline, state, now_ms)? {
+            losses.push(loss);
+        }
+        task = Some(planned);
+    }
+
+    // A task with a ledger (a record of its periods) does not lose its unfinished, failed or missed runs: the import
+    // marks their periods as in doubt (possibly done), for a person to check.
+    if outline.ledger.is_some() {
+        losses.retain(|loss| matches!(loss, Loss::DisplacedRun | Loss::OtherNextRun));
+    }
+    if losses.contains(&Loss::EndedInPause) {
+        task = None;
+    }
+
+    Ok(ImportPlan { name, task, losses })
+}
+
+/// The requests for a task, before its next run is planned.
+fn task_as_exported(line: &ReadLine<'_>, outline: &Outline, now_ms: u64) -> PlannedTask {
+    let namespace = outline.namespace.clone();
+    PlannedTask {
         id: outline.id.clone(),
-        namespace: (outline.namespace.clone()).unwrap_or_else(|| Namespace::default().to_string()),
+        namespace: namespace.unwrap_or_else(|| Namespace::default().to_string()),
         definition: definition(line),
         when_past: None,
         original: line.original.map(|raw| raw.get().to_owned()),
         touches: Vec::new(),
-        pause: pause(state, now_ms),
-        position: position(&outline, state, now_ms),
-    };
-    if outline.schedule.at.is_some() || outline.schedule.after.is_some() {
-        plan_once(&mut task, &outline, state, overdue, now_ms);
-    } else {
-        let loss = plan_periodic(&mut task, &outline, state, now_ms)?;
-        plan.losses.extend(loss);
+        pause: pause(&line.state, now_ms),
+        position: position(outline, &line.state, now_ms),
     }
-    if outline.ledger.is_some() {
-        // A task with a period ledger does not lose its unfinished, failed or missed runs: the import marks their
-        // periods as in doubt (possibly done), for a person to check.
-        plan.losses.retain(|loss| {
-            !matches!(
-                loss,
-                Loss::OpenRuns | Loss::OpenFailures | Loss::MissedRun | Loss::EndedInPause
-            )
-        });
-    }
-    plan.task = Some(task).filter(|_| !plan.losses.contains(&Loss::EndedInPause));
-    Ok(plan)
 }
 
 /// The exported task's definition as JSON, with the callback body restored to its exact original text.
@@ -193,6 +205,7 @@ pub(super) fn definition(line: &ReadLine<'_>) -> String {
     if task.len() <= REQUEST_BYTES_MAX {
         return task.to_owned();
     }
+
     // An export escapes more characters than JSON requires. Re-encode `body_text` without those escapes, so that the
     // request fits the size limit again.
     let callback = json::fields(task.as_bytes()).remove("callback");
@@ -229,19 +242,25 @@ fn plan_once(task: &mut PlannedTask, outline: &Outline, state: &ReadState<'_>, o
     if overdue == Overdue::Skip && task.pause.is_none() {
         return;
     }
-    let now = || with_schedule(&task.definition, outline, "after", "0s");
+
+    let due_immediately = || with_schedule(&task.definition, outline, "after", "0s");
     let Some(at_ms) = instant(outline.schedule.at.as_ref()) else {
         // Release 0.1.0 exported the original countdown of a one-shot task whose run had already begun.
         if overdue == Overdue::Fire && state.next_due_at.is_none() {
-            task.definition = now();
+            task.definition = due_immediately();
         }
         return;
     };
-    let duration = |text: &Option<String>| duration_ms(text.as_ref()?);
-    let grace_ms = outline.misfire.as_ref().and_then(|misfire| duration(&misfire.grace));
-    let latest_start_ms = at_ms + duration(&outline.schedule.jitter).unwrap_or(0);
-    let is_too_late = !state.retrying && grace_ms.is_some_and(|grace_ms| now_ms > latest_start_ms + grace_ms);
-    task.when_past = (!is_too_late).then(now);
+
+    // A run that has not begun must still start within its misfire grace.
+    let jitter_ms = outline.schedule.jitter.as_deref().and_then(duration_ms).unwrap_or(0);
+    let grace = outline.misfire.as_ref().and_then(|misfire| misfire.grace.as_deref());
+    let is_past_grace = grace
+        .and_then(duration_ms)
+        .is_some_and(|grace_ms| now_ms > at_ms + jitter_ms + grace_ms);
+    if state.retrying || !is_past_grace {
+        task.when_past = Some(due_immediately());
+    }
 }
 
 /// The time that an import allows itself to create a task with a fixed delay and to move its first run.
@@ -258,60 +277,121 @@ fn plan_periodic(
     state: &ReadState<'_>,
     now_ms: u64,
 ) -> Result<Option<Loss>, serde_json::Error> {
-    let touched: Option<TouchOutline> = state.touched.map(|raw| serde_json::from_str(raw.get())).transpose()?;
-    let touched_ms = touched.and_then(|touched| instant_ms(&touched.at));
-    let (Some(timetable), Some(next_ms)) = (
-        timetable(task, now_ms),
-        touched_ms.or(instant(state.next_due_at.as_ref())),
-    ) else {
-        // The schedule cannot be evaluated here, so leave it to the node, which either reports the error or is newer
-        // and understands it.
-        task.touches
-            .extend(touched_ms.filter(|_| task.position.is_none() || state.moved_from.is_some()));
-        let is_missed =
-            state.paused.is_none() && instant(state.next_due_at.as_ref()).is_some_and(|next_ms| next_ms <= now_ms);
-        return Ok(is_missed.then_some(Loss::MissedRun));
+    let touched_ms = match state.touched {
+        Some(raw) => instant_ms(&serde_json::from_str::<TouchOutline>(raw.get())?.at),
+        None => None,
     };
-    let (first_ms, moved_from_ms) = (timetable.next_after(now_ms), instant(state.moved_from.as_ref()));
+    let exported_ms = touched_ms.or(instant(state.next_due_at.as_ref()));
+    let (Some(timetable), Some(exported_ms)) = (timetable(task, now_ms), exported_ms) else {
+        return Ok(plan_unknown_schedule(task, state, touched_ms, now_ms));
+    };
+    let first_ms = timetable.next_after(now_ms);
+
     if let Some(first_ms) = first_ms
         && timetable.fixed_delay_ms().is_some()
     {
         // A touch cannot name a past time, so a run that is overdue or nearly due starts shortly after the import.
-        let due_ms = next_ms.max(first_ms.min(now_ms + DELAYED_RUN_LEAD_MS));
+        let earliest_ms = first_ms.min(now_ms + DELAYED_RUN_LEAD_MS);
+        let due_ms = exported_ms.max(earliest_ms);
         if due_ms != first_ms {
             task.touches.push(due_ms);
         }
         return Ok(None);
     }
-    if next_ms <= now_ms {
-        let following_ms = moved_from_ms.and_then(|from_ms| timetable.next_after(from_ms));
-        task.touches.extend(following_ms.filter(|_| following_ms > first_ms));
-        if state.paused.is_some() {
-            let is_over = first_ms.is_none() || (moved_from_ms.is_some() && following_ms.is_none());
-            return Ok(is_over.then_some(Loss::EndedInPause));
-        }
-        return Ok(Some(Loss::MissedRun));
+
+    if exported_ms <= now_ms {
+        return Ok(plan_past_run(task, state, &timetable, first_ms));
     }
+
     let Some(first_ms) = first_ms else {
         // The last run was moved beyond the end of the schedule.
-        task.definition = with_schedule(&task.definition, outline, "at", &rfc3339_ms(next_ms));
+        task.definition = with_schedule(&task.definition, outline, "at", &rfc3339_ms(exported_ms));
         task.original = None;
         return Ok(None);
     };
-    if touched_ms.is_none() {
-        // The exported due time is later than the schedule's first if a run was brought forward. A time that is not on
-        // the schedule at all comes from different time zone rules.
-        let is_later = next_ms > first_ms && timetable.next_after(next_ms - 1) == Some(next_ms);
-        task.touches.extend(is_later.then_some(next_ms));
-        return Ok((!is_later && next_ms != first_ms && task.original.is_none()).then_some(Loss::OtherNextRun));
+
+    if touched_ms.is_some() {
+        Ok(plan_moved_run(task, state, exported_ms, first_ms))
+    } else {
+        Ok(plan_regular_run(task, &timetable, exported_ms, first_ms))
     }
-    task.touches
-        .extend(moved_from_ms.filter(|from_ms| *from_ms > next_ms.max(first_ms)));
-    if next_ms != first_ms || !task.touches.is_empty() {
-        task.touches.push(next_ms);
+}
+
+/// Plans a task whose schedule cannot be evaluated here. That is left to the node, which either reports the error or is
+/// newer and understands the schedule.
+fn plan_unknown_schedule(
+    task: &mut PlannedTask,
+    state: &ReadState<'_>,
+    touched_ms: Option<u64>,
+    now_ms: u64,
+) -> Option<Loss> {
+    // A position sets the next due time too, but does not record that a client has moved the run.
+    if let Some(touched_ms) = touched_ms
+        && (task.position.is_none() || state.moved_from.is_some())
+    {
+        task.touches.push(touched_ms);
     }
-    let is_displaced = moved_from_ms.is_some_and(|from_ms| from_ms.max(next_ms) < first_ms);
-    Ok(is_displaced.then_some(Loss::DisplacedRun))
+
+    let next_ms = instant(state.next_due_at.as_ref())?;
+    let is_missed = state.paused.is_none() && next_ms <= now_ms;
+    is_missed.then_some(Loss::MissedRun)
+}
+
+/// Plans a task whose exported due time has passed. `first_ms` is the schedule's first due time after the import.
+fn plan_past_run(
+    task: &mut PlannedTask,
+    state: &ReadState<'_>,
+    timetable: &Timetable,
+    first_ms: Option<u64>,
+) -> Option<Loss> {
+    let mut has_ended = first_ms.is_none();
+
+    // A run that was brought forward has used up its original due time, so the task continues after that time.
+    if let Some(moved_from_ms) = instant(state.moved_from.as_ref()) {
+        match timetable.next_after(moved_from_ms) {
+            Some(following_ms) if Some(following_ms) > first_ms => task.touches.push(following_ms),
+            Some(_) => {}
+            None => has_ended = true,
+        }
+    }
+
+    if state.paused.is_none() {
+        Some(Loss::MissedRun)
+    } else if has_ended {
+        Some(Loss::EndedInPause)
+    } else {
+        None
+    }
+}
+
+/// Plans a next run that a client has moved to `moved_to_ms`.
+fn plan_moved_run(task: &mut PlannedTask, state: &ReadState<'_>, moved_to_ms: u64, first_ms: u64) -> Option<Loss> {
+    // Move the run to its original due time first, so that the schedule continues after that time.
+    let moved_from_ms = instant(state.moved_from.as_ref());
+    if let Some(from_ms) = moved_from_ms
+        && from_ms > moved_to_ms.max(first_ms)
+    {
+        task.touches.push(from_ms);
+    }
+    if moved_to_ms != first_ms || !task.touches.is_empty() {
+        task.touches.push(moved_to_ms);
+    }
+
+    let displaces_first_run = moved_from_ms.is_some_and(|from_ms| from_ms.max(moved_to_ms) < first_ms);
+    displaces_first_run.then_some(Loss::DisplacedRun)
+}
+
+/// Plans a next run that no client has moved.
+fn plan_regular_run(task: &mut PlannedTask, timetable: &Timetable, exported_ms: u64, first_ms: u64) -> Option<Loss> {
+    // The exported due time is a later one of the schedule if an earlier run was brought forward.
+    if exported_ms > first_ms && timetable.next_after(exported_ms - 1) == Some(exported_ms) {
+        task.touches.push(exported_ms);
+        return None;
+    }
+
+    // A time that is not on the schedule at all comes from different time zone rules.
+    let differs = exported_ms != first_ms && task.original.is_none();
+    differs.then_some(Loss::OtherNextRun)
 }
 
 fn timetable(task: &PlannedTask, now_ms: u64) -> Option<Timetable> {
@@ -324,7 +404,7 @@ fn timetable(task: &PlannedTask, now_ms: u64) -> Option<Timetable> {
 /// value.
 fn with_schedule(definition: &str, outline: &Outline, kind: &str, value: &str) -> String {
     let mut patch = json!({"schedule": {kind: value, "jitter": outline.schedule.jitter}});
-    if outline.schedule.at.is_some() || outline.schedule.after.is_some() {
+    if outline.schedule.is_one_shot() {
         patch["schedule"]["timezone"] = json!(outline.schedule.timezone);
     }
     if outline.misfire.is_some() {

@@ -56,21 +56,29 @@ impl RevivableTask {
     /// Parses a task's export line. Returns `None` for a line that holds only a retired ledger (the period record that
     /// a deleted task left behind), and for a task that had no work left.
     pub fn from_line(text: &[u8]) -> serde_json::Result<Option<Self>> {
-        let (line, Outline { task, state }) = (ReadLine::from_json(text)?, serde_json::from_slice(text)?);
+        let line = ReadLine::from_json(text)?;
+        let Outline { task, state } = serde_json::from_slice(text)?;
+
+        let is_only_ledger = task.callback.is_none();
         let has_open_work = line.state.open_runs > usize::from(line.state.retrying) || line.state.open_failures > 0;
-        if line.state.life == "finished" && (task.callback.is_none() || !(has_open_work || task.period.is_some())) {
+        let may_have_work = has_open_work || task.period.is_some();
+        if line.state.life == "finished" && (is_only_ledger || !may_have_work) {
             return Ok(None);
         }
-        let mut definition = match line.original {
-            Some(original) => merge(&merge(&definition(&line), r#"{"schedule":null}"#), original.get()),
-            None => merge(
-                &definition(&line),
-                &json!({"progress": {"created_at": state.created_at}}).to_string(),
-            ),
-        };
+
+        // A merge patch combines objects, so the exported schedule is removed before the original one is added.
+        let mut definition = definition(&line);
+        if let Some(original) = line.original {
+            definition = merge(&definition, r#"{"schedule":null}"#);
+            definition = merge(&definition, original.get());
+        } else {
+            let progress = json!({"progress": {"created_at": state.created_at}});
+            definition = merge(&definition, &progress.to_string());
+        }
         if let Some(pause) = line.state.paused {
             definition = merge(&definition, &format!(r#"{{"paused":{pause}}}"#));
         }
+
         Ok(Some(Self {
             id: task.id,
             namespace: task.namespace.unwrap_or_else(|| DEFAULT.to_owned()),

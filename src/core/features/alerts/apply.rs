@@ -59,40 +59,53 @@ impl<V: View> Batch<'_, V> {
                 self.alert_rules()?.version == *version && self.remove_row(row.clone())?
             }
         };
+
         Ok(if is_done { Reply::Done } else { Reply::Changed })
     }
 
     /// Queues alert events about a run's new outcome, for each alert rule that matches the task.
     pub(crate) fn raise_alerts(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
-        let is_eventful = |state: &&mut TaskState| !conditions::is_uneventful(state, outcome);
-        let Some(state) = self.state_mut(key).filter(is_eventful) else {
+        let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
+        if conditions::is_uneventful(state, outcome) {
+            return Ok(());
+        }
         if state.life == Life::Deleted {
             state.alerted = Alerted::default();
             return Ok(());
         }
-        let is_repeat = state.is_timer_redrive(outcome.fire) && self.keeps_ledgers()?;
+
+        let is_timer_retry = state.is_timer_redrive(outcome.fire) && self.keeps_ledgers()?;
         let rules = self.alert_rules()?;
         let has_ended_task =
             self.is_tracking()? && outcome.http_status() == Some(GONE) && outcome.reason == Reason::Gone;
-        let find = |rule: &GroupRule, state: &TaskState, created_ms| {
+
+        let met_conditions = |rule: &GroupRule, state: &TaskState, created_ms| {
             // A rule that no longer matches the task must still report the recovery from an earlier alert.
             let mut when = if rule.matches(key, state) {
                 rule.when
             } else {
                 Conditions::default()
             };
-            if (has_ended_task && state.is_recurring()) || matches!(outcome.reason, Reason::Missed | Reason::Restored) {
-                // No further failures will follow to reach the rule's threshold, so alert on this one.
-                when.failed_after = when.failed_after.map(|_| 1);
+
+            // No further failures will follow to reach the rule's threshold, so alert on this one.
+            let is_last_failure =
+                (has_ended_task && state.is_recurring()) || matches!(outcome.reason, Reason::Missed | Reason::Restored);
+            if is_last_failure && when.failed_after.is_some() {
+                when.failed_after = Some(1);
             }
-            if is_repeat && state.alerted.by(rule.id).is_some() {
+
+            // An SDK retries its timer until it succeeds, so only the first failure is news.
+            let reported = state.alerted.by(rule.id);
+            if is_timer_retry && reported.is_some() {
                 when.failed_after = None;
             }
-            conditions::at_outcome(&when, state.alerted.by(rule.id), state, outcome, created_ms)
+
+            conditions::at_outcome(&when, reported, state, outcome, created_ms)
         };
-        let raised = self.raise(key, outcome, None, find)?;
+        let raised = self.raise(key, outcome, None, met_conditions)?;
+
         if let Some(state) = self.state_mut(key) {
             update_alert_marks(key, state, outcome, &rules, &raised);
         }
@@ -107,26 +120,26 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
         reason: Reason,
     ) -> Result<(), V::Error> {
-        let find = |rule: &GroupRule, state: &TaskState, _| {
+        let success = Outcome {
+            reason,
+            at_ms,
+            ..*failure
+        };
+        let text = "This run has succeeded after all. Do not repeat it.";
+
+        self.raise(key, &success, Some(text), |rule, state, _| {
             // A later success may have cleared `state.alerted`, the record of which rules alerted. So also notify the
             // rules that report every failure, because they must have reported this one.
             let reports_every_failure =
                 rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rule.matches(key, state);
             let was_notified = reports_every_failure || state.alerted.by(rule.id).is_some();
-            Vec::from_iter(was_notified.then_some(Finding::at_once(EventKind::Recovered)))
-        };
-        let text = "This run has succeeded after all. Do not repeat it.";
-        self.raise(
-            key,
-            &Outcome {
-                reason,
-                at_ms,
-                ..*failure
-            },
-            Some(text),
-            find,
-        )?;
-        if let Some(state) = self.state_mut(key).filter(|state| state.open_failures() == 0) {
+            finding_if(was_notified, EventKind::Recovered)
+        })?;
+
+        // With no failure left, only the rules that have reported a time-based condition still owe a recovery.
+        if let Some(state) = self.state_mut(key)
+            && state.open_failures() == 0
+        {
             state
                 .alerted
                 .edit(|marks| marks.rules.retain(|_, lasting| !lasting.is_empty()));
@@ -137,40 +150,42 @@ impl<V: View> Batch<'_, V> {
     /// Raises a failure event when a worker takes over a job that lost its heartbeat, because the work may be done
     /// twice. `silent` describes the lost job.
     pub(crate) fn raise_takeover(&mut self, key: TaskKey, silent: &Outcome) -> Result<(), V::Error> {
-        let find = |rule: &GroupRule, state: &TaskState, _| {
-            let is_wanted = rule.when.failed_after.is_some() && rule.matches(key, state);
-            Vec::from_iter(is_wanted.then_some(Finding::at_once(EventKind::Failed)))
-        };
         let text =
             "The job went silent, and another receiver has taken it over. Check that its work was not done twice.";
-        self.raise(key, silent, Some(text), find).map(drop)
+
+        self.raise(key, silent, Some(text), |rule, state, _| {
+            failure_finding(rule, key, state)
+        })?;
+        Ok(())
     }
 
     /// Raises a failure event saying that `count` periods have waited too long for a parent task, for each matching
     /// rule that reports failures.
     pub(crate) fn raise_overdue(&mut self, key: TaskKey, text: &str, count: u64, at_ms: u64) -> Result<(), V::Error> {
         let rules = self.alert_rules()?;
-        let find = |rule: &GroupRule, state: &TaskState, _| {
-            Vec::from_iter(rule.when.failed_after.filter(|_| rule.matches(key, state)))
-        };
-        let Some(((task, found), state)) = self.findings(key, &rules, find)?.zip(self.state_mut(key)) else {
+        let matched = self.findings(key, &rules, |rule, state, _| failure_finding(rule, key, state))?;
+        let Some(TaskFindings { task, findings }) = matched else {
             return Ok(());
         };
+        let Some(state) = self.state_mut(key) else {
+            return Ok(());
+        };
+
         let event = AlertEvent {
             count,
             excerpt: text.to_owned(),
             ..event::describe(Finding::at_once(EventKind::Failed), at_ms, &task, state, None)
         };
+
         // Remember which rules alerted, so that they report the recovery later.
         state.alerted.edit(|marks| {
-            for (rule, _) in &found {
+            for (rule, _) in &findings {
                 marks.rules.entry(*rule).or_default();
             }
         });
-        self.add_events(
-            task.id.namespace(),
-            found.into_iter().map(|(rule, _)| (rule, event.clone())).collect(),
-        )
+
+        let events = findings.into_iter().map(|(rule, _)| (rule, event.clone())).collect();
+        self.add_events(task.id.namespace(), events)
     }
 
     /// Queues an alert event about `outcome` for each met condition that `find` returns for a rule, and returns the
@@ -183,53 +198,77 @@ impl<V: View> Batch<'_, V> {
         find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<Finding>,
     ) -> Result<Vec<(RuleId, EventKind)>, V::Error> {
         let rules = self.alert_rules()?;
-        let Some((task, mut found)) = self.findings(key, &rules, find)? else {
+        let Some(TaskFindings { task, mut findings }) = self.findings(key, &rules, find)? else {
             return Ok(Vec::new());
         };
-        found.retain(|(_, finding)| {
-            finding.kind != EventKind::Lost || !conditions::is_by_policy(outcome, &task.definition)
-        });
-        let detail = self.detail(key, outcome.fire, outcome.attempts)?;
-        let excerpt = text
-            .map(str::to_owned)
-            .or(detail.as_ref().map(event::excerpt))
-            .unwrap_or_default();
-        let excerpt = match (outcome.fire.trigger.period(), outcome.count) {
-            (Some(run), count) if outcome.reason == Reason::Restored => format!(
-                "Periods in doubt: {count}, from {} on. They may be done already: check before you retry.",
-                run.label()
-            ),
-            (Some(run), 1) => format!("Period {}. {excerpt}", run.label()).trim_end().to_owned(),
-            (Some(run), count) => format!("{count} periods, from {} on.", run.label()),
-            (None, _) => match self.state_mut(key).and_then(|state| state.timer_key(&task.definition)) {
-                Some(timer) if self.keeps_ledgers()? => format!("Timer {timer}. {excerpt}").trim_end().to_owned(),
-                _ => excerpt,
-            },
-        };
-        let note = self
-            .state_mut(key)
-            .and_then(|state| state.ledger.as_ref()?.review_note(outcome));
-        let excerpt = note.map(|note| format!("{excerpt} {note}")).unwrap_or(excerpt);
+
+        // A run that the task's own policy skips is not lost.
+        if conditions::is_by_policy(outcome, &task.definition) {
+            findings.retain(|(_, finding)| finding.kind != EventKind::Lost);
+        }
+
+        let excerpt = self.event_excerpt(key, &task, outcome, text)?;
         let run = EventRun {
             id: outcome.run().id(key),
             fire: outcome.fire,
             attempts: outcome.attempts,
             reason: Some(outcome.reason),
         };
+
         let mut events = Vec::new();
-        for &(rule, finding) in &found {
+        for &(rule, finding) in &findings {
             let Some(state) = self.state_mut(key) else { break };
-            let is_counted = matches!(finding.kind, EventKind::Skipped | EventKind::Lost)
-                || (finding.kind == EventKind::Failed && outcome.fire.trigger.period().is_some());
+            let count = match finding.kind {
+                EventKind::Skipped | EventKind::Lost => outcome.count,
+                EventKind::Failed if outcome.fire.trigger.period().is_some() => outcome.count,
+                _ => 1,
+            };
             let event = AlertEvent {
-                count: if is_counted { outcome.count } else { 1 },
+                count,
                 excerpt: excerpt.clone(),
                 ..event::describe(finding, outcome.at_ms, &task, state, Some(run))
             };
             events.push((rule, event));
         }
         self.add_events(task.id.namespace(), events)?;
-        Ok(found.into_iter().map(|(rule, finding)| (rule, finding.kind)).collect())
+
+        let raised = findings.into_iter().map(|(rule, finding)| (rule, finding.kind));
+        Ok(raised.collect())
+    }
+
+    /// The text of an event about `outcome`. Names the run's period or timer, and quotes `text` or else the receiver's
+    /// response.
+    fn event_excerpt(
+        &mut self,
+        key: TaskKey,
+        task: &Task,
+        outcome: &Outcome,
+        text: Option<&str>,
+    ) -> Result<String, V::Error> {
+        let detail = self.detail(key, outcome.fire, outcome.attempts)?;
+        let mut excerpt = match text {
+            Some(text) => text.to_owned(),
+            None => detail.as_ref().map(event::excerpt).unwrap_or_default(),
+        };
+
+        if let Some(period) = outcome.fire.trigger.period() {
+            excerpt = period_excerpt(&period.label(), outcome, &excerpt);
+        } else if let Some(state) = self.state_mut(key)
+            && let Some(timer) = state.timer_key(&task.definition)
+            && self.keeps_ledgers()?
+        {
+            // Replicas must store the same text, and only the releases that keep ledgers name the timer.
+            excerpt = format!("Timer {timer}. {excerpt}");
+            excerpt.truncate(excerpt.trim_end().len());
+        }
+
+        if let Some(state) = self.state_mut(key)
+            && let Some(ledger) = &state.ledger
+            && let Some(note) = ledger.review_note(outcome)
+        {
+            excerpt = format!("{excerpt} {note}");
+        }
+        Ok(excerpt)
     }
 
     /// Raises one calendar expiry event for each rule that matches any of `tasks`.
@@ -239,24 +278,30 @@ impl<V: View> Batch<'_, V> {
         tasks: &[TaskKey],
         at_ms: u64,
     ) -> Result<(), V::Error> {
-        let mut rules = RuleSet::clone(&*self.alert_rules()?);
+        let mut unwarned = RuleSet::clone(&*self.alert_rules()?);
+
         // Replicas of different releases store the same text here: `CalendarOp::Warn` is logged only for a calendar
         // with `valid_until`, whose warning has never changed.
-        let warning = running_out_warning(parts_of(&copy.key).1, &copy.calendar.days, at_ms, Language::English);
-        for key in tasks {
-            self.touch(*key)?;
-            let find = |rule: &GroupRule, state: &TaskState, _| Vec::from_iter(rule.matches(*key, state).then_some(()));
-            let Some((task, found)) = self.findings(*key, &rules, find)? else {
+        let (_, name) = parts_of(&copy.key);
+        let warning = running_out_warning(name, &copy.calendar.days, at_ms, Language::English);
+
+        for &key in tasks {
+            self.touch(key)?;
+            let matched = self.findings(key, &unwarned, |rule, state, _| {
+                finding_if(rule.matches(key, state), EventKind::CalendarExpires)
+            })?;
+            let Some(TaskFindings { task, findings }) = matched else {
                 continue;
             };
-            for (rule, ()) in found {
-                let Some(state) = self.state_mut(*key) else { break };
+
+            for (rule, finding) in findings {
+                let Some(state) = self.state_mut(key) else { break };
                 let event = AlertEvent {
                     excerpt: warning.clone().unwrap_or_default(),
-                    ..event::describe(Finding::at_once(EventKind::CalendarExpires), at_ms, &task, state, None)
+                    ..event::describe(finding, at_ms, &task, state, None)
                 };
                 self.add_event(rule, event)?;
-                rules.rules.retain(|other| other.id != rule);
+                unwarned.rules.retain(|other| other.id != rule);
             }
         }
         Ok(())
@@ -277,21 +322,28 @@ impl<V: View> Batch<'_, V> {
         if rules.version <= version && replaces != Some(version) {
             return Ok(false);
         }
+
         self.alert_rules = None;
         self.put_row(RuleSet::row(self.view.home()), rules)?;
         Ok(true)
     }
 
     fn edit_rules(&mut self, base: u64, changed: &RuleSet, removed: &[RuleId]) -> Result<bool, V::Error> {
-        let (copy, mut new) = (self.alert_rules()?, changed.clone());
-        new.rules.extend(
-            copy.rules
-                .iter()
-                .filter(|rule| changed.get(rule.id).is_none() && !removed.contains(&rule.id))
-                .cloned(),
-        );
-        new.rules.sort_by_key(|rule| rule.id);
-        Ok(copy.version == base && self.set_rules(&new, None)?)
+        let stored = self.alert_rules()?;
+        if stored.version != base {
+            return Ok(false);
+        }
+
+        let mut edited = changed.clone();
+        for rule in &stored.rules {
+            let is_unchanged = changed.get(rule.id).is_none() && !removed.contains(&rule.id);
+            if is_unchanged {
+                edited.rules.push(rule.clone());
+            }
+        }
+        edited.rules.sort_by_key(|rule| rule.id);
+
+        self.set_rules(&edited, None)
     }
 
     /// Raises an event for each time-based condition that `find` returns for a rule.
@@ -303,53 +355,60 @@ impl<V: View> Batch<'_, V> {
     ) -> Result<bool, V::Error> {
         self.touch(key)?;
         let rules = self.alert_rules()?;
-        let Some((task, found)) = self.findings(key, &rules, find)? else {
+        let Some(TaskFindings { task, findings }) = self.findings(key, &rules, find)? else {
             return Ok(false);
         };
-        let (is_any, mut events) = (!found.is_empty(), Vec::new());
-        for (rule, (overdue, elapsed_ms)) in found {
+        let has_findings = !findings.is_empty();
+
+        let mut events = Vec::new();
+        for (rule, (condition, elapsed_ms)) in findings {
             let Some(state) = self.state_mut(key) else { break };
-            let run = overdue.fire().map(|fire| open_run(key, state, fire));
-            let event = event::describe(Finding::lasting(overdue, elapsed_ms), at_ms, &task, state, run);
-            // Forget the alerts recorded for runs that are no longer pending, for example because a client moved the
-            // due time.
-            let is_current = |mark: &Lasting| mark.fire().is_none_or(|fire| conditions::is_open(state, fire));
-            let marks = state.alerted.by(rule).into_iter().flatten().copied();
-            let marks = marks.filter(is_current).chain([overdue]).collect();
-            state.alerted.edit(|all| drop(all.rules.insert(rule, marks)));
-            events.push((rule, event));
+            let run = condition.fire().map(|fire| open_run(key, state, fire));
+            let finding = Finding::lasting(condition, elapsed_ms);
+
+            events.push((rule, event::describe(finding, at_ms, &task, state, run)));
+            mark_reported(state, rule, condition);
         }
+
         self.add_events(task.id.namespace(), events)?;
-        Ok(is_any)
+        Ok(has_findings)
     }
 
-    /// Calls `find` for each rule, and returns the task's definition with all results. Returns `None`, without reading
-    /// the definition, if no rule finds anything.
-    #[expect(clippy::type_complexity, reason = "it is taken apart at once")]
+    /// Calls `find` with each rule, the task's state and its creation time. Returns `None` if no rule finds anything.
     fn findings<F>(
         &self,
         key: TaskKey,
         rules: &RuleSet,
         find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
-    ) -> Result<Option<(Task, Vec<(RuleId, F)>)>, V::Error> {
+    ) -> Result<Option<TaskFindings<F>>, V::Error> {
         let Some(state) = self.touched.get(&key).and_then(|touched| touched.after.as_ref()) else {
             return Ok(None);
         };
-        let Some(first) = rules.rules.iter().position(|rule| !find(rule, state, 0).is_empty()) else {
+
+        // The creation time costs a read of the definition, so try with 0 first. That can only find too much.
+        let Some(first_match) = rules.rules.iter().position(|rule| !find(rule, state, 0).is_empty()) else {
             return Ok(None);
         };
-        let task = self.definition(key)?;
-        Ok(task.map(|task| {
-            let of_rule = |rule: &GroupRule| std::iter::repeat(rule.id).zip(find(rule, state, task.created_ms));
-            let found = rules.rules[first..].iter().flat_map(of_rule).collect();
-            (task, found)
-        }))
+        let Some(task) = self.definition(key)? else {
+            return Ok(None);
+        };
+
+        let mut findings = Vec::new();
+        for rule in &rules.rules[first_match..] {
+            for finding in find(rule, state, task.created_ms) {
+                findings.push((rule.id, finding));
+            }
+        }
+        Ok(Some(TaskFindings { task, findings }))
     }
 
     fn add_event(&mut self, rule: RuleId, mut event: AlertEvent) -> Result<(), V::Error> {
+        // Until the group tracks runs, a replica of release 0.2.0 may exist, which does not store these fields.
         if !self.is_tracking()? {
-            (event.open_failures, event.is_prominent) = (0, false);
+            event.open_failures = 0;
+            event.is_prominent = false;
         }
+
         self.add_digest(rule, event.into())
     }
 
@@ -359,6 +418,7 @@ impl<V: View> Batch<'_, V> {
         if self.alert_rules()?.get(rule).is_none() {
             return Ok(());
         }
+
         let source = self.view.home();
         let row = OutboxId { rule, source }.row();
         let mut outbox: Outbox = self.row(&row)?.unwrap_or_default();
@@ -386,15 +446,27 @@ fn update_alert_marks(
     raised: &[(RuleId, EventKind)],
 ) {
     let is_success = outcome.verdict == Verdict::Delivered;
-    let counts_time = |rule: &GroupRule| rule.when.no_success_for_ms.is_some() && rule.matches(key, state);
-    let is_timed = !is_success && state.is_recurring() && rules.rules.iter().any(counts_time);
-    let since_ms = is_timed.then(|| conditions::no_success_since_ms(state));
+
+    // Later outcomes evict the last success from the state, so save its time if a rule will need it.
+    let awaits_success = |rule: &GroupRule| rule.when.no_success_for_ms.is_some() && rule.matches(key, state);
+    let no_success_since_ms = if !is_success && state.is_recurring() && rules.rules.iter().any(awaits_success) {
+        Some(conditions::no_success_since_ms(state))
+    } else {
+        None
+    };
+
     state.alerted.edit(|marks| {
-        marks.no_success_since_ms = since_ms;
+        marks.no_success_since_ms = no_success_since_ms;
+
+        // Forget deleted rules, and the conditions that this outcome ends.
         marks.rules.retain(|rule, _| rules.get(*rule).is_some());
         for reported in marks.rules.values_mut() {
-            reported.retain(|mark| mark.fire().map_or(!is_success, |fire| fire != outcome.fire));
+            reported.retain(|condition| match condition {
+                Lasting::Late(fire) | Lasting::Running(fire) => *fire != outcome.fire,
+                Lasting::NoSuccess => !is_success,
+            });
         }
+
         for (rule, kind) in raised {
             if *kind == EventKind::Recovered {
                 marks.rules.remove(rule);
@@ -403,4 +475,48 @@ fn update_alert_marks(
             }
         }
     });
+}
+
+/// Records that `rule` has reported `condition`, so that it does not report it again.
+fn mark_reported(state: &mut TaskState, rule: RuleId, condition: Lasting) {
+    // Forget the runs that are no longer pending, for example because a client moved the due time.
+    let mut reported = state.alerted.by(rule).unwrap_or_default().to_vec();
+    reported.retain(|earlier| earlier.fire().is_none_or(|fire| conditions::is_open(state, fire)));
+    reported.push(condition);
+
+    state.alerted.edit(|marks| {
+        marks.rules.insert(rule, reported);
+    });
+}
+
+/// The conditions that a task meets, each with its rule.
+struct TaskFindings<F> {
+    task: Task,
+    findings: Vec<(RuleId, F)>,
+}
+
+fn finding_if(is_met: bool, kind: EventKind) -> Vec<Finding> {
+    if is_met {
+        vec![Finding::at_once(kind)]
+    } else {
+        Vec::new()
+    }
+}
+
+/// A failure, if `rule` reports this task's failures at any threshold.
+fn failure_finding(rule: &GroupRule, key: TaskKey, state: &TaskState) -> Vec<Finding> {
+    let reports_failures = rule.when.failed_after.is_some() && rule.matches(key, state);
+    finding_if(reports_failures, EventKind::Failed)
+}
+
+/// Describes the periods of `outcome`, the first of which has this `label`.
+fn period_excerpt(label: &str, outcome: &Outcome, response: &str) -> String {
+    let count = outcome.count;
+    if outcome.reason == Reason::Restored {
+        format!("Periods in doubt: {count}, from {label} on. They may be done already: check before you retry.")
+    } else if count == 1 {
+        format!("Period {label}. {response}").trim_end().to_owned()
+    } else {
+        format!("{count} periods, from {label} on.")
+    }
 }

@@ -63,24 +63,40 @@ pub fn at_outcome(
     created_ms: u64,
 ) -> Vec<Finding> {
     let marks = reported.unwrap_or_default();
+    let mut findings = Vec::new();
+
     // Report late or slow runs that no periodic check saw, because they ended between two checks or while no node could
     // check.
-    let overdue = timings(state, outcome, created_ms).filter(|timing| is_unreported_breach(when, marks, *timing));
-    let mut found: Vec<Finding> = overdue.map(|(overdue, ms)| Finding::lasting(overdue, ms)).collect();
-    let is_other_overdue = || (marks.iter().filter_map(|mark| mark.fire())).any(|fire| is_open(state, fire));
-    let kind = match outcome.verdict {
-        Verdict::Failed => (when.failed_after)
-            .filter(|after| state.consecutive_failures() >= *after)
-            .map(|_| EventKind::Failed),
-        Verdict::Skipped if when.skipped => (!is_requested(outcome)).then_some(EventKind::Skipped),
-        Verdict::Delivered => {
-            ((reported.is_some() || !found.is_empty()) && !is_other_overdue() && !has_reported_work(state))
-                .then_some(EventKind::Recovered)
+    for (condition, elapsed_ms) in timings(state, outcome, created_ms) {
+        if is_unreported_breach(when, marks, condition, elapsed_ms) {
+            findings.push(Finding::lasting(condition, elapsed_ms));
         }
-        Verdict::Skipped | Verdict::Cancelled => (when.lost && is_lost(state, outcome)).then_some(EventKind::Lost),
+    }
+
+    let (kind, is_met) = match outcome.verdict {
+        Verdict::Failed => {
+            let reaches_threshold = when
+                .failed_after
+                .is_some_and(|threshold| state.consecutive_failures() >= threshold);
+            (EventKind::Failed, reaches_threshold)
+        }
+        Verdict::Delivered => {
+            let has_alerted = reported.is_some() || !findings.is_empty();
+            (EventKind::Recovered, has_alerted && has_recovered(state, marks))
+        }
+        Verdict::Skipped if when.skipped => (EventKind::Skipped, !is_requested(outcome)),
+        Verdict::Skipped | Verdict::Cancelled => (EventKind::Lost, when.lost && is_lost(state, outcome)),
     };
-    found.extend(kind.map(Finding::at_once));
-    found
+    if is_met {
+        findings.push(Finding::at_once(kind));
+    }
+    findings
+}
+
+/// Whether every run that was reported as late, slow or overdue has ended.
+fn has_recovered(state: &TaskState, reported: &[Lasting]) -> bool {
+    let mut reported_runs = reported.iter().filter_map(|condition| condition.fire());
+    !reported_runs.any(|fire| is_open(state, fire)) && !has_reported_work(state)
 }
 
 /// Whether a run or period that was reported as overdue is still under way, so that the task has not recovered yet.
@@ -116,21 +132,41 @@ pub fn overdue(
     if state.life != Life::Pending {
         return Vec::new();
     }
-    let waiting = unstarted(state)
-        .filter(|_| !look.is_sending)
-        .map(|fire| (fire, look.at_ms));
-    let jobs = state.jobs.running();
-    let started = (jobs.iter()).filter_map(|job| Some((job.fire, began_ms(state, job.fire, 1)?)));
-    let late = (waiting.chain(started)).filter_map(|(fire, start_ms)| lateness(state, fire, start_ms, created_ms));
-    let running = (jobs.iter()).map(|job| (Lasting::Running(job.fire), look.at_ms.saturating_sub(job.accepted_ms)));
-    let silent = when.no_success_for_ms.and_then(|limit_ms| {
+
+    let mut breaches = Vec::new();
+    let mut check = |condition, elapsed_ms| {
+        if is_unreported_breach(when, reported, condition, elapsed_ms) {
+            breaches.push((condition, elapsed_ms));
+        }
+    };
+
+    // A run whose request is in flight has started, although the stored state does not show that.
+    if !look.is_sending {
+        for fire in unstarted(state) {
+            if let Some(late_ms) = lateness_ms(state, fire, look.at_ms, created_ms) {
+                check(Lasting::Late(fire), late_ms);
+            }
+        }
+    }
+
+    for job in state.jobs.running() {
+        if let Some(start_ms) = began_ms(state, job.fire, 1)
+            && let Some(late_ms) = lateness_ms(state, job.fire, start_ms, created_ms)
+        {
+            check(Lasting::Late(job.fire), late_ms);
+        }
+    }
+    for job in state.jobs.running() {
+        check(Lasting::Running(job.fire), look.at_ms.saturating_sub(job.accepted_ms));
+    }
+
+    if let Some(limit_ms) = when.no_success_for_ms {
         let since_ms = no_success_since_ms(state).max(created_ms);
-        let is_over = is_success_overdue(state, since_ms, limit_ms, look.at_ms);
-        is_over.then(|| (Lasting::NoSuccess, look.at_ms.saturating_sub(since_ms)))
-    });
-    let all = late.chain(running).chain(silent);
-    all.filter(|timing| is_unreported_breach(when, reported, *timing))
-        .collect()
+        if is_success_overdue(state, since_ms, limit_ms, look.at_ms) {
+            check(Lasting::NoSuccess, look.at_ms.saturating_sub(since_ms));
+        }
+    }
+    breaches
 }
 
 /// Like the condition `no_success_for` in [`overdue`], but without waiting for the task's next due time. Applies when an
@@ -143,17 +179,27 @@ pub(crate) fn without_success(
     created_ms: u64,
 ) -> Option<(Lasting, u64)> {
     let since_ms = no_success_since_ms(state).max(created_ms);
-    let timing = (Lasting::NoSuccess, at_ms.saturating_sub(since_ms));
-    (state.life == Life::Pending && is_unreported_breach(when, reported, timing)).then_some(timing)
+    let elapsed_ms = at_ms.saturating_sub(since_ms);
+
+    let is_met = state.life == Life::Pending && is_unreported_breach(when, reported, Lasting::NoSuccess, elapsed_ms);
+    is_met.then_some((Lasting::NoSuccess, elapsed_ms))
 }
 
 /// The time of the task's last success. If that is no longer in the state, the earliest time since which the task is
 /// known to have had none. 0 if the task has never succeeded.
 pub fn no_success_since_ms(state: &TaskState) -> u64 {
-    let success = runs(state).find(|run| run.verdict == Verdict::Delivered);
-    let oldest = state.outcomes.first().filter(|_| state.pages.end > 0);
-    let known = success.or(oldest).map_or(0, |outcome| outcome.at_ms);
-    state.alerted.no_success_since_ms().unwrap_or(known)
+    if let Some(saved_ms) = state.alerted.no_success_since_ms() {
+        return saved_ms;
+    }
+    if let Some(success) = runs(state).find(|run| run.verdict == Verdict::Delivered) {
+        return success.at_ms;
+    }
+
+    // A success may have moved to the pages of the history.
+    match state.outcomes.first() {
+        Some(oldest) if state.pages.end > 0 => oldest.at_ms,
+        _ => 0,
+    }
 }
 
 /// Whether the run `fire` has no outcome yet: it is the task's next scheduled run, or is queued or in progress.
@@ -161,13 +207,13 @@ pub fn is_open(state: &TaskState, fire: FireKey) -> bool {
     state.next_due_ms.map(FireKey::scheduled) == Some(fire) || state.live.iter().any(|live| live.fire == fire)
 }
 
-fn is_unreported_breach(when: &Conditions, reported: &[Lasting], (overdue, elapsed_ms): (Lasting, u64)) -> bool {
-    let limit_ms = match overdue {
+fn is_unreported_breach(when: &Conditions, reported: &[Lasting], condition: Lasting, elapsed_ms: u64) -> bool {
+    let limit_ms = match condition {
         Lasting::Late(_) => when.late_ms,
         Lasting::Running(_) => when.running_longer_than_ms,
         Lasting::NoSuccess => when.no_success_for_ms,
     };
-    limit_ms.is_some_and(|limit_ms| elapsed_ms > limit_ms) && !reported.contains(&overdue)
+    limit_ms.is_some_and(|limit_ms| elapsed_ms > limit_ms) && !reported.contains(&condition)
 }
 
 /// Whether a client has asked for this skip, by a pause or by `skip-next`.
@@ -208,7 +254,9 @@ fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterat
         (Verdict::Skipped, Reason::Misfire | Reason::Grace) => (Some(outcome.at_ms), None),
         _ => (began_ms(state, fire, 1), began_ms(state, fire, outcome.attempts)),
     };
-    let late = first_ms.and_then(|first_ms| lateness(state, fire, first_ms, created_ms));
+
+    let late_ms = first_ms.and_then(|first_ms| lateness_ms(state, fire, first_ms, created_ms));
+    let late = late_ms.map(|late_ms| (Lasting::Late(fire), late_ms));
     let running = last_ms.map(|last_ms| (Lasting::Running(fire), outcome.at_ms.saturating_sub(last_ms)));
     late.into_iter().chain(running)
 }
@@ -222,13 +270,15 @@ fn began_ms(state: &TaskState, fire: FireKey, number: u16) -> Option<u64> {
 /// How late a run is if it starts at `at_ms`. Time before the write that created, changed or resumed the task does not
 /// count. `None` for a backfill or a redrive (a requested retry of a failed run), whose due time is deliberately in the
 /// past.
-fn lateness(state: &TaskState, fire: FireKey, at_ms: u64, created_ms: u64) -> Option<(Lasting, u64)> {
-    let writes = state.answered.iter().map(|write| write.at_ms);
-    let written_ms = writes
-        .filter(|written_ms| *written_ms <= at_ms)
-        .fold(created_ms, u64::max);
-    let late_ms = at_ms.saturating_sub(state.start_ms(fire).max(written_ms));
-    (!fire.trigger.is_aside()).then_some((Lasting::Late(fire), late_ms))
+fn lateness_ms(state: &TaskState, fire: FireKey, at_ms: u64, created_ms: u64) -> Option<u64> {
+    if fire.trigger.is_aside() {
+        return None;
+    }
+
+    let earlier_writes = state.answered.iter().filter(|write| write.at_ms <= at_ms);
+    let written_ms = earlier_writes.map(|write| write.at_ms).fold(created_ms, u64::max);
+    let expected_ms = state.start_ms(fire).max(written_ms);
+    Some(at_ms.saturating_sub(expected_ms))
 }
 
 /// The runs that have had no attempt yet, excluding those held by a pause.
@@ -248,21 +298,35 @@ fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
 /// A monthly task must not trigger a one-day limit between its runs. So if the next run is due after the limit and no
 /// run has been unsuccessful, the limit counts from that due time.
 fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u64) -> bool {
-    let mut since = runs(state).take_while(|run| run.verdict != Verdict::Delivered);
-    let is_missed =
-        |run: &Outcome| run.verdict != Verdict::Cancelled && !matches!(run.reason, Reason::Asked | Reason::NothingDue);
-    let has_missed = state.consecutive_failures() > 0 || since.any(is_missed);
-    let live = state.live.iter().filter(|live| !live.fire.trigger.is_aside());
-    let due_ms = live
-        .map(|live| state.start_ms(live.fire))
-        .chain(state.next_start_ms())
-        .min();
-    let end_ms = since_ms.saturating_add(limit_ms);
-    let end_ms = match due_ms {
-        // If `since_ms` is 0, the creation time has not been read yet and may be close to the due time, so do not
-        // extend the limit.
-        Some(due_ms) if !has_missed && since_ms > 0 && due_ms > end_ms => due_ms.saturating_add(limit_ms),
-        _ => end_ms,
-    };
-    state.is_recurring() && now_ms > end_ms
+    if !state.is_recurring() {
+        return false;
+    }
+
+    let open_runs = state.live.iter().filter(|live| !live.fire.trigger.is_aside());
+    let starts_ms = open_runs.map(|live| state.start_ms(live.fire));
+    let next_start_ms = starts_ms.chain(state.next_start_ms()).min();
+
+    // If `since_ms` is 0, the creation time has not been read yet and may be close to the due time, so do not extend
+    // the limit.
+    let may_extend = since_ms > 0 && !has_missed_run(state);
+    let mut deadline_ms = since_ms.saturating_add(limit_ms);
+    if may_extend
+        && let Some(start_ms) = next_start_ms
+        && start_ms > deadline_ms
+    {
+        deadline_ms = start_ms.saturating_add(limit_ms);
+    }
+
+    now_ms > deadline_ms
+}
+
+/// Whether a wanted run has failed or was skipped since the last success.
+fn has_missed_run(state: &TaskState) -> bool {
+    if state.consecutive_failures() > 0 {
+        return true;
+    }
+
+    runs(state)
+        .take_while(|run| run.verdict != Verdict::Delivered)
+        .any(|run| run.verdict != Verdict::Cancelled && !matches!(run.reason, Reason::Asked | Reason::NothingDue))
 }

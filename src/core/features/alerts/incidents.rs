@@ -149,39 +149,47 @@ impl IncidentLog {
 
     /// Collects what `evidence` and the new events say about each incident.
     pub fn observe(&self, evidence: &Evidence<'_>) -> Observations {
-        let mut seen = Observations::new(evidence, &self.new_events, self.late_seen_ms);
+        let mut observations = Observations::new(evidence, &self.new_events, self.late_seen_ms);
         for incident in self.open() {
-            seen.expect(&incident.subject);
+            observations.expect(&incident.subject);
         }
-        seen
+        observations
     }
 
     /// Updates the incidents, and returns the notice that is due, if any. Notices are at least `digest_ms` apart.
-    pub fn review(&mut self, mut seen: Observations, mailbox: &Mailbox, digest_ms: u64, now_ms: u64) -> Option<Notice> {
+    pub fn review(
+        &mut self,
+        mut observations: Observations,
+        mailbox: &Mailbox,
+        digest_ms: u64,
+        now_ms: u64,
+    ) -> Option<Notice> {
         let new_events = take(&mut self.new_events);
         self.untold_events.merge(new_events);
-        self.late_seen_ms = seen.late_seen_ms;
+        self.late_seen_ms = observations.late_seen_ms;
         self.forget_future_times(now_ms);
 
         // No review may have run since an incident ended, as when the cluster was down.
-        (self.incidents).retain(|incident| incident.stage != Stage::Over || !incident.is_forgotten(now_ms));
-        self.admit(&mut seen, now_ms);
+        self.incidents
+            .retain(|incident| incident.stage != Stage::Over || !incident.is_forgotten(now_ms));
+        self.admit(&mut observations, now_ms);
+
         let is_storm = self.open().filter(|incident| incident.stage != Stage::New).count() >= STORM_INCIDENTS;
         let minor_news_ms = self.noticed_ms + MINOR_NEWS_MS;
         for incident in &mut self.incidents {
-            match seen.of(&incident.subject) {
+            match observations.of(&incident.subject) {
                 Some(observation) => incident.observe(observation, is_storm, minor_news_ms, now_ms),
-                None => incident.observe_nothing(seen.is_complete, now_ms),
+                None => incident.observe_nothing(observations.is_complete, now_ms),
             }
         }
         self.incidents.retain(|incident| !incident.is_forgotten(now_ms));
 
-        let is_due = |incident: &Incident| incident.needs_notice(self.noticed_ms, seen.is_complete, now_ms);
+        let is_due = |incident: &Incident| incident.needs_notice(self.noticed_ms, observations.is_complete, now_ms);
         let is_needed = was_folded(mailbox) || self.incidents.iter().any(is_due);
         if !is_needed || !has_passed(self.noticed_ms + digest_ms, digest_ms, now_ms) {
             return None;
         }
-        Some(self.compose(seen, now_ms))
+        Some(self.compose(observations, now_ms))
     }
 
     fn open(&self) -> impl Iterator<Item = &Incident> {
@@ -207,8 +215,8 @@ impl IncidentLog {
     }
 
     /// Adds an incident for each new trouble, the most important first, as far as there is room.
-    fn admit(&mut self, seen: &mut Observations, now_ms: u64) {
-        for subject in seen.troubles() {
+    fn admit(&mut self, observations: &mut Observations, now_ms: u64) {
+        for subject in observations.troubles() {
             if self.incidents.iter().any(|incident| incident.subject == subject) {
                 continue;
             }
@@ -220,7 +228,7 @@ impl IncidentLog {
             let subject = if has_room {
                 subject
             } else {
-                seen.move_to_others(&subject)
+                observations.move_to_others(&subject)
             };
             if self.incidents.iter().all(|incident| incident.subject != subject) {
                 self.incidents.push(Incident::new(subject, now_ms));
@@ -228,19 +236,20 @@ impl IncidentLog {
         }
     }
 
-    fn compose(&mut self, mut seen: Observations, now_ms: u64) -> Notice {
+    /// Builds the notice about all incidents that the readers should hear of, and records that they were told.
+    fn compose(&mut self, mut observations: Observations, now_ms: u64) -> Notice {
         let mut entries = Vec::new();
         for incident in &mut self.incidents {
-            let mut observation = seen.remove(&incident.subject);
+            let mut observation = observations.remove(&incident.subject);
             observation.recall_addresses(&incident.absent_nodes);
-            if let Some(state) = incident.tell(&observation, seen.is_complete, now_ms) {
+            if let Some(state) = incident.record_notice(&observation, observations.is_complete, now_ms) {
                 entries.push(NoticeEntry {
                     state,
                     label: incident.label.clone(),
                     last_event: incident.last_event.clone(),
                     began_ms: incident.began_ms,
                     subject: incident.subject.clone(),
-                    has_unmatched_work: seen.unmatched.contains(&incident.subject),
+                    has_unmatched_work: observations.unmatched.contains(&incident.subject),
                     observation,
                     response: String::new(),
                 });
@@ -248,7 +257,7 @@ impl IncidentLog {
         }
 
         self.noticed_ms = now_ms;
-        Notice::new(entries, seen, self.untold_events.totals.clone(), now_ms)
+        Notice::new(entries, observations, self.untold_events.totals.clone(), now_ms)
     }
 }
 
@@ -273,36 +282,43 @@ impl Incident {
         }
     }
 
-    fn observe(&mut self, seen: &Observation, is_storm: bool, minor_news_ms: u64, now_ms: u64) {
+    /// Updates the incident from a review's observation, and schedules a notice if that is news. News that is not urgent
+    /// is due at `minor_news_ms`.
+    fn observe(&mut self, observation: &Observation, is_storm: bool, minor_news_ms: u64, now_ms: u64) {
         if self.stage == Stage::Over {
-            if !seen.is_trouble {
+            if !observation.is_trouble {
                 return;
             }
             self.relapse(now_ms);
         }
 
-        self.quiet_since_ms = if seen.is_lasting() { None } else { Some(now_ms) };
-        if self.label.is_empty() || seen.has_name {
-            self.label.clone_from(&seen.label);
+        self.quiet_since_ms = if observation.is_lasting() { None } else { Some(now_ms) };
+        if self.label.is_empty() || observation.has_name {
+            self.label.clone_from(&observation.label);
         }
 
         if matches!(self.subject, Subject::Finding(_)) {
-            self.observe_finding(seen, now_ms);
-        } else if let Some(due_ms) = self.news_of_work(seen, is_storm, minor_news_ms, now_ms) {
+            self.observe_finding(observation, now_ms);
+        } else if let Some(due_ms) = self.news_of_work(observation, is_storm, minor_news_ms, now_ms) {
             self.news_due_ms = Some(self.news_due_ms.map_or(due_ms, |earlier_ms| earlier_ms.min(due_ms)));
         }
 
-        self.note_silence(seen, now_ms);
-        if seen.has_deadline {
+        self.note_silence(observation, now_ms);
+        if observation.has_deadline {
             self.deadlines_met_since_ms = None;
         } else {
             self.deadlines_met_since_ms.get_or_insert(now_ms);
         }
 
         let room = SIGNALS_MAX.saturating_sub(self.signals.len());
-        let new_signals: Vec<String> = seen.signals.difference(&self.signals).take(room).cloned().collect();
+        let new_signals: Vec<String> = observation
+            .signals
+            .difference(&self.signals)
+            .take(room)
+            .cloned()
+            .collect();
         self.signals.extend(new_signals);
-        if let Some(event) = seen.last_event() {
+        if let Some(event) = observation.last_event() {
             self.last_event = event;
             self.last_event_ms = now_ms;
             self.has_untold_events = true;
@@ -318,60 +334,63 @@ impl Incident {
     }
 
     /// A finding is news once it has been new, or worse than reported, for its whole wait.
-    fn observe_finding(&mut self, seen: &Observation, now_ms: u64) {
+    fn observe_finding(&mut self, observation: &Observation, now_ms: u64) {
         // In a rolling restart some node is always missing, but never one node for long.
         let had_absent_node = !self.absent_nodes.is_empty();
-        self.absent_nodes.retain(|node, _| seen.absent_nodes.contains_key(node));
+        self.absent_nodes
+            .retain(|node, _| observation.absent_nodes.contains_key(node));
         let is_next_node = had_absent_node && self.absent_nodes.is_empty() && now_ms < self.began_ms + HOUR_MS;
         if self.absent_nodes.is_empty() {
-            self.absent_nodes.clone_from(&seen.absent_nodes);
+            self.absent_nodes.clone_from(&observation.absent_nodes);
         }
 
-        if is_next_node || seen.weight() <= self.told_weight {
+        if is_next_node || observation.weight() <= self.told_weight {
             self.news_due_ms = None;
         }
 
-        if seen.weight() > self.told_weight {
-            self.news_due_ms.get_or_insert(now_ms + seen.wait_ms());
+        if observation.weight() > self.told_weight {
+            self.news_due_ms.get_or_insert(now_ms + observation.wait_ms());
         }
     }
 
     /// When the readers must hear of this observation of a task or a target. `None` if the next update is soon enough.
-    fn news_of_work(&self, seen: &Observation, is_storm: bool, minor_news_ms: u64, now_ms: u64) -> Option<u64> {
-        let is_unknown = self.stage == Stage::New || (self.stage == Stage::Mentioned && seen.is_lasting());
+    fn news_of_work(&self, observation: &Observation, is_storm: bool, minor_news_ms: u64, now_ms: u64) -> Option<u64> {
+        let is_unknown = self.stage == Stage::New || (self.stage == Stage::Mentioned && observation.is_lasting());
         if is_unknown {
-            let is_urgent = !is_storm || seen.has_deadline || seen.has_periods();
+            let is_urgent = !is_storm || observation.has_deadline || observation.has_periods();
             return Some(if is_urgent { now_ms } else { minor_news_ms });
         }
 
-        let were_deadlines_met = (self.deadlines_met_since_ms).is_some_and(|since_ms| now_ms >= since_ms + RELAPSE_MS);
-        if self.ends_silence(seen, now_ms) || (seen.has_deadline && were_deadlines_met) {
+        let were_deadlines_met = self
+            .deadlines_met_since_ms
+            .is_some_and(|since_ms| now_ms >= since_ms + RELAPSE_MS);
+        if self.ends_silence(observation, now_ms) || (observation.has_deadline && were_deadlines_met) {
             return Some(now_ms);
         }
 
         let has_grown = match self.subject {
-            Subject::Others => seen.weight() > self.told_weight,
-            _ => seen.weight() >= GROWTH_FACTOR * self.told_weight.max(1),
+            Subject::Others => observation.weight() > self.told_weight,
+            _ => observation.weight() >= GROWTH_FACTOR * self.told_weight.max(1),
         };
-        let has_new_signal = self.signals.len() < SIGNALS_MAX && !seen.signals.is_subset(&self.signals);
+        let has_new_signal = self.signals.len() < SIGNALS_MAX && !observation.signals.is_subset(&self.signals);
         (has_grown || has_new_signal).then_some(minor_news_ms)
     }
 
-    fn ends_silence(&self, seen: &Observation, now_ms: u64) -> bool {
-        let usual_ms = if seen.has_deadline {
+    fn ends_silence(&self, observation: &Observation, now_ms: u64) -> bool {
+        let usual_ms = if observation.has_deadline {
             DEADLINE_SILENCE_MS
         } else {
             SILENCE_MS
         };
         let silence_ms = usual_ms.max(self.needed_silence_ms);
-        seen.last_event().is_some() && now_ms >= self.last_event_ms + silence_ms
+        observation.last_event().is_some() && now_ms >= self.last_event_ms + silence_ms
     }
 
     /// Lengthens [`Self::needed_silence_ms`] beyond a silence that has just ended, or resets it once nothing is overdue.
-    fn note_silence(&mut self, seen: &Observation, now_ms: u64) {
-        if !seen.has_overdue_work() {
+    fn note_silence(&mut self, observation: &Observation, now_ms: u64) {
+        if !observation.has_overdue_work() {
             self.needed_silence_ms = 0;
-        } else if self.ends_silence(seen, now_ms) {
+        } else if self.ends_silence(observation, now_ms) {
             self.needed_silence_ms = (2 * (now_ms - self.last_event_ms)).min(SILENCE_MS_MAX);
         }
     }
@@ -416,6 +435,8 @@ impl Incident {
 
     fn needs_notice(&self, noticed_ms: u64, is_complete: bool, now_ms: u64) -> bool {
         let is_lasting = self.stage == Stage::Told && self.quiet_since_ms.is_none();
+
+        // Updates get rarer as the incident ages: after 1, 4 and 16 hours, and then daily.
         let interval_ms = (3 * noticed_ms.saturating_sub(self.began_ms)).clamp(HOUR_MS, 24 * HOUR_MS);
         let needs_update = (is_lasting || self.has_untold_events) && now_ms >= noticed_ms + interval_ms;
 
@@ -426,7 +447,7 @@ impl Incident {
     }
 
     /// Records that a notice is being sent. Returns how it shows this incident, or `None` if it leaves it out.
-    fn tell(&mut self, seen: &Observation, is_complete: bool, now_ms: u64) -> Option<EntryState> {
+    fn record_notice(&mut self, observation: &Observation, is_complete: bool, now_ms: u64) -> Option<EntryState> {
         let had_events = take(&mut self.has_untold_events);
         if self.is_cleared(is_complete, now_ms) {
             self.stage = Stage::Over;
@@ -437,17 +458,17 @@ impl Incident {
         let is_waiting = matches!(self.subject, Subject::Finding(_)) && self.news_due_ms > Some(now_ms);
         let is_news = !is_waiting && self.news_due_ms.take().is_some();
         if !is_waiting {
-            self.told_weight = self.told_weight.max(seen.weight());
+            self.told_weight = self.told_weight.max(observation.weight());
         }
         // The all-clear quotes the text that the readers have got.
-        if is_news && matches!(self.subject, Subject::Finding(_)) && seen.is_lasting() {
-            self.label.clone_from(&seen.label);
+        if is_news && matches!(self.subject, Subject::Finding(_)) && observation.is_lasting() {
+            self.label.clone_from(&observation.label);
         }
 
         match self.stage {
-            Stage::Told if is_news && seen.is_lasting() => Some(EntryState::Worse),
+            Stage::Told if is_news && observation.is_lasting() => Some(EntryState::Worse),
             Stage::Told => Some(EntryState::Open),
-            Stage::New | Stage::Mentioned if is_news && seen.is_lasting() => {
+            Stage::New | Stage::Mentioned if is_news && observation.is_lasting() => {
                 self.stage = Stage::Told;
                 Some(EntryState::New)
             }

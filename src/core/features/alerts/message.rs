@@ -112,20 +112,20 @@ type StoredEvent = (
 );
 
 impl From<AlertEvent> for StoredEvent {
-    fn from(own: AlertEvent) -> Self {
-        let added = u32::from(own.open_failures) << 1 | u32::from(own.is_prominent);
-        let failures = widened::join(own.consecutive_failures, added);
+    fn from(event: AlertEvent) -> Self {
+        let added = u32::from(event.open_failures) << 1 | u32::from(event.is_prominent);
+        let failures = widened::join(event.consecutive_failures, added);
         (
-            own.kind,
-            own.at_ms,
-            own.task,
-            own.timezone,
-            own.target,
-            own.run,
-            own.count,
+            event.kind,
+            event.at_ms,
+            event.task,
+            event.timezone,
+            event.target,
+            event.run,
+            event.count,
             failures,
-            own.elapsed_ms,
-            own.excerpt,
+            event.elapsed_ms,
+            event.excerpt,
         )
     }
 }
@@ -221,26 +221,41 @@ impl EventDigest {
         if later.is_empty() {
             return;
         }
+
         self.first_ms = self.first_ms.min(later.first_ms);
         self.last_ms = self.last_ms.max(later.last_ms);
+
         for event in later.samples {
-            self.samples.push(event);
-            self.samples.sort_by_key(|sample| !sample.is_prominent);
-            if self.samples.len() > ALERT_SAMPLES_MAX {
-                self.samples.remove(sample_to_drop(&self.samples));
-            }
+            self.add_sample(event);
+        }
+        for count in later.counts {
+            self.add_count(count);
         }
         for (kind, count) in later.totals {
             let total = self.totals.entry(kind).or_default();
             *total = total.saturating_add(count);
         }
-        for new in later.counts {
-            let is_same = |old: &EventCount| (old.kind, old.reason, &old.target) == (new.kind, new.reason, &new.target);
-            match self.counts.iter().position(is_same) {
-                Some(index) => self.counts[index].count = self.counts[index].count.saturating_add(new.count),
-                None if self.counts.len() < ALERT_COUNTS_MAX => self.counts.push(new),
-                None => {}
-            }
+    }
+
+    fn add_sample(&mut self, event: AlertEvent) {
+        self.samples.push(event);
+        self.samples.sort_by_key(|sample| !sample.is_prominent);
+
+        if self.samples.len() > ALERT_SAMPLES_MAX {
+            self.samples.remove(sample_to_drop(&self.samples));
+        }
+    }
+
+    fn add_count(&mut self, new: EventCount) {
+        let existing = self
+            .counts
+            .iter_mut()
+            .find(|old| old.kind == new.kind && old.reason == new.reason && old.target == new.target);
+
+        if let Some(existing) = existing {
+            existing.count = existing.count.saturating_add(new.count);
+        } else if self.counts.len() < ALERT_COUNTS_MAX {
+            self.counts.push(new);
         }
     }
 }
@@ -251,23 +266,20 @@ impl EventDigest {
 /// Otherwise the newest sample of the most frequent kind is dropped, so that failures do not crowd out a recovery.
 /// Samples with `is_prominent` are dropped last.
 fn sample_to_drop(samples: &[AlertEvent]) -> usize {
-    let is_repeated = |index: &usize| {
-        let (event, later) = (&samples[*index], &samples[index + 1..]);
-        later
+    for (index, sample) in samples.iter().enumerate() {
+        let is_superseded = samples[index + 1..]
             .iter()
-            .any(|later| later.kind == event.kind && later.task == event.task)
-    };
-    let frequency = |index: &usize| {
-        samples
-            .iter()
-            .filter(|other| other.kind == samples[*index].kind)
-            .count()
-    };
-    let indexes = || 0..samples.len();
-    let found = indexes()
-        .find(is_repeated)
-        .or_else(|| indexes().max_by_key(|index| (!samples[*index].is_prominent, frequency(index))));
-    found.unwrap_or_default()
+            .any(|later| later.kind == sample.kind && later.task == sample.task);
+        if is_superseded {
+            return index;
+        }
+    }
+
+    let least_useful = samples.iter().enumerate().max_by_key(|(_, sample)| {
+        let frequency = samples.iter().filter(|other| other.kind == sample.kind).count();
+        (!sample.is_prominent, frequency)
+    });
+    least_useful.map_or(0, |(index, _)| index)
 }
 
 /// One alert message of a rule, which summarises one or more events.

@@ -245,13 +245,12 @@ impl Delivery {
 
     /// Describes a failing channel for the namespace's status. `None` if the channel is not failing.
     pub fn problem(&self) -> Option<String> {
+        let Self {
+            rule, channel, waiting, ..
+        } = self;
         let failure = self.failure.as_ref()?;
-        let (
-            Self {
-                rule, channel, waiting, ..
-            },
-            since,
-        ) = (self, rfc3339_ms(failure.since_ms));
+
+        let since = rfc3339_ms(failure.since_ms);
         let events = if *waiting == 1 { "event" } else { "events" };
         Some(format!(
             "Channel {channel} has been failing since {since}, with {waiting} unsent {events} of alert rule {rule}: {}",

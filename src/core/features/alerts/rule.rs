@@ -28,7 +28,7 @@ pub struct Rule {
 
 /// The conditions on which a rule alerts. Stored, so the encoding is frozen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored", into = "Stored")]
+#[serde(from = "StoredConditions", into = "StoredConditions")]
 pub struct Conditions {
     /// Alert on a failed run once the task has this many consecutive failures (at least 1). `None` disables these
     /// alerts.
@@ -51,9 +51,9 @@ impl Conditions {
 
 /// The stored form of [`Conditions`]. The `u8` holds bit flags, in the byte where release 0.2.0 stores the `bool`
 /// `skipped`.
-type Stored = (Option<u32>, u8, Option<u64>, Option<u64>, Option<u64>);
+type StoredConditions = (Option<u32>, u8, Option<u64>, Option<u64>, Option<u64>);
 
-impl From<Conditions> for Stored {
+impl From<Conditions> for StoredConditions {
     fn from(when: Conditions) -> Self {
         let flags = u8::from(when.skipped)
             | u8::from(when.lost) << 1
@@ -68,8 +68,8 @@ impl From<Conditions> for Stored {
     }
 }
 
-impl From<Stored> for Conditions {
-    fn from((failed_after, flags, late_ms, running_longer_than_ms, no_success_for_ms): Stored) -> Self {
+impl From<StoredConditions> for Conditions {
+    fn from((failed_after, flags, late_ms, running_longer_than_ms, no_success_for_ms): StoredConditions) -> Self {
         Self {
             failed_after,
             skipped: flags & 1 != 0,

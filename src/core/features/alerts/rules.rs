@@ -76,12 +76,14 @@ impl RuleSet {
 impl GroupRule {
     fn new(key: &str, rule: &Rule) -> Self {
         let (namespace, name) = parts_of(key);
+
         let task_key = |id: &String| match namespace {
             DEFAULT => TaskKey::of(id.as_bytes()),
             _ => TaskKey::of(format!("{namespace}/{id}").as_bytes()),
         };
         let mut tasks: Vec<TaskKey> = rule.tasks.iter().map(task_key).collect();
         tasks.sort_unstable();
+
         let labels = rule.task_labels();
         Self {
             id: rule_id(key, rule),

@@ -26,20 +26,31 @@ pub fn is_digest_due(mailbox: &Mailbox, digest_ms: u64, now_ms: u64) -> bool {
 /// a rejected message does not block other rules. `None` if nothing is due, or the service has asked for a delay.
 pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64) -> Option<&'m Mailbox> {
     let settings = settings_of(channel);
-    let backoff = |mailbox: &'m Mailbox| {
-        let failure = mailbox.failure.as_ref().filter(|failure| failure.settings == settings);
-        failure.filter(|failure| !has_passed(failure.retry_ms, ALERT_RETRY_AFTER_MS_MAX, now_ms))
-    };
-    if mailboxes.iter().filter_map(backoff).any(|failure| failure.is_throttled) {
-        return None;
+    let mut oldest: Option<(u64, &Mailbox)> = None;
+
+    for mailbox in mailboxes {
+        // A failed message waits for its retry, unless the channel's settings have changed since.
+        if let Some(failure) = &mailbox.failure
+            && failure.settings == settings
+            && !has_passed(failure.retry_ms, ALERT_RETRY_AFTER_MS_MAX, now_ms)
+        {
+            if failure.is_throttled {
+                return None;
+            }
+            continue;
+        }
+
+        let Some(message) = &mailbox.message else { continue };
+        let due_ms = match &mailbox.failure {
+            Some(failure) => failure.retry_ms,
+            None => message.created_ms,
+        };
+        if oldest.is_none_or(|(oldest_ms, _)| due_ms < oldest_ms) {
+            oldest = Some((due_ms, mailbox));
+        }
     }
-    let due = mailboxes.iter().filter(|mailbox| backoff(mailbox).is_none());
-    let due = due.filter_map(|mailbox| {
-        let created_ms = mailbox.message.as_ref()?.created_ms;
-        let retry_ms = mailbox.failure.as_ref().map(|failure| failure.retry_ms);
-        Some((retry_ms.unwrap_or(created_ms), mailbox))
-    });
-    due.min_by_key(|(due_ms, _)| *due_ms).map(|(_, mailbox)| mailbox)
+
+    oldest.map(|(_, mailbox)| mailbox)
 }
 
 /// Builds a message's failure record after another failed attempt, including the time of the next retry. `before` is
@@ -52,6 +63,7 @@ pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, n
         ALERT_RETRY_MS_MAX.min(ALERT_RETRY_MS_MIN.saturating_mul(2_u64.saturating_pow(attempts)))
     };
     let asked_ms = error.retry_after_ms.map_or(0, |ms| ms.min(ALERT_RETRY_AFTER_MS_MAX));
+
     SendFailure {
         since_ms: before.map_or(now_ms, |failure| failure.since_ms),
         attempts: attempts.saturating_add(1),
@@ -94,37 +106,87 @@ pub fn after_failure(
     error: NotSent,
     now_ms: u64,
 ) -> (SendFailure, Option<MessageEnd>) {
-    let (before, is_permanent) = (mailbox.failure.as_ref(), error.is_permanent);
-    let mut failure = failed(before, channel, error, now_ms);
-    let own = before.filter(|before| {
-        before.settings == failure.settings
-            && ![GIVEN_UP, FOLDED, PARTLY_SENT]
-                .iter()
-                .any(|end| before.cause.starts_with(end))
-    });
+    let is_permanent = error.is_permanent;
+    let mut failure = failed(mailbox.failure.as_ref(), channel, error, now_ms);
+
+    // A failure under other settings of the channel says nothing about this attempt.
+    let previous = match &mailbox.failure {
+        Some(previous) if previous.settings == failure.settings => Some(previous.kind()),
+        _ => None,
+    };
+    let has_failed_before = previous.is_some_and(FailureKind::is_of_current_message);
+
     // Webhook messages can be repeated without limit, because the receiver drops duplicates by id.
-    let was_unconfirmed = channel.kind != ChannelKind::Webhook
-        && own.is_some_and(|own| own.cause.starts_with(UNCONFIRMED) || own.cause.ends_with(ONCE_UNCONFIRMED));
-    let is_old = mailbox
-        .message
-        .as_ref()
-        .is_some_and(|message| now_ms.saturating_sub(message.created_ms) >= ALERT_BLOCKING_MS_MAX);
-    let ended = |how: &str| SendFailure {
-        cause: format!("{how}: {}", failure.cause),
-        ..failure.clone()
-    };
-    let ending = if was_unconfirmed && failure.cause.starts_with(UNCONFIRMED) {
-        Some(MessageEnd::GivenUp(ended(GIVEN_UP)))
+    let shows_duplicates = channel.kind != ChannelKind::Webhook;
+    let was_unconfirmed =
+        shows_duplicates && matches!(previous, Some(FailureKind::Unconfirmed | FailureKind::OnceUnconfirmed));
+    let is_unconfirmed = shows_duplicates && failure.kind() == FailureKind::Unconfirmed;
+
+    let is_stuck = has_failed_before && (is_permanent || has_old_message(mailbox, now_ms));
+    let ending = if was_unconfirmed && is_unconfirmed {
+        Some(MessageEnd::GivenUp(failure.with_prefix(GIVEN_UP)))
+    } else if is_stuck && !mailbox.pending.is_empty() {
+        Some(MessageEnd::Folded(failure.with_prefix(FOLDED)))
     } else {
-        (own.is_some() && (is_permanent || is_old) && !mailbox.pending.is_empty())
-            .then(|| MessageEnd::Folded(ended(FOLDED)))
+        None
     };
+
     if was_unconfirmed {
         failure.cause += ONCE_UNCONFIRMED;
-    } else if channel.kind != ChannelKind::Webhook && failure.cause.starts_with(UNCONFIRMED) {
+    } else if is_unconfirmed {
         failure.retry_ms = failure.retry_ms.max(now_ms + LAST_REPEAT_MS);
     }
     (failure, ending)
+}
+
+fn has_old_message(mailbox: &Mailbox, now_ms: u64) -> bool {
+    let message = mailbox.message.as_ref();
+    message.is_some_and(|message| now_ms.saturating_sub(message.created_ms) >= ALERT_BLOCKING_MS_MAX)
+}
+
+/// The state in which a [`SendFailure`] has left its message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FailureKind {
+    /// No attempt has delivered the message.
+    Undelivered,
+    /// The latest attempt may have delivered the message.
+    Unconfirmed,
+    /// An earlier attempt may have delivered the message.
+    OnceUnconfirmed,
+    /// The message was given up, or has reached some of its recipients.
+    Closed,
+    /// The message was merged into the next one.
+    Folded,
+}
+
+impl FailureKind {
+    fn is_of_current_message(self) -> bool {
+        !matches!(self, Self::Closed | Self::Folded)
+    }
+}
+
+impl SendFailure {
+    /// Decodes the failure's kind. The frozen row has no field for it, so every release stores it as a marker in `cause`.
+    fn kind(&self) -> FailureKind {
+        if self.cause.starts_with(FOLDED) {
+            FailureKind::Folded
+        } else if self.cause.starts_with(GIVEN_UP) || self.cause.starts_with(PARTLY_SENT) {
+            FailureKind::Closed
+        } else if self.cause.starts_with(UNCONFIRMED) {
+            FailureKind::Unconfirmed
+        } else if self.cause.ends_with(ONCE_UNCONFIRMED) {
+            FailureKind::OnceUnconfirmed
+        } else {
+            FailureKind::Undelivered
+        }
+    }
+
+    fn with_prefix(&self, marker: &str) -> Self {
+        Self {
+            cause: format!("{marker}: {}", self.cause),
+            ..self.clone()
+        }
+    }
 }
 
 /// Whether to clear the send failure that the mailbox still shows for a message that it no longer holds, because the
@@ -138,8 +200,8 @@ pub fn is_failure_outdated(mailbox: &Mailbox, channel: &Channel, now_ms: u64) ->
 
 /// Whether the mailbox's last message was dropped in favour of the next one, so that nobody has read it.
 pub(super) fn was_folded(mailbox: &Mailbox) -> bool {
-    let failure = mailbox.failure.as_ref();
-    mailbox.message.is_none() && failure.is_some_and(|failure| failure.cause.starts_with(FOLDED))
+    let kind = mailbox.failure.as_ref().map(SendFailure::kind);
+    mailbox.message.is_none() && kind == Some(FailureKind::Folded)
 }
 
 pub(super) fn has_passed(end_ms: u64, longest_ms: u64, now_ms: u64) -> bool {

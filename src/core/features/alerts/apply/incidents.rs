@@ -9,6 +9,7 @@ use crate::features::alerts::rows::{Mailbox, MailboxId};
 use xcron_types::id::{FireId, TaskKey};
 
 impl<V: View> Batch<'_, V> {
+    /// Moves a mailbox's pending events to its incident log, where the next review finds them.
     pub(super) fn take_events(&mut self, id: &MailboxId) -> Result<bool, V::Error> {
         let rules = self.alert_rules()?;
         if id.rule_in(&rules).is_none() {

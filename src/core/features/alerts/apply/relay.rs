@@ -14,21 +14,30 @@ use crate::features::alerts::sending::{MessageEnd, is_digest_due};
 use xcron_types::id::{FireId, TaskKey};
 
 impl<V: View> Batch<'_, V> {
+    /// Turns an outbox's new events into a numbered batch. Returns false if an earlier batch is still unacknowledged.
     pub(super) fn seal_events(&mut self, id: OutboxId) -> Result<bool, V::Error> {
-        let outbox = self.row::<Outbox>(&id.row())?;
-        let Some(mut outbox) = outbox.filter(|outbox| outbox.sealed.is_none()) else {
+        let Some(mut outbox) = self.row::<Outbox>(&id.row())? else {
             return Ok(false);
         };
-        // The log index makes the number unique. One log entry cannot seal two batches of the same outbox: the second
-        // needs the first to be acknowledged, which happens only after that entry was applied.
-        let number = BatchNumber {
-            generation: self.group.generation,
-            log_index: self.log_index,
-        };
-        let events = take(&mut outbox.open);
-        outbox.sealed = Some(EventBatch { number, events });
+        if outbox.sealed.is_some() {
+            return Ok(false);
+        }
+
+        outbox.sealed = Some(EventBatch {
+            number: self.next_batch_number(),
+            events: take(&mut outbox.open),
+        });
         self.put_row(id.row(), &outbox)?;
         Ok(true)
+    }
+
+    pub(super) fn next_batch_number(&self) -> BatchNumber {
+        // The log index makes the number unique. One log entry cannot seal two batches of the same outbox: the second
+        // needs the first to be acknowledged, which happens only after that entry was applied.
+        BatchNumber {
+            generation: self.group.generation,
+            log_index: self.log_index,
+        }
     }
 
     /// Adds a batch of alert events to its rule's mailboxes (one queue for each channel), ignoring duplicates. Returns
@@ -38,11 +47,13 @@ impl<V: View> Batch<'_, V> {
         let Some(rule) = rules.get(from.rule) else {
             return Ok(false);
         };
+
         let mut collected: Collected = self.row(&Collected::row(rule))?.unwrap_or_default();
         let latest = collected.0.insert(from.source.shard().0, batch.number);
         if latest.is_some_and(|latest| batch.number <= latest) {
             return Ok(true);
         }
+
         self.put_row(Collected::row(rule), &collected)?;
         self.post_events(rule, &batch.events)?;
         Ok(true)
@@ -68,6 +79,7 @@ impl<V: View> Batch<'_, V> {
         if outbox.sealed.take_if(|batch| batch.number == number).is_none() {
             return Ok(false);
         }
+
         if outbox.open.is_empty() {
             return self.remove_row(id.row());
         }
@@ -76,12 +88,18 @@ impl<V: View> Batch<'_, V> {
     }
 
     pub(super) fn compose_message(&mut self, id: &MailboxId, at_ms: u64) -> Result<bool, V::Error> {
-        let (rules, row) = (self.alert_rules()?, id.row());
-        let found = id.rule_in(&rules).zip(self.row::<Mailbox>(&row)?);
-        let Some((rule, mut mailbox)) = found.filter(|(rule, mailbox)| is_digest_due(mailbox, rule.digest_ms, at_ms))
-        else {
+        let rules = self.alert_rules()?;
+        let row = id.row();
+        let Some(mut mailbox) = self.row::<Mailbox>(&row)? else {
             return Ok(false);
         };
+        let Some(rule) = id.rule_in(&rules) else {
+            return Ok(false);
+        };
+        if !is_digest_due(&mailbox, rule.digest_ms, at_ms) {
+            return Ok(false);
+        }
+
         mailbox.composed = mailbox.composed.wrapping_add(1);
         mailbox.message = Some(AlertMessage {
             // The id includes the time, because the counter alone would repeat after a restore.
@@ -91,6 +109,7 @@ impl<V: View> Batch<'_, V> {
             created_ms: at_ms,
             events: take(&mut mailbox.pending),
         });
+
         self.put_row(row, &mailbox)?;
         Ok(true)
     }
@@ -103,19 +122,22 @@ impl<V: View> Batch<'_, V> {
         message: FireId,
         result: Result<u64, &SendFailure>,
     ) -> Result<bool, V::Error> {
-        let has_it = |mailbox: &Mailbox| mailbox.message.as_ref().is_some_and(|held| held.id == message);
-        let Some(mut mailbox) = self.row(&id.row())?.filter(has_it) else {
+        let Some(mut mailbox) = self.mailbox_holding(id, Some(message))? else {
             return Ok(false);
         };
+
         mailbox.failure = result.err().cloned();
         if let Ok(at_ms) = result {
-            self.keep_message(id, KeptMessage::of(&mailbox, Some(at_ms)))?;
-            (mailbox.message, mailbox.sent_ms) = (None, Some(at_ms));
+            self.add_to_history(id, &mailbox, Some(at_ms))?;
+            mailbox.message = None;
+            mailbox.sent_ms = Some(at_ms);
         }
+
         self.put_row(id.row(), &mailbox)?;
         Ok(true)
     }
 
+    /// Removes a message that was not fully delivered from its mailbox. Returns false if the mailbox no longer has it.
     pub(super) fn close_message(
         &mut self,
         id: &MailboxId,
@@ -123,35 +145,51 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
         ending: &MessageEnd,
     ) -> Result<bool, V::Error> {
-        let has_it = |mailbox: &Mailbox| mailbox.message.as_ref().map(|held| held.id) == message;
-        let Some(mut mailbox) = self.row(&id.row())?.filter(has_it) else {
+        let Some(mut mailbox) = self.mailbox_holding(id, message)? else {
             return Ok(false);
         };
+
         let (sent_ms, failure) = match ending {
             MessageEnd::Partly(failure) => (Some(at_ms), Some(failure)),
             MessageEnd::GivenUp(failure) | MessageEnd::Folded(failure) => (None, Some(failure)),
             MessageEnd::Forgotten => (None, None),
         };
-        (mailbox.failure, mailbox.sent_ms) = (failure.cloned(), sent_ms.or(mailbox.sent_ms));
-        self.keep_message(id, KeptMessage::of(&mailbox, sent_ms))?;
-        if let (Some(mut message), MessageEnd::Folded(_)) = (mailbox.message.take(), ending) {
-            message.events.samples.clear();
-            mailbox.pending.merge(message.events);
+        mailbox.failure = failure.cloned();
+        mailbox.sent_ms = sent_ms.or(mailbox.sent_ms);
+        self.add_to_history(id, &mailbox, sent_ms)?;
+
+        // A folded message passes only its counts to the next one, because the service may have rejected its texts.
+        let removed = mailbox.message.take();
+        if let MessageEnd::Folded(_) = ending
+            && let Some(mut folded) = removed
+        {
+            folded.events.samples.clear();
+            mailbox.pending.merge(folded.events);
         }
 
         self.put_row(id.row(), &mailbox)?;
         Ok(true)
     }
 
-    fn keep_message(&mut self, id: &MailboxId, kept: Option<KeptMessage>) -> Result<(), V::Error> {
+    /// Reads a mailbox, provided that `message` is still its current message.
+    fn mailbox_holding(&mut self, id: &MailboxId, message: Option<FireId>) -> Result<Option<Mailbox>, V::Error> {
+        let mailbox = self.row::<Mailbox>(&id.row())?;
+        Ok(mailbox.filter(|mailbox| mailbox.message.as_ref().map(|current| current.id) == message))
+    }
+
+    /// Adds the mailbox's current message to the history of its rule.
+    fn add_to_history(&mut self, id: &MailboxId, mailbox: &Mailbox, sent_ms: Option<u64>) -> Result<(), V::Error> {
         // Write no history for a rule that was deleted meanwhile, because nothing would ever remove that row.
-        let is_current = self.alert_rules()?.get(id.rule).is_some();
-        let Some(kept) = kept.filter(|_| is_current) else {
+        if self.alert_rules()?.get(id.rule).is_none() {
+            return Ok(());
+        }
+        let Some(message) = KeptMessage::of(mailbox, sent_ms) else {
             return Ok(());
         };
+
         let row = SentMessages::row(&id.namespace, id.rule);
-        let mut sent: SentMessages = self.row(&row)?.unwrap_or_default();
-        sent.add(kept);
-        self.put_row(row, &sent)
+        let mut history: SentMessages = self.row(&row)?.unwrap_or_default();
+        history.add(message);
+        self.put_row(row, &history)
     }
 }

@@ -3,7 +3,7 @@
 use std::mem::take;
 
 use crate::apply::{Batch, View};
-use crate::auxiliary::AuxRow;
+use crate::auxiliary::{AuxKey, AuxRow};
 use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind};
 use crate::features::alerts::rows::BatchNumber;
 use crate::features::alerts::shared::{Addressed, EventInbox, SharedOp, SharedOutbox};
@@ -14,11 +14,17 @@ impl<V: View> Batch<'_, V> {
     /// Adds the events that rules have just raised for one task to the outboxes. Where possible, an event that several
     /// rules report is stored only once.
     pub(super) fn add_events(&mut self, namespace: &str, events: Vec<(RuleId, AlertEvent)>) -> Result<(), V::Error> {
-        if events.is_empty() || !self.is_tracking()? || self.alert_rules()?.of_namespace(namespace).nth(1).is_none() {
-            return events
-                .into_iter()
-                .try_for_each(|(rule, event)| self.add_event(rule, event));
+        if events.is_empty() {
+            return Ok(());
         }
+        if !self.shares_events(namespace)? {
+            for (rule, event) in events {
+                self.add_event(rule, event)?;
+            }
+            return Ok(());
+        }
+
+        // Pair each distinct event with its audience: the rules that report it. Recoveries go last.
         let mut distinct = Vec::<(Vec<RuleId>, AlertEvent)>::new();
         for (rule, event) in events {
             match distinct.iter_mut().find(|(_, known)| *known == event) {
@@ -27,75 +33,101 @@ impl<V: View> Batch<'_, V> {
             }
         }
         distinct.sort_by_key(|(_, event)| event.kind == EventKind::Recovered);
+
         let row = SharedOutbox::key(namespace, self.view.home());
         let mut outbox: SharedOutbox = self.row(&row)?.unwrap_or_default();
         for (audience, event) in distinct {
-            if outbox.open.0.len() < ALERT_AUDIENCES_MAX || outbox.open.has(&audience) {
+            let has_room = outbox.open.0.len() < ALERT_AUDIENCES_MAX || outbox.open.has(&audience);
+            if has_room {
                 outbox.open.add(audience, event.into());
             } else {
-                audience
-                    .into_iter()
-                    .try_for_each(|rule| self.add_event(rule, event.clone()))?;
+                // Fall back to each rule's own outbox.
+                for rule in audience {
+                    self.add_event(rule, event.clone())?;
+                }
             }
         }
         self.put_row(row, &outbox)
     }
 
+    /// Whether every replica can read a shared outbox, and the namespace has several rules to share one.
+    fn shares_events(&mut self, namespace: &str) -> Result<bool, V::Error> {
+        Ok(self.is_tracking()? && self.alert_rules()?.of_namespace(namespace).nth(1).is_some())
+    }
+
+    /// Applies `op`, and returns whether it took effect.
     pub(super) fn relay_shared(&mut self, op: &SharedOp) -> Result<bool, V::Error> {
         match op {
-            SharedOp::TakeEvents(mailbox) => return self.take_events(mailbox),
-            SharedOp::UpdateIncidents(update) => return self.update_incidents(update),
-            SharedOp::InspectCoarse { key, at_ms } => {
-                return self.inspect(*key, *at_ms, |rule, state, created_ms| {
-                    rule.without_success(*key, state, *at_ms, created_ms)
-                });
-            }
-            SharedOp::Seal(row) => {
-                let Some(mut outbox) = self.row::<SharedOutbox>(row)?.filter(|outbox| outbox.sealed.is_none()) else {
-                    return Ok(false);
-                };
-                let number = BatchNumber {
-                    generation: self.group.generation,
-                    log_index: self.log_index,
-                };
-                outbox.sealed = Some((number, take(&mut outbox.open)));
-                self.put_row(row.clone(), &outbox)?;
-            }
+            SharedOp::Seal(row) => self.seal_shared(row),
             SharedOp::Collect {
                 namespace,
                 source,
                 number,
                 events,
-            } => return self.collect_shared(namespace, source.shard().0, *number, events),
-            SharedOp::Acknowledge(row, number) => {
-                let mut outbox: SharedOutbox = self.row(row)?.unwrap_or_default();
-                if outbox.sealed.take_if(|(sealed, _)| sealed == number).is_none() {
-                    return Ok(false);
-                } else if outbox.open.0.is_empty() {
-                    return self.remove_row(row.clone());
-                }
-                self.put_row(row.clone(), &outbox)?;
-            }
-            SharedOp::Distribute(namespace) => {
-                let Some(mut inbox) = self.row::<EventInbox>(&EventInbox::row(namespace))? else {
-                    return Ok(false);
-                };
-                let waiting = take(&mut inbox.events);
-                for rule in self.alert_rules()?.of_namespace(namespace) {
-                    let mut events = EventDigest::default();
-                    waiting.of(rule.id).for_each(|more| events.merge(more.clone()));
-                    // Restore the time order: a task's failure and its recovery may have been stored under different
-                    // sets of rules.
-                    events
-                        .samples
-                        .sort_by_key(|sample| (!sample.is_prominent, sample.at_ms));
-                    if !events.is_empty() {
-                        self.post_events(rule, &events)?;
-                    }
-                }
-                self.put_row(EventInbox::row(namespace), &inbox)?;
-            }
+            } => self.collect_shared(namespace, source.shard().0, *number, events),
+            SharedOp::Acknowledge(row, number) => self.acknowledge_shared(row, *number),
+            SharedOp::Distribute(namespace) => self.distribute_inbox(namespace),
+            SharedOp::TakeEvents(mailbox) => self.take_events(mailbox),
+            SharedOp::UpdateIncidents(update) => self.update_incidents(update),
+            SharedOp::InspectCoarse { key, at_ms } => self.inspect(*key, *at_ms, |rule, state, created_ms| {
+                rule.without_success(*key, state, *at_ms, created_ms)
+            }),
         }
+    }
+
+    fn seal_shared(&mut self, row: &AuxKey) -> Result<bool, V::Error> {
+        let Some(mut outbox) = self.row::<SharedOutbox>(row)? else {
+            return Ok(false);
+        };
+        if outbox.sealed.is_some() {
+            return Ok(false);
+        }
+
+        outbox.sealed = Some((self.next_batch_number(), take(&mut outbox.open)));
+        self.put_row(row.clone(), &outbox)?;
+        Ok(true)
+    }
+
+    fn acknowledge_shared(&mut self, row: &AuxKey, number: BatchNumber) -> Result<bool, V::Error> {
+        let mut outbox: SharedOutbox = self.row(row)?.unwrap_or_default();
+        let acknowledged = outbox.sealed.take_if(|(sealed, _)| *sealed == number);
+        if acknowledged.is_none() {
+            return Ok(false);
+        }
+
+        if outbox.open.0.is_empty() {
+            return self.remove_row(row.clone());
+        }
+        self.put_row(row.clone(), &outbox)?;
+        Ok(true)
+    }
+
+    /// Moves all events of the namespace's inbox to the mailboxes of their rules.
+    fn distribute_inbox(&mut self, namespace: &str) -> Result<bool, V::Error> {
+        let row = EventInbox::row(namespace);
+        let Some(mut inbox) = self.row::<EventInbox>(&row)? else {
+            return Ok(false);
+        };
+        let collected = take(&mut inbox.events);
+
+        for rule in self.alert_rules()?.of_namespace(namespace) {
+            let mut digest = EventDigest::default();
+            for events in collected.of(rule.id) {
+                digest.merge(events.clone());
+            }
+            if digest.is_empty() {
+                continue;
+            }
+
+            // Restore the time order: a task's failure and its recovery may have been stored under different sets of
+            // rules.
+            digest
+                .samples
+                .sort_by_key(|sample| (!sample.is_prominent, sample.at_ms));
+            self.post_events(rule, &digest)?;
+        }
+
+        self.put_row(row, &inbox)?;
         Ok(true)
     }
 
@@ -108,28 +140,27 @@ impl<V: View> Batch<'_, V> {
         number: BatchNumber,
         events: &Addressed,
     ) -> Result<bool, V::Error> {
-        let (rules, mut inbox) = (
-            self.alert_rules()?,
-            self.row::<EventInbox>(&EventInbox::row(namespace))?.unwrap_or_default(),
-        );
-        if events.0.is_empty()
-            || inbox
-                .collected
-                .insert(source, number)
-                .is_some_and(|latest| number <= latest)
-        {
+        let rules = self.alert_rules()?;
+        let row = EventInbox::row(namespace);
+        let mut inbox: EventInbox = self.row(&row)?.unwrap_or_default();
+
+        let previous = inbox.collected.insert(source, number);
+        let is_duplicate = previous.is_some_and(|previous| number <= previous);
+        if events.0.is_empty() || is_duplicate {
             return Ok(true);
         }
-        for (audience, events) in events.0.clone() {
+
+        for (audience, digest) in &events.0 {
             if audience.iter().any(|rule| rules.get(*rule).is_none()) {
                 return Ok(false);
             }
-            inbox.events.add(audience, events);
+            inbox.events.add(audience.clone(), digest.clone());
         }
-        let fits = inbox.events.0.len() <= ALERT_INBOX_AUDIENCES_MAX;
-        if fits {
-            self.put_row(EventInbox::row(namespace), &inbox)?;
+        if inbox.events.0.len() > ALERT_INBOX_AUDIENCES_MAX {
+            return Ok(false);
         }
-        Ok(fits)
+
+        self.put_row(row, &inbox)?;
+        Ok(true)
     }
 }

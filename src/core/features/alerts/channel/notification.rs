@@ -1,5 +1,7 @@
 //! An alert message as a webhook channel receives it.
 
+use std::collections::BTreeMap;
+
 use crate::features::alerts::channel::ChannelKind;
 use crate::features::alerts::channel::text::{link, render};
 use crate::features::alerts::message::{AlertEvent, AlertMessage};
@@ -17,7 +19,35 @@ pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNot
         reason: count.reason.map(|reason| reason.name().into_owned()),
         count: count.count,
     });
-    let event = |event: &AlertEvent| NotifiedEvent {
+    let events = message
+        .samples()
+        .iter()
+        .map(|event| notified_event(event, &message.namespace, dashboard));
+
+    let mut totals = BTreeMap::new();
+    for (kind, total) in &digest.totals {
+        totals.insert(kind.name().to_owned(), *total);
+    }
+    if let Some((_, open_incidents)) = message.notice() {
+        totals.insert("open_incidents".to_owned(), open_incidents);
+    }
+
+    AlertNotification {
+        id: message.id.to_string(),
+        namespace: message.namespace.clone(),
+        alert: (!message.is_test()).then(|| message.rule.clone()),
+        created_at: Timestamp::from_millis(message.created_ms),
+        text: render(message, ChannelKind::Webhook, dashboard).text,
+        totals,
+        counts: counts.collect(),
+        events: events.collect(),
+    }
+}
+
+fn notified_event(event: &AlertEvent, namespace: &str, dashboard: Option<&str>) -> NotifiedEvent {
+    let reason = event.run.and_then(|run| run.reason);
+
+    NotifiedEvent {
         kind: event.kind.name().to_owned(),
         at: Timestamp::from_millis(event.at_ms),
         task: event.task.clone(),
@@ -27,29 +57,11 @@ pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNot
         due_at: event.run.map(|run| Timestamp::from_millis(run.fire.due_ms)),
         trigger: event.run.map(|run| run.fire.trigger.into()),
         attempts: event.run.map(|run| run.attempts),
-        reason: event
-            .run
-            .and_then(|run| run.reason)
-            .map(|reason| reason.name().into_owned()),
+        reason: reason.map(|reason| reason.name().into_owned()),
         runs: event.count,
         consecutive_failures: event.consecutive_failures,
         elapsed_ms: event.elapsed_ms,
         excerpt: escaped_except(&event.excerpt, &['\n', '\t']).into_owned(),
-        link: dashboard.map(|origin| link(origin, &message.namespace, event)),
-    };
-    let totals = digest
-        .totals
-        .iter()
-        .map(|(kind, total)| (kind.name().to_owned(), *total));
-    let incidents = message.notice().map(|(_, open)| ("open_incidents".to_owned(), open));
-    AlertNotification {
-        id: message.id.to_string(),
-        namespace: message.namespace.clone(),
-        alert: (!message.is_test()).then(|| message.rule.clone()),
-        created_at: Timestamp::from_millis(message.created_ms),
-        text: render(message, ChannelKind::Webhook, dashboard).text,
-        totals: totals.chain(incidents).collect(),
-        counts: counts.collect(),
-        events: message.samples().iter().map(event).collect(),
+        link: dashboard.map(|origin| link(origin, namespace, event)),
     }
 }

@@ -40,25 +40,28 @@ impl Channel {
     /// Decides from `reply` whether the service accepted a message. The channel's secrets must be decrypted, so that
     /// they can be redacted from the result.
     pub fn judge(&self, reply: &ServiceReply) -> Sent {
-        let (status, body) = (reply.status, String::from_utf8_lossy(&reply.body));
+        let status = reply.status;
+        let body = String::from_utf8_lossy(&reply.body);
         let summary = match self.shown(&body) {
             shown if shown.is_empty() => format!("HTTP {status}"),
             shown => format!("HTTP {status}: {shown}"),
         };
-        let later = |wait_ms: Option<u64>| NotSent {
+
+        let retry_later = |wait_ms: Option<u64>| NotSent {
             retry_after_ms: reply.retry_after_ms.max(wait_ms),
             ..NotSent::transient(&summary)
         };
+
         match (status, classify_reply(self.kind, body.trim())) {
             (200..=299, ReplyKind::Accepted) => Ok(summary),
-            (_, ReplyKind::RetryLater(wait_ms)) => Err(later(wait_ms)),
+            (_, ReplyKind::RetryLater(wait_ms)) => Err(retry_later(wait_ms)),
             // The result is unknown: an unrecognised body may come from a compatible chat server that posted the
             // message, or from a login page.
             (200..=299, ReplyKind::Unrecognized) => {
                 Err(NotSent::unconfirmed(format!("not a reply of {}: {summary}", self.kind)))
             }
             (300..=399, _) => Err(NotSent::permanent(format!("HTTP {status}: redirects are not followed"))),
-            (200..=299, ReplyKind::Failed) | (408 | 425 | 429 | 500.., _) => Err(later(None)),
+            (200..=299, ReplyKind::Failed) | (408 | 425 | 429 | 500.., _) => Err(retry_later(None)),
             _ => Err(NotSent::permanent(summary)),
         }
     }
@@ -66,37 +69,53 @@ impl Channel {
     /// Shortens a service's reply to one line and redacts the channel's secrets, because services quote the URL or
     /// login that they refuse.
     pub fn shown(&self, text: &str) -> String {
-        let mut secrets = vec![self.url.0.clone()];
-        if let Ok(url) = Url::parse(&self.url.0) {
-            let rest = &url[Position::BeforePath..];
-            secrets.extend((rest.len() > 1).then(|| rest.to_owned()));
-            let values = url.query_pairs().map(|(_, value)| value.into_owned());
-            let parts = rest.split(['/', '?', '&', '=', '#']).map(str::to_owned);
-            secrets.extend(parts.chain(values).filter(|part| part.len() >= KEY_BYTES_MIN));
+        // Replace longer secrets first, because a short secret may be a substring of a long one.
+        let mut secrets = self.secret_texts();
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        let mut redacted = text.to_owned();
+        for secret in &secrets {
+            redacted = redacted.replace(secret, HIDDEN);
         }
+
+        let words: Vec<&str> = redacted.split_ascii_whitespace().collect();
+        let mut line = escaped(&words.join(" ")).into_owned();
+        if line.len() > CHANNEL_REPLY_SHOWN_BYTES_MAX {
+            line.truncate(line.floor_char_boundary(CHANNEL_REPLY_SHOWN_BYTES_MAX));
+            line.push('…');
+        }
+        line
+    }
+
+    /// Every form in which a service may quote one of the channel's secrets.
+    fn secret_texts(&self) -> Vec<String> {
+        let mut secrets = vec![self.url.0.clone()];
+
+        if let Ok(url) = Url::parse(&self.url.0) {
+            let path_and_query = &url[Position::BeforePath..];
+            if path_and_query.len() > 1 {
+                secrets.push(path_and_query.to_owned());
+            }
+
+            // Any long part of the URL may be an access key.
+            let parts = path_and_query.split(['/', '?', '&', '=', '#']).map(str::to_owned);
+            let decoded_values = url.query_pairs().map(|(_, value)| value.into_owned());
+            secrets.extend(parts.chain(decoded_values).filter(|part| part.len() >= KEY_BYTES_MIN));
+        }
+
         if let Some(secret) = &self.secret {
+            secrets.push(secret.0.clone());
+
+            // SMTP sends the password in base64: alone for AUTH LOGIN, and after the user's name for AUTH PLAIN.
             let user = self.mail.as_ref().and_then(|mail| mail.username.as_deref());
             let plain_login = format!("\0{}\0{}", user.unwrap_or_default(), secret.0);
-            secrets.extend([
-                secret.0.clone(),
-                STANDARD.encode(&secret.0),
-                STANDARD.encode(plain_login),
-            ]);
+            secrets.push(STANDARD.encode(&secret.0));
+            secrets.push(STANDARD.encode(plain_login));
         }
-        // Replace longer secrets first, because a short secret may be a substring of a long one.
-        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-        let hidden = secrets
-            .iter()
-            .fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN));
-        let mut shown = escaped(&hidden.split_ascii_whitespace().collect::<Vec<_>>().join(" ")).into_owned();
-        if shown.len() > CHANNEL_REPLY_SHOWN_BYTES_MAX {
-            shown.truncate(shown.floor_char_boundary(CHANNEL_REPLY_SHOWN_BYTES_MAX));
-            shown.push('…');
-        }
-        shown
+        secrets
     }
 }
 
+/// Reads the result from a reply's body, in the format of the channel's service.
 fn classify_reply(kind: ChannelKind, body: &str) -> ReplyKind {
     let json: Value = serde_json::from_str(body).unwrap_or_default();
     let code = match kind {
@@ -110,6 +129,7 @@ fn classify_reply(kind: ChannelKind, body: &str) -> ReplyKind {
         ChannelKind::Dingtalk | ChannelKind::Wecom => json["errcode"].as_i64(),
         ChannelKind::Feishu => json["code"].as_i64().or(json["StatusCode"].as_i64()),
     };
+
     let says_too_many = || {
         json["msg"]
             .as_str()

@@ -2,7 +2,7 @@
 //!
 //! Messages use no markup, but services interpret even plain text: Slack, Feishu and `WeCom` read mentions in angle
 //! brackets, and all of them turn URLs into links and fetch previews. Users' text is therefore escaped by
-//! [`Writer::quoted`], and only the dashboard link is clickable.
+//! [`MessageWriter::quoted`], and only the dashboard link is clickable.
 
 use std::fmt::Write;
 
@@ -56,8 +56,9 @@ pub fn text_bytes_max(kind: ChannelKind) -> usize {
 /// origin.
 pub(super) fn link(origin: &str, namespace: &str, event: &AlertEvent) -> String {
     let [task, namespace] = [&event.task, namespace].map(|text| byte_serialize(text.as_bytes()).collect::<String>());
-    let has_outcome = event.run.filter(|run| run.reason.is_some() && !event.kind.is_overdue());
-    let run = match has_outcome {
+
+    let ended_run = event.run.filter(|run| run.reason.is_some() && !event.kind.is_overdue());
+    let run = match ended_run {
         // The event may cover several periods, so link to the task's page, which lists them.
         Some(run) if run.attempts == 0 && run.fire.trigger.period().is_some() => String::new(),
         // The API shows no id for a skipped run, so identify the run by its due time.
@@ -65,20 +66,13 @@ pub(super) fn link(origin: &str, namespace: &str, event: &AlertEvent) -> String 
         Some(run) => format!("/runs/{}", run.id),
         None => String::new(),
     };
+
     format!("{origin}/tasks/{task}{run}?namespace={namespace}")
 }
 
 /// Renders the message in as much detail as the channel's size limit allows. `dashboard` is the origin for links.
 pub fn render(message: &AlertMessage, kind: ChannelKind, dashboard: Option<&str>) -> Rendered {
-    let (samples, counts) = (message.events.samples.len(), message.events.counts.len());
-    let short = |samples, counts| (samples, counts, SHORT_EXCERPT_BYTES);
-    // Try ever shorter layouts. The first event and the largest counts are the most useful, so they are dropped last.
-    let details = [(samples, counts, EXCERPT_BYTES)]
-        .into_iter()
-        .chain((1..=samples).rev().map(|samples| short(samples, counts)))
-        .chain((FIRST_COUNTS..counts).rev().map(|counts| short(1, counts)))
-        .chain([short(1, 1), (0, 0, 0)]);
-    let mut writer = Writer {
+    let mut writer = MessageWriter {
         message,
         kind,
         dashboard,
@@ -89,27 +83,67 @@ pub fn render(message: &AlertMessage, kind: ChannelKind, dashboard: Option<&str>
     }
 
     let title = writer.title();
-    for (samples, counts, excerpt_bytes) in details {
+    for layout in Layout::longest_first(message) {
         writer.text.clone_from(&title);
-        writer.body(samples, counts, excerpt_bytes);
+        writer.body(layout);
         if writer.text.len() <= text_bytes_max(kind) {
             break;
         }
     }
+
     Rendered {
         title,
         text: writer.text,
     }
 }
 
-struct Writer<'m> {
+/// Limits on the detail in a message's text.
+#[derive(Clone, Copy, Default)]
+struct Layout {
+    /// Maximum number of events that are shown in full.
+    samples: usize,
+    /// Maximum number of lines such as "3 failed at example.com".
+    counts: usize,
+    excerpt_bytes: usize,
+}
+
+impl Layout {
+    /// Ever shorter layouts. The first event and the largest counts are the most useful, so they are dropped last.
+    fn longest_first(message: &AlertMessage) -> impl Iterator<Item = Self> {
+        let full = Self {
+            samples: message.events.samples.len(),
+            counts: message.events.counts.len(),
+            excerpt_bytes: EXCERPT_BYTES,
+        };
+        let fewer_samples = (1..=full.samples)
+            .rev()
+            .map(move |samples| Self::short(samples, full.counts));
+        let fewer_counts = (FIRST_COUNTS..full.counts).rev().map(|counts| Self::short(1, counts));
+        let minimal = [Self::short(1, 1), Self::default()];
+
+        std::iter::once(full)
+            .chain(fewer_samples)
+            .chain(fewer_counts)
+            .chain(minimal)
+    }
+
+    fn short(samples: usize, counts: usize) -> Self {
+        Self {
+            samples,
+            counts,
+            excerpt_bytes: SHORT_EXCERPT_BYTES,
+        }
+    }
+}
+
+struct MessageWriter<'m> {
     message: &'m AlertMessage,
     kind: ChannelKind,
     dashboard: Option<&'m str>,
     text: String,
 }
 
-impl Writer<'_> {
+impl MessageWriter<'_> {
     /// The message's event if it has exactly one, otherwise `None`.
     fn only_event(&self) -> Option<&AlertEvent> {
         match &self.message.events.samples[..] {
@@ -204,37 +238,44 @@ impl Writer<'_> {
         self.line(format_args!("Alert rule {rule}, namespace {namespace}"));
     }
 
-    /// Writes the text below the title, with at most `samples` detailed events, `counts` count lines and
-    /// `excerpt_bytes` per excerpt.
-    fn body(&mut self, samples: usize, counts: usize, excerpt_bytes: usize) {
-        let (message, digest) = (self.message, &self.message.events);
+    /// Writes the text below the title.
+    fn body(&mut self, layout: Layout) {
+        let message = self.message;
         let namespace = self.quoted(&message.namespace, NAME_BYTES);
         if message.is_test() {
             return self.line(format_args!("This channel of the namespace {namespace} works."));
         }
-        let is_digest = self.only_event().is_none();
-        if is_digest {
-            let [first, last] = [digest.first_ms, digest.last_ms].map(|ms| local_time(ms, None));
-            self.line(format_args!("From {first} to {last}"));
-            self.counts(counts);
-        }
-        let mut left = digest.total();
-        for event in digest.samples.iter().take(samples) {
-            if is_digest {
-                self.line(format_args!("\n{}", self.headline(event)));
-            }
-            self.event(event, excerpt_bytes);
-            left = left.saturating_sub(event.count);
-        }
-        if is_digest {
-            self.line("");
-        }
-        if is_digest && left > 0 {
-            self.line(format_args!("Not shown: {left} more"));
+
+        if self.only_event().is_none() {
+            self.digest(layout);
+        } else if layout.samples > 0 {
+            self.event(&message.events.samples[0], layout.excerpt_bytes);
         }
         self.suggest_bulk_retry();
+
         let rule = self.quoted(&message.rule, NAME_BYTES);
         self.line(format_args!("Alert rule {rule}, namespace {namespace}"));
+    }
+
+    /// Writes a summary of several events: their time range, their counts, and some of them in full.
+    fn digest(&mut self, layout: Layout) {
+        let digest = &self.message.events;
+        let first = local_time(digest.first_ms, None);
+        let last = local_time(digest.last_ms, None);
+        self.line(format_args!("From {first} to {last}"));
+        self.counts(layout.counts);
+
+        let mut not_shown = digest.total();
+        for event in digest.samples.iter().take(layout.samples) {
+            self.line(format_args!("\n{}", self.headline(event)));
+            self.event(event, layout.excerpt_bytes);
+            not_shown = not_shown.saturating_sub(event.count);
+        }
+
+        self.line("");
+        if not_shown > 0 {
+            self.line(format_args!("Not shown: {not_shown} more"));
+        }
     }
 
     /// Adds one command for all runs if several are overdue after failed attempts. An event's own command retries only
@@ -251,44 +292,46 @@ impl Writer<'_> {
         self.line(format_args!("To retry them together, start with: {command}"));
     }
 
-    /// Writes one line, such as "3 failed at example.com", for each of the `most` largest event counts, and then the
+    /// Writes one line, such as "3 failed at example.com", for each of the `lines_max` largest event counts, and then the
     /// sum of the remaining counts.
-    fn counts(&mut self, most: usize) {
+    fn counts(&mut self, lines_max: usize) {
         let digest = &self.message.events;
         let mut counts: Vec<&EventCount> = digest.counts.iter().collect();
         counts.sort_by_key(|count| std::cmp::Reverse(count.count));
-        let mut left = digest.total();
-        for count in counts.into_iter().take(most) {
-            let reason = count.reason.map(|reason| format!(": {}", reason.with_cause()));
-            let (word, target) = (self.word(count.kind), self.target(&count.target));
-            self.line(format_args!(
-                "{} {word} at {target}{}",
-                count.count,
-                reason.unwrap_or_default()
-            ));
-            left = left.saturating_sub(count.count);
+
+        let mut not_shown = digest.total();
+        for entry in counts.into_iter().take(lines_max) {
+            let word = self.word(entry.kind);
+            let target = self.target(&entry.target);
+            self.line(format_args!("{} {word} at {target}", entry.count));
+            if let Some(reason) = entry.reason {
+                self.add(format_args!(": {}", reason.with_cause()));
+            }
+            not_shown = not_shown.saturating_sub(entry.count);
         }
-        if left > 0 {
-            self.line(format_args!("{left} with other targets or reasons"));
+
+        if not_shown > 0 {
+            self.line(format_args!("{not_shown} with other targets or reasons"));
         }
     }
 
+    /// Writes the details of one event, one to a line.
     fn event(&mut self, event: &AlertEvent, excerpt_bytes: usize) {
         if let Some(run) = event.run {
-            self.line(format_args!(
-                "Due: {}",
-                local_time(run.fire.due_ms, event.timezone.as_deref())
-            ));
+            let due = local_time(run.fire.due_ms, event.timezone.as_deref());
+            self.line(format_args!("Due: {due}"));
+
             if let Some(reason) = run.reason {
                 self.line(format_args!("Reason: {}", reason.with_cause()));
                 if run.attempts > 1 {
                     self.add(format_args!(", after {} attempts", run.attempts));
                 }
+                if reason == Reason::HeartbeatLost {
+                    self.line("The job may have done its work: check that before you retry");
+                }
             }
         }
-        if event.run.is_some_and(|run| run.reason == Some(Reason::HeartbeatLost)) {
-            self.line("The job may have done its work: check that before you retry");
-        }
+
         if event.open_failures > 0 {
             self.line(format_args!(
                 "Open failures: {} (retry or resolve them)",
@@ -298,24 +341,36 @@ impl Writer<'_> {
         if event.consecutive_failures > 1 {
             self.line(format_args!("Consecutive failures: {}", event.consecutive_failures));
         }
+
         self.line(format_args!("Target: {}", self.target(&event.target)));
-        let mut room = excerpt_bytes;
-        for line in event.excerpt.trim().lines() {
-            // The excerpt of an overdue event is xcron's own text, and contains a command that must not be truncated.
-            if event.kind.is_overdue() {
+        self.excerpt(event, excerpt_bytes);
+        if let Some(origin) = self.dashboard {
+            self.line(link(origin, &self.message.namespace, event));
+        }
+    }
+
+    /// Quotes the event's excerpt line by line, until `bytes_max` are used up.
+    fn excerpt(&mut self, event: &AlertEvent, bytes_max: usize) {
+        let lines = event.excerpt.trim().lines();
+
+        // The excerpt of an overdue event is xcron's own text, and contains a command that must not be truncated.
+        if event.kind.is_overdue() {
+            for line in lines {
                 self.line(self.quoted(line, EXCERPT_BYTES));
-                continue;
             }
-            if room <= QUOTE.len() + CUT.len() {
+            return;
+        }
+
+        let mut bytes_left = bytes_max;
+        for line in lines {
+            if bytes_left <= QUOTE.len() + CUT.len() {
                 self.line(format_args!("{QUOTE}{CUT}"));
                 break;
             }
-            let line = self.quoted(line, room - QUOTE.len());
+
+            let line = self.quoted(line, bytes_left - QUOTE.len());
             self.line(format_args!("{QUOTE}{line}"));
-            room = room.saturating_sub(1 + QUOTE.len() + line.len());
-        }
-        if let Some(origin) = self.dashboard {
-            self.line(link(origin, &self.message.namespace, event));
+            bytes_left = bytes_left.saturating_sub("\n".len() + QUOTE.len() + line.len());
         }
     }
 
@@ -327,11 +382,14 @@ impl Writer<'_> {
     /// Escapes user-supplied text so that it cannot create mentions or links, as one line of at most `bytes_max` bytes.
     fn quoted(&self, text: &str, bytes_max: usize) -> String {
         let text = text.replace('\t', " ");
-        let (mut quoted, mut fitting) = (String::new(), 0);
+        let mut quoted = String::new();
+        // The longest prefix that leaves room for the truncation mark.
+        let mut cut_at = 0;
+
         for c in escaped(&text).chars() {
-            let follows = |start: &str| {
-                let end = quoted.len().checked_sub(start.len()).and_then(|at| quoted.get(at..));
-                end.is_some_and(|end| end.eq_ignore_ascii_case(start))
+            let follows = |suffix: &str| {
+                let end = quoted.len().checked_sub(suffix.len()).and_then(|at| quoted.get(at..));
+                end.is_some_and(|end| end.eq_ignore_ascii_case(suffix))
             };
             match c {
                 // A mail in plain text has neither mentions nor previews.
@@ -345,12 +403,13 @@ impl Writer<'_> {
                 '(' if follows("]") => quoted.push_str(" ("),
                 _ => quoted.push(c),
             }
+
             if quoted.len() > bytes_max {
-                quoted.truncate(fitting);
+                quoted.truncate(cut_at);
                 return quoted + CUT;
             }
             if quoted.len() + CUT.len() <= bytes_max {
-                fitting = quoted.len();
+                cut_at = quoted.len();
             }
         }
         quoted

@@ -99,40 +99,39 @@ impl NoticeEntry {
         self.count(FindingKind::Overdue).saturating_sub(in_both.count() as u64)
     }
 
+    /// Says in one line what the incident is about.
     fn headline(&self) -> String {
         let label = &self.label;
-        let overdue = self.overdue_count();
-        let failed = self.count(FindingKind::OpenFailures);
+        if self.is_abandoned() {
+            return format!("no longer followed: {label}");
+        }
+        if self.state == EntryState::Cleared {
+            return format!("resolved: {label}");
+        }
 
-        match (&self.subject, self.observation.findings.first()) {
-            _ if self.is_abandoned() => format!("no longer followed: {label}"),
-            _ if self.state == EntryState::Cleared => format!("resolved: {label}"),
-            (_, None) if self.state == EntryState::Open && !self.observation.is_lasting() => {
+        // Without a finding in the health report, only the rule's events describe the incident.
+        if self.observation.findings.is_empty() {
+            return if self.state == EntryState::Open && !self.observation.is_lasting() {
                 format!("probably over: {label}")
-            }
-            (Subject::Finding(_), Some(_)) => self.observation.label.clone(),
-            (_, None) if self.last_event.is_empty() => label.clone(),
-            (_, None) => self.last_event.clone(),
-            (Subject::Task(_), _) if failed > 0 => format!("{label} failed"),
-            (Subject::Task(_), _) => format!("{label} is overdue"),
-            _ => format!("{label}: {}", totals(overdue, failed)),
+            } else if self.last_event.is_empty() {
+                label.clone()
+            } else {
+                self.last_event.clone()
+            };
+        }
+
+        let failed = self.count(FindingKind::OpenFailures);
+        match self.subject {
+            Subject::Finding(_) => self.observation.label.clone(),
+            Subject::Task(_) if failed > 0 => format!("{label} failed"),
+            Subject::Task(_) => format!("{label} is overdue"),
+            Subject::Target(_) | Subject::Others => format!("{label}: {}", totals(self.overdue_count(), failed)),
         }
     }
 
+    /// The incident's paragraph in a notice: its status, its findings, the receiver's response, and where to learn more.
     fn paragraph(&self, namespace: &str, now_ms: u64) -> String {
-        let age = duration((now_ms.saturating_sub(self.began_ms) / 60_000).max(1) * 60_000);
-        let mut lines = vec![match self.state {
-            EntryState::New => format!("New: {}", self.headline()),
-            EntryState::Worse => format!("Worse, open for {age}: {}", self.headline()),
-            EntryState::Open if self.observation.is_lasting() => format!("Open for {age}: {}", self.headline()),
-            EntryState::Open => format!("Not confirmed as over yet: {}", self.label),
-            EntryState::Passed => format!("Happened: {}", self.headline()),
-            EntryState::Cleared if self.has_unmatched_work => format!(
-                "No longer followed: {}. Work is still unfinished, but this rule does not match its tasks",
-                self.label
-            ),
-            EntryState::Cleared => format!("Resolved: {}", self.label),
-        }];
+        let mut lines = vec![self.status_line(now_ms)];
 
         for finding in self.shown_findings() {
             lines.extend(self.finding_lines(finding, namespace));
@@ -144,31 +143,56 @@ impl NoticeEntry {
             }
         }
 
-        let event = self.observation.event.as_ref();
-        let excerpt = event
-            .filter(|event| !event.kind.is_overdue())
-            .map(|event| event.excerpt.as_str());
-        let response = if self.response.is_empty() {
-            excerpt.unwrap_or_default()
-        } else {
-            &self.response
-        };
-        let quoted: Vec<&str> = response.trim().lines().collect();
-        // A job's output ends with the cause of its failure.
-        let tail = &quoted[quoted.len().saturating_sub(RESPONSE_LINES_MAX)..];
-        lines.extend(tail.iter().map(|line| format!("| {line}")));
+        // Quote the last lines, because a job's output ends with the cause of its failure.
+        let response: Vec<&str> = self.response_to_quote().trim().lines().collect();
+        let omitted = response.len().saturating_sub(RESPONSE_LINES_MAX);
+        for line in &response[omitted..] {
+            lines.push(format!("| {line}"));
+        }
 
-        if let (Subject::Task(id), []) = (&self.subject, &self.observation.findings[..])
+        let findings = &self.observation.findings;
+        if let Subject::Task(id) = &self.subject
+            && findings.is_empty()
             && self.state != EntryState::Cleared
         {
             lines.push(format!("See: {}", command(namespace, "task explain", id, "")));
         }
-        let mut findings = self.observation.findings.iter();
-        if findings.any(|finding| finding.kind == FindingKind::Cluster) {
+        if findings.iter().any(|finding| finding.kind == FindingKind::Cluster) {
             lines.push("See: xcron cluster status".to_owned());
         }
+
         lines.dedup();
         lines.join("\n")
+    }
+
+    fn status_line(&self, now_ms: u64) -> String {
+        let age_minutes = now_ms.saturating_sub(self.began_ms) / 60_000;
+        let age = duration(age_minutes.max(1) * 60_000);
+
+        match self.state {
+            EntryState::New => format!("New: {}", self.headline()),
+            EntryState::Worse => format!("Worse, open for {age}: {}", self.headline()),
+            EntryState::Open if self.observation.is_lasting() => format!("Open for {age}: {}", self.headline()),
+            EntryState::Open => format!("Not confirmed as over yet: {}", self.label),
+            EntryState::Passed => format!("Happened: {}", self.headline()),
+            EntryState::Cleared if self.has_unmatched_work => format!(
+                "No longer followed: {}. Work is still unfinished, but this rule does not match its tasks",
+                self.label
+            ),
+            EntryState::Cleared => format!("Resolved: {}", self.label),
+        }
+    }
+
+    fn response_to_quote(&self) -> &str {
+        if !self.response.is_empty() {
+            return &self.response;
+        }
+
+        // The excerpt of an overdue event is xcron's own text, which the findings repeat.
+        match &self.observation.event {
+            Some(event) if !event.kind.is_overdue() => &event.excerpt,
+            _ => "",
+        }
     }
 
     /// For runs, the oldest finding of each cause, because each cause needs another command.
@@ -181,6 +205,7 @@ impl NoticeEntry {
                     .iter()
                     .any(|known| known.cause == finding.cause || finding.task.is_none()),
             };
+
             if !is_repeat && shown.len() < PROBLEMS_SHOWN {
                 shown.push(finding);
             }
@@ -188,6 +213,7 @@ impl NoticeEntry {
         shown
     }
 
+    /// The lines about one finding: its message unless the headline has it, its target, and the commands that repair it.
     fn finding_lines(&self, finding: &HealthFinding, namespace: &str) -> Vec<String> {
         let mut lines = Vec::new();
         let message = one_line(&finding.message, LINE_CHARS_MAX);
@@ -203,14 +229,15 @@ impl NoticeEntry {
         }
 
         // Channels break up URLs, so that no service fetches them. The shell removes these empty quotes.
-        let pasteable = |command: &str| one_line(&command.replace("://", ":''//"), LINE_CHARS_MAX);
-        lines.extend(
-            finding
-                .command
-                .iter()
-                .map(|command| format!("Run: {}", pasteable(command))),
-        );
-        if let (Some("in_doubt"), Some(task), Some(run)) = (finding.cause.as_deref(), &finding.task, &finding.fire_id) {
+        if let Some(command) = &finding.command {
+            let pasteable = command.replace("://", ":''//");
+            lines.push(format!("Run: {}", one_line(&pasteable, LINE_CHARS_MAX)));
+        }
+
+        if finding.cause.as_deref() == Some("in_doubt")
+            && let Some(task) = &finding.task
+            && let Some(run) = &finding.fire_id
+        {
             lines.push(format!(
                 "If the work is not done: {} {run}",
                 command(namespace, "task retry", task, "")
@@ -234,15 +261,15 @@ pub struct Notice {
 impl Notice {
     pub(super) fn new(
         mut entries: Vec<NoticeEntry>,
-        seen: Observations,
+        observations: Observations,
         events: BTreeMap<EventKind, u64>,
         now_ms: u64,
     ) -> Self {
         entries.sort_by_key(|entry| (entry.rank(), entry.state == EntryState::Open));
         Self {
             entries,
-            namespace: seen.namespace,
-            retry_command: seen.retry_command,
+            namespace: observations.namespace,
+            retry_command: observations.retry_command,
             events,
             now_ms,
         }
@@ -260,11 +287,9 @@ impl Notice {
     pub(super) fn text(&self) -> String {
         let (detailed, others) = self.entries.split_at(self.entries.len().min(DETAILED_MAX));
         let mut paragraphs = vec![format!("xcron: {}", self.title())];
-        paragraphs.extend(
-            detailed
-                .iter()
-                .map(|entry| entry.paragraph(&self.namespace, self.now_ms)),
-        );
+        for entry in detailed {
+            paragraphs.push(entry.paragraph(&self.namespace, self.now_ms));
+        }
 
         if !others.is_empty() {
             let headlines: Vec<String> = others.iter().map(NoticeEntry::headline).collect();
@@ -276,23 +301,32 @@ impl Notice {
 
     /// Names the most important incident, and the most important news.
     fn title(&self) -> String {
-        let is_cleared = |entry: &NoticeEntry| entry.state == EntryState::Cleared;
-        let Some(first) = self.entries.first().filter(|first| !is_cleared(first)) else {
-            let abandoned = self.entries.iter().find(|entry| entry.is_abandoned());
-            return abandoned.map_or_else(|| "all clear".to_owned(), NoticeEntry::headline);
+        // Cleared incidents sort last, so if the first one is cleared, all are.
+        let first = match self.entries.first() {
+            Some(entry) if entry.state != EntryState::Cleared => entry,
+            _ => {
+                return match self.entries.iter().find(|entry| entry.is_abandoned()) {
+                    Some(abandoned) => abandoned.headline(),
+                    None => "all clear".to_owned(),
+                };
+            }
         };
 
-        let mut named = vec![first.headline()];
-        if first.state == EntryState::Open {
-            let news = self.entries.iter().find(|entry| entry.state != EntryState::Open);
-            named.extend(news.map(NoticeEntry::headline));
+        let mut parts = vec![first.headline()];
+        if first.state == EntryState::Open
+            && let Some(news) = self.entries.iter().find(|entry| entry.state != EntryState::Open)
+        {
+            parts.push(news.headline());
         }
-        if let more @ 1.. = self.entries.len() - named.len() {
-            named.push(format!("and {more} more"));
+
+        let unnamed = self.entries.len() - parts.len();
+        if unnamed > 0 {
+            parts.push(format!("and {unnamed} more"));
         }
-        named.join("; ")
+        parts.join("; ")
     }
 
+    /// The last paragraph: the totals of all incidents, and the commands that repair several at once.
     fn summary(&self) -> String {
         let mut overdue = 0;
         let mut failed = 0;
@@ -307,13 +341,12 @@ impl Notice {
             open => format!("Open: {}, with {}.", counted(open, "incident"), totals(overdue, failed)),
         }];
 
-        let events = self
-            .events
-            .iter()
-            .filter(|(kind, _)| !kind.is_overdue() && **kind != EventKind::Recovered);
-        let events: Vec<String> = events
-            .map(|(kind, count)| format!("{} {}", thousands(*count), word(*kind)))
-            .collect();
+        let mut events = Vec::new();
+        for (&kind, &count) in &self.events {
+            if !kind.is_overdue() && kind != EventKind::Recovered {
+                events.push(format!("{} {}", thousands(count), word(kind)));
+            }
+        }
         if !events.is_empty() {
             lines.push(format!("Since the last message: {}.", events.join(", ")));
         }

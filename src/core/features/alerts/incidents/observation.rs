@@ -61,6 +61,13 @@ impl<'a> Evidence<'a> {
         finding.namespace.as_ref() == Some(&self.mailbox.namespace)
     }
 
+    /// Whether a finding shows that `task` is a one-shot.
+    fn shows_one_shot(&self, task: &str) -> bool {
+        self.findings
+            .iter()
+            .any(|finding| self.is_own(finding) && finding.task.as_deref() == Some(task) && !finding.recurring)
+    }
+
     fn matches_tasks_of(&self, finding: &HealthFinding) -> bool {
         self.is_own(finding) && finding.alert_rules.iter().any(|name| name == self.rule_name)
     }
@@ -77,15 +84,15 @@ impl<'a> Evidence<'a> {
         match (&finding.namespace, &finding.task) {
             (None, _) => covers_cluster || self.speaks_for_namespace(),
             (Some(_), None) => self.is_own(finding) && self.speaks_for_namespace(),
-            (Some(_), Some(_)) => self.matches_tasks_of(finding) && is_watchful(self.rule),
+            (Some(_), Some(_)) => self.matches_tasks_of(finding) && reports_undone_work(self.rule),
         }
     }
 
     /// Whether the rule reports the problems that concern no single task. Narrow rules do so only if no rule is wide.
     fn speaks_for_namespace(&self) -> bool {
         let mut rules = self.directory.rules_of(&self.mailbox.namespace);
-        is_watchful(self.rule)
-            && (self.rule.matches_all() || !rules.any(|(_, rule)| rule.matches_all() && is_watchful(rule)))
+        reports_undone_work(self.rule)
+            && (self.rule.matches_all() || !rules.any(|(_, rule)| rule.matches_all() && reports_undone_work(rule)))
     }
 
     /// The command that retries all runs that the rule matches, if one command can select them.
@@ -102,7 +109,7 @@ impl<'a> Evidence<'a> {
 }
 
 /// Whether a rule asks to hear of undone work, as opposed to only of slow or skipped runs.
-fn is_watchful(rule: &Rule) -> bool {
+fn reports_undone_work(rule: &Rule) -> bool {
     rule.when.failed_after.is_some() || rule.when.reports_overdue()
 }
 
@@ -217,7 +224,7 @@ pub struct Observations {
 impl Observations {
     pub(super) fn new(evidence: &Evidence<'_>, events: &EventDigest, late_seen_ms: u64) -> Self {
         let findings = evidence.findings;
-        let mut seen = Self {
+        let mut observations = Self {
             by_subject: BTreeMap::new(),
             unmatched: BTreeSet::new(),
             is_complete: findings.iter().all(|finding| finding.kind != FindingKind::Unknown),
@@ -228,17 +235,18 @@ impl Observations {
 
         for finding in findings {
             match finding.kind {
-                FindingKind::Overdue | FindingKind::OpenFailures => seen.add_work(evidence, finding),
-                FindingKind::FinishedLate => seen.add_late_work(evidence, finding, late_seen_ms),
-                FindingKind::NoAlertRule => seen.add_uncovered_work(evidence, finding),
+                FindingKind::Overdue | FindingKind::OpenFailures => observations.add_work(evidence, finding),
+                FindingKind::FinishedLate => observations.add_late_work(evidence, finding, late_seen_ms),
+                FindingKind::NoAlertRule => observations.add_uncovered_work(evidence, finding),
                 _ if finding.needs_attention() && evidence.reports_problem(finding) => {
-                    seen.add_problem(evidence, finding);
+                    observations.add_problem(evidence, finding);
                 }
                 _ => {}
             }
         }
-        seen.add_events(evidence, events);
-        seen
+
+        observations.add_events(evidence, events);
+        observations
     }
 
     /// The ids of the tasks that the caller must read, and pass to [`Self::add_task`].
@@ -252,19 +260,20 @@ impl Observations {
 
     /// Adds a task's name, and whether it has recovered from what `rule` has reported.
     pub fn add_task(&mut self, TaskView { task, state }: &TaskView, rule: RuleId, now_ms: u64) {
-        let Some(seen) = self.by_subject.get_mut(&Subject::Task(task.id.id().to_owned())) else {
+        let Some(observation) = self.by_subject.get_mut(&Subject::Task(task.id.id().to_owned())) else {
             return;
         };
 
         let definition = &task.definition;
         if !definition.name.is_empty() {
-            seen.label = format!("{} ({})", one_line(&definition.name, LABEL_CHARS_MAX), task.id.id());
-            seen.has_name = true;
+            observation.label = format!("{} ({})", one_line(&definition.name, LABEL_CHARS_MAX), task.id.id());
+            observation.has_name = true;
         }
         if let Some(end_ms) = definition.bounds.end_ms.filter(|end_ms| *end_ms <= now_ms) {
-            seen.remark = Some(format!("Its schedule ended at {} (end_at).", rfc3339_ms(end_ms)));
+            observation.remark = Some(format!("Its schedule ended at {} (end_at).", rfc3339_ms(end_ms)));
         }
 
+        // A task that fails every other run has not recovered, so look at its last two runs.
         let runs = state.outcomes.iter().rev();
         let mut last_runs = runs
             .filter(|run| run.attempts > 0 && run.fire.trigger != Trigger::Result)
@@ -273,7 +282,7 @@ impl Observations {
             && definition.period.is_none()
             && last_runs.any(|run| run.verdict == Verdict::Failed && now_ms < run.at_ms + RECENT_FAILURE_MS);
         let meets_condition = state.alerted.by(rule).is_some_and(|marks| !marks.is_empty());
-        seen.is_unrecovered = may_alternate || meets_condition || state.open_failures() > 0;
+        observation.is_unrecovered = may_alternate || meets_condition || state.open_failures() > 0;
     }
 
     /// Records that a task could not be read.
@@ -288,8 +297,8 @@ impl Observations {
 
     /// The observation of a subject, if it shows anything.
     pub(super) fn of(&self, subject: &Subject) -> Option<&Observation> {
-        let seen = self.by_subject.get(subject);
-        seen.filter(|seen| seen.is_trouble || seen.is_lasting())
+        let observation = self.by_subject.get(subject);
+        observation.filter(|observation| observation.is_trouble || observation.is_lasting())
     }
 
     pub(super) fn remove(&mut self, subject: &Subject) -> Observation {
@@ -299,8 +308,13 @@ impl Observations {
     /// The subjects that meet the rule's conditions. Recurring tasks without periods come last, because there can be
     /// many of them.
     pub(super) fn troubles(&self) -> Vec<Subject> {
-        let mut troubles: Vec<_> = self.by_subject.iter().filter(|(_, seen)| seen.is_trouble).collect();
-        troubles.sort_by_key(|(subject, seen)| matches!(subject, Subject::Task(_)) && !seen.has_periods());
+        let mut troubles: Vec<_> = self
+            .by_subject
+            .iter()
+            .filter(|(_, observation)| observation.is_trouble)
+            .collect();
+        troubles
+            .sort_by_key(|(subject, observation)| matches!(subject, Subject::Task(_)) && !observation.has_periods());
         troubles.into_iter().map(|(subject, _)| subject.clone()).collect()
     }
 
@@ -316,6 +330,7 @@ impl Observations {
         Subject::Others
     }
 
+    /// The subject's observation, which is created with a default label if there is none yet.
     fn entry(&mut self, subject: Subject) -> &mut Observation {
         let label = match &subject {
             Subject::Task(id) => id.clone(),
@@ -326,12 +341,14 @@ impl Observations {
             Subject::Finding(_) => String::new(),
             Subject::Others => "further tasks".to_owned(),
         };
+
         self.by_subject.entry(subject).or_insert_with(|| Observation {
             label,
             ..Observation::default()
         })
     }
 
+    /// Adds a finding about overdue or failed runs to its incident, if the rule matches their tasks.
     fn add_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
         if !evidence.matches_tasks_of(finding) {
             if evidence.is_own(finding) {
@@ -348,10 +365,10 @@ impl Observations {
             _ => when.failed_after == Some(1) && !evidence.directory.holds_firing(),
         };
 
-        let seen = self.entry(Subject::of_work(finding));
-        seen.is_trouble |= is_trouble;
-        seen.add_signals_of(finding);
-        seen.findings.push(finding.clone());
+        let observation = self.entry(Subject::of_work(finding));
+        observation.is_trouble |= is_trouble;
+        observation.add_signals_of(finding);
+        observation.findings.push(finding.clone());
     }
 
     fn add_late_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, seen_until_ms: u64) {
@@ -362,10 +379,10 @@ impl Observations {
         }
         self.late_seen_ms = self.late_seen_ms.max(finished_ms);
 
-        let seen = self.entry(Subject::of_work(finding));
-        seen.is_trouble = true;
-        seen.add_signals_of(finding);
-        seen.described_event = Some(one_line(&finding.message, EVENT_CHARS_MAX));
+        let observation = self.entry(Subject::of_work(finding));
+        observation.is_trouble = true;
+        observation.add_signals_of(finding);
+        observation.described_event = Some(one_line(&finding.message, EVENT_CHARS_MAX));
     }
 
     /// Tells the operator of overdue work that no rule of its own namespace reports.
@@ -381,20 +398,22 @@ impl Observations {
     }
 
     fn add_problem(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
-        let seen = self.entry(Subject::of_problem(finding));
-        if seen.findings.is_empty() {
+        let observation = self.entry(Subject::of_problem(finding));
+        if observation.findings.is_empty() {
             let sentence = finding.message.split(". ").next().unwrap_or_default();
-            seen.label = one_line(sentence.trim_end_matches('.'), LABEL_CHARS_MAX);
+            observation.label = one_line(sentence.trim_end_matches('.'), LABEL_CHARS_MAX);
         }
         if finding.kind == FindingKind::Cluster {
-            seen.absent_nodes = evidence.absent_nodes.iter().cloned().collect();
+            observation.absent_nodes = evidence.absent_nodes.iter().cloned().collect();
         }
 
-        seen.is_trouble = true;
-        seen.findings.push(finding.clone());
+        observation.is_trouble = true;
+        observation.findings.push(finding.clone());
     }
 
+    /// Assigns the rule's new events to the incidents of their tasks or targets.
     fn add_events(&mut self, evidence: &Evidence<'_>, events: &EventDigest) {
+        // An expiring calendar that the health report mentions is an incident already.
         let has_calendar_warning = evidence.findings.iter().any(|finding| {
             finding.kind == FindingKind::Calendar && finding.needs_attention() && evidence.reports_problem(finding)
         });
@@ -403,33 +422,45 @@ impl Observations {
             EventKind::CalendarExpires => !has_calendar_warning,
             _ => true,
         };
-        let is_known_one_shot = |task: &String| {
-            let mut own = evidence.findings.iter().filter(|finding| evidence.is_own(finding));
-            own.any(|finding| finding.task.as_ref() == Some(task) && !finding.recurring)
-        };
 
-        for event in events.samples.iter().filter(|event| is_trouble(event.kind)) {
-            let seen = if event.is_prominent && !is_known_one_shot(&event.task) {
-                self.entry(Subject::Task(event.task.clone()))
-            } else {
-                self.entry(Subject::Target(event.target.clone()))
-            };
-
-            seen.is_trouble = true;
-            seen.event = Some(event.clone());
-            match event.run.and_then(|run| run.reason) {
-                Some(reason) => seen.signals.insert(reason.name().into_owned()),
-                None => event.kind != EventKind::Overdue && seen.signals.insert(event.kind.name().to_owned()),
-            };
+        for event in &events.samples {
+            if is_trouble(event.kind) {
+                self.add_sample(evidence, event);
+            }
         }
 
-        for count in events.counts.iter().filter(|count| is_trouble(count.kind)) {
-            let mut samples = events.samples.iter();
-            if !samples.any(|event| event.kind == count.kind && event.target == count.target) {
-                let seen = self.entry(Subject::Target(count.target.clone()));
-                seen.is_trouble = true;
-                seen.described_event = Some(format!("{}: {} {}", seen.label, count.count, word(count.kind)));
+        // A digest keeps only a few samples, so some targets appear only in its counts.
+        for count in &events.counts {
+            let has_sample = events
+                .samples
+                .iter()
+                .any(|event| event.kind == count.kind && event.target == count.target);
+            if has_sample || !is_trouble(count.kind) {
+                continue;
             }
+
+            let observation = self.entry(Subject::Target(count.target.clone()));
+            observation.is_trouble = true;
+            observation.described_event = Some(format!("{}: {} {}", observation.label, count.count, word(count.kind)));
+        }
+    }
+
+    /// Adds an event to its incident. A recurring task has an incident of its own, and one-shots share their target's.
+    fn add_sample(&mut self, evidence: &Evidence<'_>, event: &AlertEvent) {
+        let subject = if event.is_prominent && !evidence.shows_one_shot(&event.task) {
+            Subject::Task(event.task.clone())
+        } else {
+            Subject::Target(event.target.clone())
+        };
+
+        let observation = self.entry(subject);
+        observation.is_trouble = true;
+        observation.event = Some(event.clone());
+
+        if let Some(reason) = event.run.and_then(|run| run.reason) {
+            observation.signals.insert(reason.name().into_owned());
+        } else if event.kind != EventKind::Overdue {
+            observation.signals.insert(event.kind.name().to_owned());
         }
     }
 }
