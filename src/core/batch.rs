@@ -38,18 +38,25 @@ pub fn item_bytes(task: &TaskId, body: &[u8]) -> usize {
 /// Builds the JSON array for a batch request. Each run's body is copied byte for byte.
 pub fn body<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Vec<u8> {
     let mut json = Vec::with_capacity(items.clone().map(|item| item_bytes(item.task, item.body)).sum());
-    let (mut due, mut head) = (None, String::new());
+    let mut head = String::new();
+    let mut last_due = None;
+
     json.push(b'[');
     for item in items {
-        due.take_if(|(due_ms, _)| *due_ms != item.due_ms);
-        let (_, due) = due.get_or_insert_with(|| (item.due_ms, rfc3339_ms(item.due_ms)));
+        // The runs of a batch mostly share their due time, so it is formatted only when it changes.
+        last_due.take_if(|(due_ms, _)| *due_ms != item.due_ms);
+        let (_, due) = last_due.get_or_insert_with(|| (item.due_ms, rfc3339_ms(item.due_ms)));
+
         head.clear();
         head.push_str(if json.len() > 1 { r#",{"id":""# } else { r#"{"id":""# });
         item.id.write_to(&mut head);
         // Task ids contain no character that needs JSON escaping.
         head.extend([r#"","task":""#, item.task.id(), r#"","due":""#, due]);
-        let (attempt, generation) = (item.attempt, item.generation);
+        let Item {
+            attempt, generation, ..
+        } = item;
         write!(head, r#"","attempt":{attempt},"generation":{generation},"body":"#).expect("a string takes it");
+
         json.extend_from_slice(head.as_bytes());
         json.extend_from_slice(item.body);
         json.push(b'}');
@@ -68,31 +75,38 @@ pub fn failed(response: &[u8], sent: impl IntoIterator<Item = FireId>) -> Result
     struct Receipt {
         failed: Option<Value>,
     }
+
+    // Any response other than a JSON object confirms all runs.
     let response = response.strip_prefix(BYTE_ORDER_MARK).unwrap_or(response);
     if !response.trim_ascii_start().starts_with(b"{") {
         return Ok(HashSet::new());
     }
+
     let receipt: Receipt = serde_json::from_str(&String::from_utf8_lossy(response)).map_err(|_| BodyFault::NotJson)?;
     let listed = match receipt.failed {
         None => return Ok(HashSet::new()),
         Some(Value::Array(listed)) => listed,
         Some(_) => return Err(BodyFault::BadList),
     };
+
     let failed: Option<HashSet<FireId>> = listed.iter().map(|id| FireId::parse(id.as_str()?)).collect();
-    let is_of_sent =
-        |failed: &HashSet<FireId>| sent.into_iter().filter(|id| failed.contains(id)).count() >= failed.len();
-    failed.filter(is_of_sent).ok_or(BodyFault::BadList)
+    let failed = failed.ok_or(BodyFault::BadList)?;
+
+    // Every listed id must be one of the request.
+    let recognised = sent.into_iter().filter(|id| failed.contains(id)).count();
+    if recognised < failed.len() {
+        return Err(BodyFault::BadList);
+    }
+    Ok(failed)
 }
 
 /// Rejects a batch response that may conceal a `failed` list: invalid JSON that is declared as JSON (`claims_json`) or
 /// contains that key. This happens when PHP prints warnings before the body, for example.
 pub fn readable(response: &[u8], claims_json: bool) -> Result<&[u8], BodyFault> {
     let text = String::from_utf8_lossy(response);
-    let may_have_list = claims_json
-        || text
-            .split(r#""failed""#)
-            .skip(1)
-            .any(|rest| rest.trim_start().starts_with(':'));
+    let mut after_mentions = text.split(r#""failed""#).skip(1);
+    let may_have_list = claims_json || after_mentions.any(|rest| rest.trim_start().starts_with(':'));
+
     let is_broken = may_have_list && !text.trim().is_empty() && serde_json::from_str::<IgnoredAny>(&text).is_err();
     if is_broken {
         Err(BodyFault::NotJson)
@@ -104,7 +118,8 @@ pub fn readable(response: &[u8], claims_json: bool) -> Result<&[u8], BodyFault> 
 /// Adjusts a batch response before the retry policy sees it, so that the receiver cannot use it to stop a task for good
 /// (as HTTP 410 normally does). One response covers many tasks.
 pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> TargetAnswer {
-    let kept = |wish| if wish == Wish::EndTask { Wish::Nothing } else { wish };
+    let ignoring_end = |wish| if wish == Wish::EndTask { Wish::Nothing } else { wish };
+
     match answer {
         TargetAnswer::Status {
             code,
@@ -113,7 +128,7 @@ pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> Ta
         } if is_success(code) => TargetAnswer::Status {
             code,
             retry_after_ms,
-            wish: kept(wish),
+            wish: ignoring_end(wish),
         },
         // Treat every other status as `Rejected`, so that even a 410 is retried instead of ending the task.
         TargetAnswer::Status {
@@ -128,7 +143,7 @@ pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> Ta
         } => TargetAnswer::Rejected {
             code,
             retry_after_ms,
-            wish: kept(wish),
+            wish: ignoring_end(wish),
         },
         TargetAnswer::None { .. } => answer,
     }

@@ -9,6 +9,7 @@ use xcron_types::forecast::{Burst, BurstLimit};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
 use xcron_types::language::Language;
+use xcron_types::text::thousands;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// The assumed maximum of runs per second for one node until a burst has been measured, however fast the target
@@ -42,27 +43,43 @@ impl Capacity {
     /// The time that each run adds to a burst, in nanoseconds, and the limit that is the bottleneck. `None` if the flow
     /// is paused, or has neither a rate limit nor a measured speed.
     pub fn run_ns(&self) -> Option<(u64, BurstLimit)> {
-        let (pace, nodes) = (self.pace?, self.nodes.max(1));
-        let at_once = |most: u64| Some(self.speed?.response_us.saturating_mul(1_000) / most.max(1));
-        let per_second = |rate: u64| SECOND_NS / rate.max(1);
-        let (quota_rate, quota_in_flight) = (self.quota.attempts_per_second, self.quota.callbacks_in_flight);
-        let of_requests = [
-            (pace.rate.map(|rate| rate.interval_us() * 1_000), BurstLimit::Rate),
-            (
-                pace.concurrency.and_then(|most| at_once(most.into())),
-                BurstLimit::Concurrency,
-            ),
-            (quota_rate.map(|rate| per_second(rate.into())), BurstLimit::Quota),
-            (quota_in_flight.and_then(|most| at_once(most.into())), BurstLimit::Quota),
-            (at_once(nodes * self.in_flight_per_node), BurstLimit::Target),
+        let pace = self.pace?;
+        let nodes = self.nodes.max(1);
+        let runs_per_request = u64::from(self.batch_max.max(1));
+
+        // Each limit on requests sets a shortest time between two of them.
+        let rate_ns = pace.rate.map(|rate| rate.interval_us() * 1_000);
+        let concurrency_ns = pace.concurrency.and_then(|limit| self.request_gap_ns(limit.into()));
+        let quota_rate_ns = self.quota.attempts_per_second.map(|rate| gap_ns(rate.into()));
+        let quota_concurrency_ns = self
+            .quota
+            .callbacks_in_flight
+            .and_then(|limit| self.request_gap_ns(limit.into()));
+        let target_ns = self.request_gap_ns(nodes * self.in_flight_per_node);
+        let per_request = [
+            (rate_ns, BurstLimit::Rate),
+            (concurrency_ns, BurstLimit::Concurrency),
+            (quota_rate_ns, BurstLimit::Quota),
+            (quota_concurrency_ns, BurstLimit::Quota),
+            (target_ns, BurstLimit::Target),
         ];
-        let of_runs =
-            (of_requests.into_iter()).filter_map(|(ns, limit)| Some((ns? / u64::from(self.batch_max.max(1)), limit)));
-        let drained = self
-            .speed
-            .map(|speed| speed.runs_per_s.unwrap_or(UNMEASURED_RUNS_PER_S));
-        let drained = drained.map(|rate| (per_second(rate * nodes), BurstLimit::Target));
-        of_runs.chain(drained).max_by_key(|(ns, _)| *ns)
+        let per_run = per_request
+            .into_iter()
+            .filter_map(|(ns, limit)| Some((ns? / runs_per_request, limit)));
+
+        // The measured throughput counts runs, so batches do not raise it.
+        let measured = self.speed.map(|speed| {
+            let runs_per_s = speed.runs_per_s.unwrap_or(UNMEASURED_RUNS_PER_S);
+            (gap_ns(runs_per_s * nodes), BurstLimit::Target)
+        });
+
+        per_run.chain(measured).max_by_key(|(ns, _)| *ns)
+    }
+
+    /// The time between two requests if `in_flight` run at once. `None` until the response time is measured.
+    fn request_gap_ns(&self, in_flight: u64) -> Option<u64> {
+        let response_ns = self.speed?.response_us.saturating_mul(1_000);
+        Some(response_ns / in_flight.max(1))
     }
 }
 
@@ -90,21 +107,29 @@ pub fn pick(
     capacity: &Capacity,
     language: Language,
 ) -> Option<Burst> {
-    let run_ns = capacity.run_ns();
-    let took_ms = |runs: u64| run_ns.map(|(ns, _)| runs.saturating_mul(ns) / 1_000_000);
+    let bottleneck = capacity.run_ns();
+    let sending_ms = |runs: u64| bottleneck.map(|(ns, _)| runs.saturating_mul(ns) / 1_000_000);
+
+    // Each burst is its start time and its number of runs.
     let mut bursts: Vec<(u64, u64)> = Vec::new();
     for (&at_ms, &runs) in &counted.seconds {
         match bursts.last_mut() {
-            Some((from_ms, all)) if from_ms.saturating_add(took_ms(*all).unwrap_or(0)) > at_ms => *all += runs,
+            Some((from_ms, total)) if from_ms.saturating_add(sending_ms(*total).unwrap_or(0)) > at_ms => *total += runs,
             _ => bursts.push((at_ms, runs)),
         }
     }
+
     let (at_ms, runs) = match which {
         WhichBurst::Largest => bursts.into_iter().rev().max_by_key(|(_, runs)| *runs)?,
         WhichBurst::Last => bursts.pop()?,
     };
     let is_one_second = counted.seconds[&at_ms] == runs;
     let runs = if counted.is_estimate { rounded(runs) } else { runs };
+    let limited_by = match capacity.pace {
+        Some(_) => bottleneck.map(|(_, limit)| limit),
+        None => Some(BurstLimit::Pause),
+    };
+
     let (namespace, target) = parts_of(flow_key);
     let mut burst = Burst {
         at: Timestamp::from_millis(at_ms),
@@ -112,8 +137,8 @@ pub fn pick(
         target: target.to_owned(),
         fires: runs,
         estimated: counted.is_estimate,
-        ends_at: took_ms(runs).map(|ms| Timestamp::from_millis(at_ms.saturating_add(ms))),
-        limited_by: (capacity.pace).map_or(Some(BurstLimit::Pause), |_| run_ns.map(|(_, limit)| limit)),
+        ends_at: sending_ms(runs).map(|ms| Timestamp::from_millis(at_ms.saturating_add(ms))),
+        limited_by,
         text: String::new(),
     };
     burst.text = in_words(&burst, is_one_second, capacity, language);
@@ -126,15 +151,21 @@ fn rounded(number: u64) -> u64 {
     (number + unit / 2) / unit * unit
 }
 
+/// Describes a burst in two sentences: how many runs are due, and when they will have been sent.
 fn in_words(burst: &Burst, is_one_second: bool, capacity: &Capacity, language: Language) -> String {
-    let second = |ms: u64| format!("{}Z", &rfc3339_ms(ms)[..19]);
+    let format_second = |ms: u64| format!("{}Z", &rfc3339_ms(ms)[..19]);
+
     let due = match (burst.estimated, is_one_second) {
         (true, true) => language.t("About {} runs for {} are due at {}."),
         (false, true) => language.t("{} runs for {} are due at {}."),
         (true, false) => language.t("About {} runs for {} are due, the first at {}."),
         (false, false) => language.t("{} runs for {} are due, the first at {}."),
     };
-    let due = (due.with(grouped(burst.fires)).with(&burst.target)).with(second(burst.at.as_millis()));
+    let due = due
+        .with(thousands(burst.fires))
+        .with(&burst.target)
+        .with(format_second(burst.at.as_millis()));
+
     let limit = match burst.limited_by {
         None => {
             return language
@@ -152,33 +183,36 @@ fn in_words(burst: &Burst, is_one_second: bool, capacity: &Capacity, language: L
         ..=1 => limit.to_string(),
         max => language.t("{}, in batches of {}").with(limit).with(max).into(),
     };
+
     let run_ns = capacity.run_ns().map_or(0, |(ns, _)| ns);
     let end_ms = burst.ends_at.unwrap_or(burst.at).as_millis();
     let sentence = language
         .t("{} At {} ({}), they end at {}.")
         .with(due)
         .with(rate(run_ns));
-    sentence.with(limit).with(second(end_ms.saturating_add(500))).into()
+    let rounded_end = format_second(end_ms.saturating_add(500));
+    sentence.with(limit).with(rounded_end).into()
 }
 
 /// Formats the rate of one run per `run_ns`, such as `90/m`. Uses the shortest time unit that has at least ten runs, or
 /// a whole number of runs.
 fn rate(run_ns: u64) -> String {
-    let (units, run_ns) = ([("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)], run_ns.max(1));
-    let fits = |(_, secs): &(&str, u64)| match secs * SECOND_NS / run_ns {
-        0 => false,
-        1..10 => secs * SECOND_NS % run_ns < run_ns / 1_000,
-        _ => true,
-    };
-    let (unit, secs) = units.into_iter().find(fits).unwrap_or(units[3]);
-    format!("{}/{unit}", grouped((secs * SECOND_NS + run_ns / 2) / run_ns))
+    const UNITS: [(&str, u64); 4] = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
+    let run_ns = run_ns.max(1);
+
+    let fitting = UNITS.into_iter().find(|(_, secs)| {
+        let runs = secs * SECOND_NS / run_ns;
+        let is_whole = secs * SECOND_NS % run_ns < run_ns / 1_000;
+        runs >= 10 || (runs > 0 && is_whole)
+    });
+    let (unit, secs) = fitting.unwrap_or(UNITS[3]);
+
+    let rounded_runs = (secs * SECOND_NS + run_ns / 2) / run_ns;
+    format!("{}/{unit}", thousands(rounded_runs))
 }
 
-fn grouped(number: u64) -> String {
-    match number {
-        ..1_000 => number.to_string(),
-        _ => format!("{},{:03}", grouped(number / 1_000), number % 1_000),
-    }
+fn gap_ns(per_second: u64) -> u64 {
+    SECOND_NS / per_second.max(1)
 }
 
 #[cfg(test)]

@@ -52,8 +52,12 @@ impl<K: Ord> FairShare<K> {
     /// Whether a request that already uses `held` may take `more`. Its holder is limited to `percent` of what the
     /// others leave free, except that a holder's only request may use all of that.
     pub fn fits(&self, holder: &K, held: usize, more: usize, (total, percent): (usize, usize)) -> bool {
-        let (own, left) = (self.held_by(holder), self.left_for(holder, total));
-        own + more <= if own == held { left } else { left * percent / 100 }
+        let held_by_holder = self.held_by(holder);
+        let left = self.left_for(holder, total);
+
+        let is_only_request = held_by_holder == held;
+        let limit = if is_only_request { left } else { left * percent / 100 };
+        held_by_holder + more <= limit
     }
 
     /// Records that `holder` uses `amount` more, without checking its share.

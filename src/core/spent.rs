@@ -1,8 +1,6 @@
 //! *Spent* due times: those that a client has skipped or run ahead of time. No change of the schedule or the calendar
 //! may make one run again.
 
-use std::iter::successors;
-
 use crate::reason::Reason;
 use crate::task::TaskState;
 use xcron_schedule::Timetable;
@@ -15,8 +13,12 @@ pub(crate) fn is_spent(timetable: &Timetable, state: &TaskState, due_ms: u64) ->
 /// The first due time from `due_ms` on that a client has neither skipped nor run early.
 pub(crate) fn unspent(timetable: &Timetable, state: &TaskState, due_ms: Option<u64>) -> Option<u64> {
     let spent: Vec<u64> = spent(timetable, state).collect();
-    let next = |due_ms: &u64| spent.contains(due_ms).then(|| timetable.next_after(*due_ms))?;
-    successors(due_ms, next).find(|due_ms| !spent.contains(due_ms))
+
+    let mut due_ms = due_ms?;
+    while spent.contains(&due_ms) {
+        due_ms = timetable.next_after(due_ms)?;
+    }
+    Some(due_ms)
 }
 
 fn spent(timetable: &Timetable, state: &TaskState) -> impl Iterator<Item = u64> {

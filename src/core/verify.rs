@@ -54,41 +54,67 @@ pub struct Verified {
 ///
 /// A replica is declared damaged only if an intact voter exists, so a group always keeps a replica that may lead.
 pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Integrity> {
-    let consistent = || checks.iter().filter(|(_, check)| check.fault.is_none());
-    let voting = || consistent().filter(|(node, _)| voters.contains(node));
-    let is_of_majority = |check: &Checked| voting().filter(|(_, other)| *other == check).count() > voters.len() / 2;
-    let majority = voting().map(|(_, check)| check).find(|check| is_of_majority(check));
-    let integrity = |check: &Checked| {
-        if let Some(fault) = &check.fault {
-            return Some(match voting().next() {
-                Some(_) => Integrity::Damaged(fault.clone()),
-                None => Integrity::Disputed(format!("{fault}, and no intact replica is known")),
-            });
-        }
-        let differs = |other: &Checked| is_comparable(check, other) && other.digest != check.digest;
-        match majority {
-            Some(majority) if differs(majority) && majority.release == check.release => {
-                Some(Integrity::Damaged(format!(
-                    "its rows differ from those of the majority at log index {}",
-                    check.index
-                )))
-            }
-            Some(majority) if is_comparable(check, majority) && !differs(majority) => Some(Integrity::Intact),
-            _ if consistent().any(|(_, other)| differs(other)) => Some(Integrity::Disputed(format!(
-                "the replicas differ at log index {}, and there is no majority among those of the same release",
-                check.index
-            ))),
-            // Without a majority, require results from all voters: a missing one may be the replica that disagreed
-            // earlier.
-            _ => (voters.iter())
-                .all(|voter| checks.get(voter).is_some_and(|other| is_comparable(check, other)))
-                .then_some(Integrity::Intact),
-        }
-    };
-    let judged = checks
+    // Only the voters whose rows are consistent can form the majority.
+    let votes = checks
         .iter()
-        .filter_map(|(node, check)| Some((*node, integrity(check)?)));
-    judged.collect()
+        .filter(|(node, check)| check.fault.is_none() && voters.contains(node))
+        .map(|(_, check)| check);
+    let has_intact_voter = votes.clone().next().is_some();
+    let majority = votes.clone().find(|check| {
+        let agreeing = votes.clone().filter(|other| other == check).count();
+        agreeing > voters.len() / 2
+    });
+
+    let mut verdicts = BTreeMap::new();
+    for (node, check) in checks {
+        let verdict = match &check.fault {
+            Some(fault) if has_intact_voter => Some(Integrity::Damaged(fault.clone())),
+            Some(fault) => Some(Integrity::Disputed(format!("{fault}, and no intact replica is known"))),
+            None => compare_with_others(check, majority, checks, voters),
+        };
+        if let Some(verdict) = verdict {
+            verdicts.insert(*node, verdict);
+        }
+    }
+    verdicts
+}
+
+/// Judges a replica whose own rows are consistent by its digest. `None` if the checks are inconclusive.
+fn compare_with_others(
+    check: &Checked,
+    majority: Option<&Checked>,
+    checks: &BTreeMap<NodeId, Checked>,
+    voters: &BTreeSet<NodeId>,
+) -> Option<Integrity> {
+    let index = check.index;
+    if let Some(majority) = majority
+        && is_comparable(check, majority)
+    {
+        if majority.digest == check.digest {
+            return Some(Integrity::Intact);
+        }
+
+        // Between releases, a difference may be a bug of either one.
+        if majority.release == check.release {
+            let message = format!("its rows differ from those of the majority at log index {index}");
+            return Some(Integrity::Damaged(message));
+        }
+    }
+
+    let is_contradicted = checks
+        .values()
+        .any(|other| other.fault.is_none() && is_comparable(check, other) && other.digest != check.digest);
+    if is_contradicted {
+        return Some(Integrity::Disputed(format!(
+            "the replicas differ at log index {index}, and there is no majority among those of the same release"
+        )));
+    }
+
+    // Without a majority, require results from all voters: a missing one may be the replica that disagreed earlier.
+    let has_all_voters = voters
+        .iter()
+        .all(|voter| checks.get(voter).is_some_and(|other| is_comparable(check, other)));
+    has_all_voters.then_some(Integrity::Intact)
 }
 
 fn is_comparable(one: &Checked, other: &Checked) -> bool {

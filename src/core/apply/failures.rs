@@ -12,27 +12,39 @@ use xcron_types::limits::FAILED_MS_MAX;
 
 impl<V: View> Batch<'_, V> {
     /// Updates the task's open failures (failed runs that still need attention) after an operation. `before` lists the
-    /// failures that were open before it, and `first` is the index of the first outcome that it added.
-    pub(crate) fn track_failures(&mut self, key: TaskKey, before: &[Outcome], first: usize) -> Result<(), V::Error> {
+    /// failures that were open before it, and `first_new` is the index of the first outcome that it added.
+    pub(crate) fn track_failures(
+        &mut self,
+        key: TaskKey,
+        before: &[Outcome],
+        first_new: usize,
+    ) -> Result<(), V::Error> {
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
-        let Some(at_ms) = state.outcomes[first..].last().map(|outcome| outcome.at_ms) else {
+        let Some(at_ms) = state.outcomes[first_new..].last().map(|outcome| outcome.at_ms) else {
             return Ok(());
         };
-        for place in first..state.outcomes.len() {
-            let outcome = state.outcomes[place];
-            if outcome.fire.trigger.is_redrive() && outcome.verdict == Verdict::Delivered {
+
+        // A redrive (a retry that a user requested) closes its failure if it succeeds, and reopens it otherwise.
+        for index in first_new..state.outcomes.len() {
+            let outcome = state.outcomes[index];
+            if !outcome.fire.trigger.is_redrive() {
+                continue;
+            }
+
+            if outcome.verdict == Verdict::Delivered {
                 state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, "");
-            } else if outcome.fire.trigger.is_redrive() && !state.failed.contains(&outcome) {
+            } else if !state.failed.contains(&outcome) {
                 keep_failed(state, outcome);
                 state.expire_ms = state.expire_ms.map(|expire_ms| expire_ms.max(at_ms + FAILED_MS_MAX));
             }
         }
+
         if state.open_failures() == 0 {
             return Ok(());
         }
-        count_dropped(state, before, first);
+        count_dropped(state, before, first_new);
         self.close_covered(key, at_ms)
     }
 
@@ -47,19 +59,16 @@ impl<V: View> Batch<'_, V> {
     ) -> Result<(), V::Error> {
         let (touched, tally) = self.touch(key)?;
         let Some(state) = &mut touched.after else { return Ok(()) };
-        let is_known = state
-            .tracking
-            .resolution(run)
-            .is_some_and(|known| known.by == ResolvedBy::LateSuccess);
-        let ended = state
-            .failed
-            .iter()
-            .chain(&state.outcomes)
-            .rfind(|ended| ended.run() == run)
-            .copied();
-        if is_known || ended.is_some_and(|ended| ended.verdict == Verdict::Delivered) {
+
+        let resolved_by = state.tracking.resolution(run).map(|resolution| resolution.by);
+        let mut outcomes = state.failed.iter().chain(&state.outcomes);
+        let ended = outcomes.rfind(|outcome| outcome.run() == run).copied();
+        if resolved_by == Some(ResolvedBy::LateSuccess)
+            || ended.is_some_and(|ended| ended.verdict == Verdict::Delivered)
+        {
             return Ok(());
         }
+
         // Replace any earlier record of why the run's failure was closed with `LateSuccess`, so that a second report of
         // this success is recognised as a duplicate.
         state
@@ -69,6 +78,8 @@ impl<V: View> Batch<'_, V> {
         if state.extract.is_template && !run.is_backfill() {
             state.templated.note_success(Some(run.due_ms));
         }
+
+        // A rerun that is still waiting would repeat the work.
         let rerun = state
             .live
             .iter()
@@ -81,37 +92,35 @@ impl<V: View> Batch<'_, V> {
             end_early(state, outcome, expire_ms, tally);
         }
         touched.is_cancelled |= state.claimed().is_none();
+
         self.close_covered(key, at_ms)?;
-        ended
-            .filter(Outcome::is_undone)
-            .map_or(Ok(()), |ended| self.raise_late_success(key, &ended, at_ms, reason))
+        if let Some(ended) = ended
+            && ended.is_undone()
+        {
+            self.raise_late_success(key, &ended, at_ms, reason)?;
+        }
+        Ok(())
     }
 
     /// Closes the open failures whose work other runs have done, and cancels their redrives (retries that a user
     /// requested) that have not started.
     fn close_covered(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
+        // A run that uses `last_success` covers all the time since the previous success, including that of failed runs.
         let is_template = self.state_mut(key).is_some_and(|state| state.extract.is_template);
         let has_window = is_template
             && self
                 .definition(key)?
                 .is_some_and(|task| uses_last_success(&task.definition.callback));
+
         let (touched, tally) = self.touch(key)?;
         let Some(state) = &mut touched.after else { return Ok(()) };
-        let redrives = state
-            .live
-            .iter()
-            .filter(|live| live.fire.trigger.is_redrive() && !has_started(state, live));
-        let redrives: Vec<_> = redrives.map(|live| (state.run(live.fire), Some(live.fire))).collect();
-        let failed = state.failed.iter().filter(|failed| !failed.is_count());
-        for (run, redrive) in failed
-            .map(|failed| (failed.run(), None))
-            .chain(redrives)
-            .collect::<Vec<_>>()
-        {
-            let Some(by) = covered_by(state, run, has_window, at_ms) else {
+
+        for (run, redrive) in closable_failures(state) {
+            let Some(resolved_by) = covered_by(state, run, has_window, at_ms) else {
                 continue;
             };
-            state.resolve(run, by, at_ms, "");
+            state.resolve(run, resolved_by, at_ms, "");
+
             if let Some(fire) = redrive {
                 cancel(state, |live| live.fire != fire, None, (at_ms, Reason::Cancelled), tally);
                 finish_if_done(state, at_ms.saturating_add(FAILED_MS_MAX));
@@ -122,82 +131,118 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
+/// The failed runs that another run can close, each with its waiting redrive if it has one.
+fn closable_failures(state: &TaskState) -> Vec<(RunRef, Option<FireKey>)> {
+    let mut failures = Vec::new();
+    for failed in &state.failed {
+        if !failed.is_count() {
+            failures.push((failed.run(), None));
+        }
+    }
+
+    for live in &state.live {
+        if live.fire.trigger.is_redrive() && !has_started(state, live) {
+            failures.push((state.run(live.fire), Some(live.fire)));
+        }
+    }
+    failures
+}
+
+/// How the work of the failed `run` has been done since, if it has. `has_window` means that the task uses
+/// `last_success`, so that a successful run covers all earlier ones.
 fn covered_by(state: &TaskState, run: RunRef, has_window: bool, at_ms: u64) -> Option<ResolvedBy> {
+    if let Some(resolution) = state.tracking.resolution(run) {
+        return Some(resolution.by);
+    }
+    let successes = || {
+        state
+            .outcomes
+            .iter()
+            .filter(|ended| ended.verdict == Verdict::Delivered)
+    };
+
     // A failed backfill is resolved only by one that succeeds now. An earlier success does not count, because the
     // client asked for this due time again.
-    let is_backfill_of = |ended: &Outcome| {
-        ended.verdict == Verdict::Delivered
-            && ended.fire.is_backfill()
-            && ended.fire.due_ms == run.due_ms
-            && (run.is_scheduled() || (run.is_backfill() && ended.at_ms == at_ms))
-    };
+    let is_backfilled = successes()
+        .filter(|success| success.fire.is_backfill() && success.fire.due_ms == run.due_ms)
+        .any(|backfill| run.is_scheduled() || (run.is_backfill() && backfill.at_ms == at_ms));
+    if is_backfilled {
+        return Some(ResolvedBy::Backfill);
+    }
+
     // If a one-shot task was rescheduled and then delivered, a redrive of its earlier failure would only repeat that
     // request.
-    let is_same_request = |ended: &Outcome| {
-        ended.verdict == Verdict::Delivered && ended.run().is_scheduled() && ended.fire.due_ms > run.due_ms
-    };
-    let is_plain_timer = !state.is_recurring()
-        && !state.extract.is_template
-        && state.tracking.id_revision(state.revision) > run.revision();
-    if let Some(known) = state.tracking.resolution(run) {
-        Some(known.by)
-    } else if state.outcomes.iter().any(is_backfill_of) {
-        Some(ResolvedBy::Backfill)
-    } else if is_plain_timer && run.is_scheduled() && state.outcomes.iter().any(is_same_request) {
-        Some(ResolvedBy::LaterRun)
-    } else {
-        (has_window && !run.is_backfill() && state.last_success_ms() >= Some(run.due_ms))
-            .then_some(ResolvedBy::LaterRun)
+    let is_plain_timer = !state.is_recurring() && !state.extract.is_template;
+    let was_rescheduled = run.is_scheduled() && state.tracking.id_revision(state.revision) > run.revision();
+    if is_plain_timer
+        && was_rescheduled
+        && successes().any(|success| success.run().is_scheduled() && success.fire.due_ms > run.due_ms)
+    {
+        return Some(ResolvedBy::LaterRun);
     }
+
+    let is_in_later_window = has_window && !run.is_backfill() && state.last_success_ms() >= Some(run.due_ms);
+    is_in_later_window.then_some(ResolvedBy::LaterRun)
 }
 
 /// Whether a receiver may be working on this run. A receiver that uses claims (it asks for the exclusive right to run
 /// each job) starts no work before its first report.
 fn has_started(state: &TaskState, live: &LiveFire) -> bool {
-    let uses_claims = state
-        .tracking
-        .executions
-        .iter()
-        .any(|execution| execution.claim.is_some());
-    live.is_claimed()
-        || state
-            .jobs
-            .get(live.fire)
-            .is_some_and(|job| job.heard_ms.is_some() || !uses_claims)
+    if live.is_claimed() {
+        return true;
+    }
+    let Some(job) = state.jobs.get(live.fire) else {
+        return false;
+    };
+
+    let executions = &state.tracking.executions;
+    let uses_claims = executions.iter().any(|execution| execution.claim.is_some());
+    job.heard_ms.is_some() || !uses_claims
 }
 
 /// For a recurring task, replaces the failures that no longer fit into the size-limited list `state.failed` with one
 /// outcome that counts them.
-fn count_dropped(state: &mut TaskState, before: &[Outcome], first: usize) {
-    let is_cut_off = |new: &&Outcome| {
-        new.verdict == Verdict::Cancelled
-            && (new.fire.trigger.is_redrive() || (new.reason == Reason::Updated && new.fire.is_backfill()))
-    };
-    let is_dropped = |old: &&Outcome| {
-        !state.failed.iter().any(|open| open.run() == old.run())
-            && (old.is_count() || state.tracking.resolution(old.run()).is_none())
-    };
+fn count_dropped(state: &mut TaskState, before: &[Outcome], first_new: usize) {
+    if !state.is_recurring() {
+        return;
+    }
+
+    let cancelled = state.outcomes[first_new..]
+        .iter()
+        .filter(|outcome| is_cancelled_replay(outcome));
     let mut dropped = before
         .iter()
-        .chain(state.outcomes[first..].iter().filter(is_cut_off))
-        .filter(is_dropped);
-    let count = dropped.clone().map(|old| old.count).sum();
-    let at_ms = dropped.clone().map(|old| old.at_ms).max().unwrap_or(0);
-    // With a fixed delay, a later success closes the count unless the count is in doubt.
-    let hides_doubt = state.has_fixed_delay() && dropped.clone().any(Outcome::is_in_doubt);
-    if let Some(&oldest) = dropped.next().filter(|_| state.is_recurring()) {
-        state.failed.insert(
-            0,
-            Outcome {
-                count,
-                at_ms,
-                attempts: 0,
-                verdict: Verdict::Failed,
-                has_reported_doubt: oldest.has_reported_doubt || hides_doubt,
-                ..oldest
-            },
-        );
+        .chain(cancelled)
+        .filter(|failed| is_dropped(state, failed));
+    let Some(&oldest) = dropped.next() else { return };
+
+    let mut total = Outcome {
+        attempts: 0,
+        verdict: Verdict::Failed,
+        ..oldest
+    };
+    let mut is_any_in_doubt = oldest.is_in_doubt();
+    for failed in dropped {
+        total.count += failed.count;
+        total.at_ms = total.at_ms.max(failed.at_ms);
+        is_any_in_doubt |= failed.is_in_doubt();
     }
+
+    // With a fixed delay, a later success closes the count unless the count is in doubt.
+    total.has_reported_doubt |= is_any_in_doubt && state.has_fixed_delay();
+    state.failed.insert(0, total);
+}
+
+/// Whether `outcome` cancels a redrive, or a backfill because of an edit. Either leaves an open failure.
+fn is_cancelled_replay(outcome: &Outcome) -> bool {
+    let is_edited_backfill = outcome.reason == Reason::Updated && outcome.fire.is_backfill();
+    outcome.verdict == Verdict::Cancelled && (outcome.fire.trigger.is_redrive() || is_edited_backfill)
+}
+
+/// Whether a failure has left the task's list without being resolved.
+fn is_dropped(state: &TaskState, failed: &Outcome) -> bool {
+    let is_listed = state.failed.iter().any(|open| open.run() == failed.run());
+    !is_listed && (failed.is_count() || state.tracking.resolution(failed.run()).is_none())
 }
 
 /// Builds the outcome of a run that was sent and fails at `at_ms`.

@@ -13,43 +13,58 @@ use xcron_types::id::TaskKey;
 use xcron_types::limits::LEDGER_KEPT_MS;
 
 impl<V: View> Batch<'_, V> {
+    /// Applies `op`. Replies `Changed` if its request was applied already, or the task has changed since the decision.
     pub(super) fn ledger(&mut self, op: &LedgerOp) -> Result<Reply, V::Error> {
         let Some(key) = op.key else { return Ok(Reply::Done) };
-        let at_ms = op.stamp.at_ms;
-        if self
-            .touch(key)?
-            .0
-            .after
-            .as_ref()
-            .is_some_and(|state| is_done(state, op.stamp))
-        {
+        let (touched, _) = self.touch(key)?;
+        if touched.after.as_ref().is_some_and(|state| is_done(state, op.stamp)) {
             return Ok(Reply::Changed);
         }
+
+        let at_ms = op.stamp.at_ms;
         let has_applied = match &op.action {
             Action::Upgrade => true,
             Action::RetryNow(run) => self.retry_now(key, run, op.stamp)?,
             Action::ResolveWaiting { run, note, expire_ms } => {
-                let (touched, tally) = self.touch(key)?;
-                let Some(state) = touched.after.as_mut().filter(|state| state.live.contains(run)) else {
-                    return Ok(Reply::Changed);
-                };
-                state.resolve(state.run(run.fire), ResolvedBy::Person, at_ms, note);
-                cancel(state, |live| live != run, None, (at_ms, Reason::Cancelled), tally);
-                finish_if_done(state, *expire_ms);
-                touched.is_cancelled |= state.claimed().is_none();
-                true
+                self.resolve_waiting_run(key, run, note, at_ms, *expire_ms)?
             }
             Action::ResolveRetired(index, note) => self.close_retired(key, *index, Some(note), at_ms)?,
             Action::Report { fire, has_succeeded } => self.record_retired(key, *fire, *has_succeeded, at_ms)?,
             Action::Import(id, ledger) => self.import_ledger(id, ledger.unpack(), at_ms)?,
             Action::Purge => self.purge_ledger(key, at_ms)?,
         };
-        if let Some(state) = self.state_mut(key).filter(|_| has_applied) {
+        if !has_applied {
+            return Ok(Reply::Changed);
+        }
+
+        if let Some(state) = self.state_mut(key) {
             answered(state, op.stamp);
         }
-        Ok(if has_applied { Reply::Done } else { Reply::Changed })
+        Ok(Reply::Done)
     }
 
+    /// Ends a run that waits for a retry, because a person has resolved it. Returns false if the run has changed.
+    fn resolve_waiting_run(
+        &mut self,
+        key: TaskKey,
+        run: &LiveFire,
+        note: &str,
+        at_ms: u64,
+        expire_ms: u64,
+    ) -> Result<bool, V::Error> {
+        let (touched, tally) = self.touch(key)?;
+        let Some(state) = touched.after.as_mut().filter(|state| state.live.contains(run)) else {
+            return Ok(false);
+        };
+
+        state.resolve(state.run(run.fire), ResolvedBy::Person, at_ms, note);
+        cancel(state, |live| live != run, None, (at_ms, Reason::Cancelled), tally);
+        finish_if_done(state, expire_ms);
+        touched.is_cancelled |= state.claimed().is_none();
+        Ok(true)
+    }
+
+    /// Makes the next attempt of a waiting run due now. Returns false if the run has changed since the decision.
     fn retry_now(&mut self, key: TaskKey, run: &LiveFire, stamp: Stamp) -> Result<bool, V::Error> {
         let (touched, _) = self.touch(key)?;
         let Some(state) = &mut touched.after else {
@@ -58,6 +73,7 @@ impl<V: View> Batch<'_, V> {
         let Some(live) = state.live.iter_mut().find(|live| *live == run) else {
             return Ok(false);
         };
+
         // An attempt that is due already may be in flight, and is left alone.
         if let Phase::Retrying { at_ms, .. } = &mut live.phase
             && *at_ms > stamp.at_ms
@@ -65,6 +81,7 @@ impl<V: View> Batch<'_, V> {
             *at_ms = stamp.at_ms;
             touched.is_cancelled |= state.claimed().is_none();
         }
+
         state.note_started_period(stamp, run.fire.trigger.period());
         Ok(true)
     }
@@ -74,22 +91,31 @@ impl<V: View> Batch<'_, V> {
     pub(super) fn outlive_expiry(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
         self.upgrade_ledger(key)?;
         let (touched, _) = self.touch(key)?;
-        let expired = touched
-            .after
-            .as_mut()
-            .filter(|state| state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms));
-        let Some(state) = expired else { return Ok(false) };
+        let Some(state) = &mut touched.after else {
+            return Ok(false);
+        };
         let Some(ledger) = &mut state.retired_ledger else {
             return Ok(false);
         };
-        if state.life != Life::Deleted {
-            (state.life, state.failed, touched.task) = (Life::Deleted, Vec::new(), TaskChange::Drop);
-            (ledger.reserved_ms, state.expire_ms) = (at_ms, Some(at_ms + LEDGER_KEPT_MS));
-        } else if ledger.oldest_unclosed().is_some() {
-            state.expire_ms = None;
-        } else {
+        if state.expire_ms.is_none_or(|expire_ms| expire_ms > at_ms) {
             return Ok(false);
         }
-        Ok(true)
+
+        // A finished task becomes a tombstone.
+        if state.life != Life::Deleted {
+            state.life = Life::Deleted;
+            state.failed = Vec::new();
+            state.expire_ms = Some(at_ms + LEDGER_KEPT_MS);
+            ledger.reserved_ms = at_ms;
+            touched.task = TaskChange::Drop;
+            return Ok(true);
+        }
+
+        // A tombstone stays for as long as one of its periods is unfinished.
+        let has_unclosed_period = ledger.oldest_unclosed().is_some();
+        if has_unclosed_period {
+            state.expire_ms = None;
+        }
+        Ok(has_unclosed_period)
     }
 }

@@ -17,11 +17,13 @@ impl<V: View> Batch<'_, V> {
                 fired,
                 generation,
             } => {
+                // Another leader may have sent the callback since `fired` was decided.
                 if generation != self.group.generation {
                     return Ok(Reply::Stale);
                 }
+
                 let reply = self.delete(delete)?;
-                if let Some(state) = self.changed(delete.key, reply) {
+                if let Some(state) = self.state_if_done(delete.key, reply) {
                     state.lifecycle.set_series(None);
                     state.lifecycle.add(Deletion {
                         request,
@@ -56,15 +58,19 @@ impl<V: View> Batch<'_, V> {
                 dues_past,
                 series,
                 stamp,
-            } => self.postpone(key, (revision, dues_past), series, stamp),
+            } => self.postpone(key, revision, dues_past, series, stamp),
             LifecycleOp::Rearm(ref rearm) => self.rearm(rearm),
             LifecycleOp::Undelete(ref undelete) => self.undelete(undelete),
         }
     }
 
     /// The task's state if `reply` says that the operation succeeded, otherwise `None`.
-    fn changed(&mut self, key: TaskKey, reply: Reply) -> Option<&mut TaskState> {
-        self.state_mut(key).filter(|_| reply == Reply::Done)
+    fn state_if_done(&mut self, key: TaskKey, reply: Reply) -> Option<&mut TaskState> {
+        if reply == Reply::Done {
+            self.state_mut(key)
+        } else {
+            None
+        }
     }
 
     fn tombstone(&mut self, key: TaskKey, revision: u32) -> Result<Option<&mut TaskState>, V::Error> {
@@ -84,24 +90,34 @@ impl<V: View> Batch<'_, V> {
                 return Ok(Reply::Changed);
             };
             inherited = Some(old.clone());
+
             // Detach the ledger before expiring the tombstone, so that its rows survive for the new task.
-            (old.ledger, old.retired_ledger, old.expire_ms) = (None, None, Some(0));
+            old.ledger = None;
+            old.retired_ledger = None;
+            old.expire_ms = Some(0);
             self.expire(key, u64::MAX)?;
         }
+
         let reply = self.create(&start.create, start.delay_ms)?;
-        let Some(state) = self.changed(key, reply) else {
+        let Some(state) = self.state_if_done(key, reply) else {
             return Ok(reply);
         };
+
         if let Some(old) = inherited {
             state.revision = old.revision.saturating_add(1);
             if old.any_ledger().is_some() {
                 state.retired_ledger = old.retired_ledger;
-                (state.ledger, state.manual_fires) = (old.ledger, old.manual_fires);
+                state.ledger = old.ledger;
+                state.manual_fires = old.manual_fires;
             }
-            (state.answered, state.lifecycle, state.jobs) = (old.answered, old.lifecycle, old.jobs);
+
+            state.answered = old.answered;
+            state.jobs = old.jobs;
+            state.lifecycle = old.lifecycle;
             state.lifecycle.set_cleared(None);
             answered(state, start.create.stamp.unwrap_or_default());
         }
+
         state.lifecycle.set_series(start.series);
         if state.ledger.is_some() {
             self.defined = Some(key);
@@ -109,25 +125,38 @@ impl<V: View> Batch<'_, V> {
         Ok(reply)
     }
 
-    /// Moves the due time of a task whose `after` countdown a client has restarted. `seen` is the expected revision and
-    /// number of past due times. The old due time is not checked, so that concurrent restarts do not make each other
-    /// fail.
-    fn postpone(&mut self, key: TaskKey, seen: (u32, u64), series: Restarts, stamp: Stamp) -> Result<Reply, V::Error> {
+    /// Moves the due time of a task whose `after` countdown a client has restarted. The task must still have this
+    /// `revision` and number of past due times. The old due time is not checked, so that concurrent restarts do not
+    /// make each other fail.
+    fn postpone(
+        &mut self,
+        key: TaskKey,
+        revision: u32,
+        dues_past: u64,
+        series: Restarts,
+        stamp: Stamp,
+    ) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(key)?;
-        let Some(state) = touched.live(seen.0).filter(|state| state.dues_past == seen.1) else {
+        let Some(state) = touched.live(revision).filter(|state| state.dues_past == dues_past) else {
             return Ok(Reply::Changed);
         };
         if is_done(state, stamp) {
             return Ok(Reply::Done);
         }
-        let since_ms = state.lifecycle.series_since_ms(state.next_due_ms);
-        let is_same_series = since_ms.is_none_or(|since_ms| since_ms == series.since_ms);
-        let Some(old_ms) = state.next_due_ms.filter(|_| is_same_series) else {
+
+        let Some(old_ms) = state.next_due_ms else {
             return Ok(Reply::Changed);
         };
+        let since_ms = state.lifecycle.series_since_ms(state.next_due_ms);
+        let is_other_series = since_ms.is_some_and(|since_ms| since_ms != series.since_ms);
+        if is_other_series {
+            return Ok(Reply::Changed);
+        }
+
         state.next_due_ms = Some(series.due_ms);
         state.lifecycle.set_series(Some(series));
         answered(state, stamp);
+
         if old_ms != series.due_ms {
             note_move(state, old_ms);
             // Interrupt the dispatcher only if no run is pending. Otherwise frequent restarts could keep that run from
@@ -137,6 +166,7 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
+    /// Restarts a task's `after` countdown, and stores its new definition.
     fn rearm(&mut self, rearm: &Rearm<'_>) -> Result<Reply, V::Error> {
         let Replace {
             key, revision, due_ms, ..
@@ -145,21 +175,28 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = touched.live(revision.saturating_sub(1)) else {
             return Ok(Reply::Changed);
         };
-        let (mut replace, mut moved_from_ms) = (rearm.replace.clone(), None);
+
+        let mut replace = rearm.replace.clone();
+        let mut moved_from_ms = None;
         if let Some(seen) = replace.seen {
             if seen != Seen::of(state) {
                 return Ok(Reply::Changed);
             }
+
+            // The old due time either becomes a run, or is moved. Taking it keeps `self.replace` from cancelling it.
             match state.next_due_ms.take() {
                 Some(old_ms) if rearm.keeps_due => hold(state, old_ms, replace.stamp.at_ms, tally),
                 old_ms => moved_from_ms = old_ms.filter(|old_ms| *old_ms != due_ms),
             }
+
             // The lines above changed the state, so the precondition `seen` may no longer match it. Refresh `seen`, or
             // `self.replace` would reject the operation after part of it was applied.
-            (replace.seen, replace.passed) = (Some(Seen::of(state)), None);
+            replace.seen = Some(Seen::of(state));
+            replace.passed = None;
         }
+
         let reply = self.replace(&replace, rearm.delay_ms)?;
-        if let Some(state) = self.changed(key, reply) {
+        if let Some(state) = self.state_if_done(key, reply) {
             let since_ms = rearm.since_ms;
             state.lifecycle.set_series(Some(Restarts { since_ms, due_ms }));
             if let Some(old_ms) = moved_from_ms {

@@ -37,16 +37,19 @@ impl<V: View> Batch<'_, V> {
         if !self.is_recording()? {
             return Ok(());
         }
-        let first = self.touched.get(&key).map_or(0, |touched| touched.outcomes_seen);
-        for index in first.. {
+
+        let first_new = self.touched.get(&key).map_or(0, |touched| touched.outcomes_seen);
+        for index in first_new.. {
             let Some(state) = self.state_mut(key) else { break };
             let Some(outcome) = state.outcomes.get(index).copied() else {
                 break;
             };
+
             state.count_streak(index);
             self.list_run(key, &outcome)?;
             self.raise_alerts(key, &outcome)?;
         }
+
         if let Some(state) = self.state_mut(key) {
             state.index_retries();
         }

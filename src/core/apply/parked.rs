@@ -13,6 +13,7 @@ use xcron_types::id::TaskKey;
 const AFTER_WRITE_MS: u64 = 1_000;
 
 impl<V: View> Batch<'_, V> {
+    /// Makes a parked run's next attempt due at `at_ms`, before its backoff ends.
     pub(super) fn wake(&mut self, run: &ParkedRun, at_ms: u64) -> Result<Reply, V::Error> {
         // A restored group may have ended the run before it began to maintain the index.
         let [key, _] = index_keys(run);

@@ -14,59 +14,80 @@ impl<V: View> Batch<'_, V> {
     pub(crate) fn touch_beyond(&mut self, touch: &Touch, from_ms: u64, count: u64) -> Result<Reply, V::Error> {
         let reply = self.touch_due(touch)?;
         let (touched, tally) = self.touch(touch.key)?;
-        if let Some(state) = touched.after.as_mut().filter(|_| reply == Reply::Done) {
+        if reply == Reply::Done
+            && let Some(state) = &mut touched.after
+        {
             skip(state, from_ms, count, Reason::Asked, touch.stamp.at_ms, tally);
         }
         Ok(reply)
     }
 
+    /// Replaces a task's definition by one with another schedule, and keeps or cancels its runs as the leader decided.
     pub(crate) fn change_schedule(
         &mut self,
         replace: &Replace<'_>,
         change: &ScheduleChange,
     ) -> Result<Reply, V::Error> {
-        let (at_ms, revision) = (replace.stamp.at_ms, replace.revision);
+        let at_ms = replace.stamp.at_ms;
+        let revision = replace.revision;
+
         let (touched, tally) = self.touch(replace.key)?;
-        let found = touched.live(revision.saturating_sub(1));
-        let Some(state) = found.filter(|state| replace.seen == Some(Seen::of(state))) else {
+        let Some(state) = touched.live(revision.saturating_sub(1)) else {
             return Ok(Reply::Changed);
         };
-        if !pass(state, replace.passed, at_ms, tally) {
+        if replace.seen != Some(Seen::of(state)) || !pass(state, replace.passed, at_ms, tally) {
             return Ok(Reply::Changed);
         }
-        let (mut shared_due, when) = (None, (at_ms, Reason::Updated));
+
+        // Settle the old schedule's next due time.
+        let by_edit = (at_ms, Reason::Updated);
+        let mut shared_due = None;
         match (change.next, state.next_due_ms.take()) {
             (NextDue::Shared { following_ms }, next_ms) => {
-                (state.next_due_ms, shared_due) = (next_ms, Some(SharedDue { revision, following_ms }));
+                state.next_due_ms = next_ms;
+                shared_due = Some(SharedDue { revision, following_ms });
             }
             (NextDue::Cancelled, Some(next_ms)) => {
                 state.dues_past += 1;
-                cancel(state, |_| true, Some(FireKey::scheduled(next_ms)), when, tally);
+                cancel(state, |_| true, Some(FireKey::scheduled(next_ms)), by_edit, tally);
             }
             (NextDue::Opened { missed_from_ms, missed }, Some(next_ms)) => {
-                let replaced_ms = Some(state.moved_from_ms).filter(|from_ms| *from_ms > next_ms);
-                state.tracking.edit(|tracked| tracked.spent_ms.extend(replaced_ms));
+                // A run that was brought forward uses up its original due time.
+                let original_ms = state.moved_from_ms;
+                if original_ms > next_ms {
+                    state.tracking.edit(|tracked| tracked.spent_ms.push(original_ms));
+                }
                 hold(state, next_ms, at_ms, tally);
                 skip(state, missed_from_ms, missed, Reason::Misfire, at_ms, tally);
             }
             (NextDue::Forgotten, _) | (_, None) => {}
         }
-        let first = state.outcomes.len();
-        cancel(state, |live| !change.cancelled.contains(&live.fire), None, when, tally);
-        for place in first..state.outcomes.len() {
-            keep_failed(state, state.outcomes[place]);
+
+        // Each cancelled run becomes an open failure, so that its work is not lost silently.
+        let first_cancelled = state.outcomes.len();
+        cancel(
+            state,
+            |live| !change.cancelled.contains(&live.fire),
+            None,
+            by_edit,
+            tally,
+        );
+        for index in first_cancelled..state.outcomes.len() {
+            keep_failed(state, state.outcomes[index]);
         }
+
         if change.resets_runs {
             state.begun = 0;
         }
         state.tracking.edit(|tracked| tracked.shared_due = shared_due);
+
         // The lines above changed the state, so the precondition `seen` may no longer match it. Refresh `seen`, or
         // `self.replace` would reject the operation after part of it was applied.
-        let rest = Replace {
+        let refreshed = Replace {
             seen: Some(Seen::of(state)),
             passed: None,
             ..replace.clone()
         };
-        self.replace(&rest, change.delay_ms)
+        self.replace(&refreshed, change.delay_ms)
     }
 }

@@ -27,7 +27,7 @@ const SPENT_MS: u64 = 62 * 24 * 60 * 60 * 1_000;
 
 /// A snapshot of a task before an operation, for comparison afterwards. Taking one allocates nothing for an ordinary
 /// task.
-pub(crate) struct Before {
+pub(crate) struct TaskSnapshot {
     pub(super) key: TaskKey,
     /// The parked runs, which are kept out of the state during the operation.
     pub(super) parked: Vec<ParkedRun>,
@@ -65,6 +65,7 @@ impl<V: View> Batch<'_, V> {
         Ok((key, row.unwrap_or_default()))
     }
 
+    /// Applies `op`. Replies `Changed` if its task is no longer in the state for which the leader decided.
     pub(crate) fn tracking(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
             // `keep_parked` parks the run.
@@ -81,6 +82,7 @@ impl<V: View> Batch<'_, V> {
                 ref output,
             } => return self.save_output(key, fire, at_ms, output),
             TrackingOp::Freeze(wanted) => {
+                // The stored stage only advances, so that a delayed request cannot undo a newer one.
                 let row = Freeze::key([], self.view.home());
                 let newest = self.row(&row)?.map_or(wanted, |known| wanted.max(known));
                 self.put_row(row, &newest)?;
@@ -116,11 +118,12 @@ impl<V: View> Batch<'_, V> {
                 restarts_since_ms,
             } => {
                 let (touched, _) = self.touch(key)?;
-                let fits = |state: &&mut TaskState| state.life == Life::Pending && state.next_due_ms == expected_ms;
-                let Some(state) = touched.after.as_mut().filter(fits) else {
+                let is_unchanged =
+                    |state: &&mut TaskState| state.life == Life::Pending && state.next_due_ms == expected_ms;
+                let Some(state) = touched.after.as_mut().filter(is_unchanged) else {
                     return Ok(Reply::Changed);
                 };
-                position(state, due_ms, restarts_since_ms);
+                set_position(state, due_ms, restarts_since_ms);
                 touched.is_cancelled |= state.claimed().is_none();
             }
             TrackingOp::Postpone {
@@ -128,13 +131,18 @@ impl<V: View> Batch<'_, V> {
                 from_ms,
                 count,
             } => return self.touch_beyond(touch, from_ms, count),
-            TrackingOp::Reindex { key, revision } => {
-                let Some(state) = self.touch(key)?.0.live(revision).filter(|state| !state.is_recurring()) else {
-                    return Ok(Reply::Changed);
-                };
-                state.extract.labels.push(secondary_index::periodic());
-            }
+            TrackingOp::Reindex { key, revision } => return self.index_as_recurring(key, revision),
         }
+        Ok(Reply::Done)
+    }
+
+    fn index_as_recurring(&mut self, key: TaskKey, revision: u32) -> Result<Reply, V::Error> {
+        let (touched, _) = self.touch(key)?;
+        let Some(state) = touched.live(revision).filter(|state| !state.is_recurring()) else {
+            return Ok(Reply::Changed);
+        };
+
+        state.extract.labels.push(secondary_index::periodic());
         Ok(Reply::Done)
     }
 
@@ -151,7 +159,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Takes a snapshot of the task that `op` is about to change. `None` if `op` needs no tracking, or the group has
     /// not started tracking.
-    pub(crate) fn before(&mut self, op: &Op<'_>) -> Result<Option<Before>, V::Error> {
+    pub(crate) fn before(&mut self, op: &Op<'_>) -> Result<Option<TaskSnapshot>, V::Error> {
         let key = match (op, op.bare()) {
             (Op::Pause(pause), _) => Some(pause.key),
             (_, Op::Touch(touch)) => Some(touch.key),
@@ -163,8 +171,9 @@ impl<V: View> Batch<'_, V> {
         if !self.is_tracking()? {
             return Ok(None);
         }
+
         self.upgrade_ledger(key)?;
-        Ok(self.touch(key)?.0.after.as_mut().map(|state| Before {
+        Ok(self.touch(key)?.0.after.as_mut().map(|state| TaskSnapshot {
             key,
             parked: state.tracking.take_parked(),
             revision: state.revision,
@@ -187,18 +196,20 @@ impl<V: View> Batch<'_, V> {
 
     /// Clears the tracking state of a deleted task. If `op` is the delete itself, first saves in the tombstone what an
     /// undelete needs.
-    fn clear_tracking(&mut self, op: &Op<'_>, before: &Before) -> Result<(), V::Error> {
+    fn clear_tracking(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
         let is_needed = before.life != Life::Deleted
             && self
                 .state_mut(before.key)
                 .is_some_and(|state| !was_plain_timer(state, before));
+
         // Save the state for an undelete only if every replica can read it. `keeps_ledgers` proves that, because the
         // saved state and the upgraded ledger format came with the same release.
-        let is_kept = is_needed && self.keeps_ledgers()?;
+        let saves_state = is_needed && self.keeps_ledgers()?;
+
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
         };
-        if is_kept {
+        if saves_state {
             track_jobs(state, op, before);
             let failed = before
                 .failed
@@ -212,28 +223,32 @@ impl<V: View> Batch<'_, V> {
                 series: before.series,
             })));
         }
+
         state.tracking = Tracking::default();
         Ok(())
     }
 
-    pub(crate) fn track(&mut self, op: &Op<'_>, before: &Before) -> Result<(), V::Error> {
+    /// Updates the task's tracking state and its ledger after `op`, by comparing the task with the snapshot `before`.
+    pub(crate) fn track(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
         if before.has_retired_ledger {
             self.follow_retired(before.key, op, before.outcomes)?;
         }
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
         };
+
         let has_ledger = state.ledger.is_some();
         if state.life == Life::Deleted {
             self.clear_tracking(op, before)?;
-            return if has_ledger {
-                self.advance_ledger(before.key, op, before.outcomes)
-            } else {
-                Ok(())
-            };
+            if has_ledger {
+                self.advance_ledger(before.key, op, before.outcomes)?;
+            }
+            return Ok(());
         }
+
         track_schedule(state, op.bare(), before);
         track_jobs(state, op, before);
+
         // A run that was cancelled while its request was in flight can still succeed, which resolves its failure.
         if let Op::Attempted(settle, _) = op
             && settle.result == AttemptResult::Delivered
@@ -243,13 +258,16 @@ impl<V: View> Batch<'_, V> {
                 self.late_success(before.key, run, (settle.at_ms, settle.reason), settle.expire_ms)?;
             }
         }
+
+        // A ledger keeps the failures of its periods itself.
         if has_ledger {
             return self.advance_ledger(before.key, op.bare(), before.outcomes);
         }
         self.track_failures(before.key, &before.failed, before.outcomes)?;
-        if let Some(state) = self
-            .state_mut(before.key)
-            .filter(|state| !state.tracking.redriven.is_empty())
+
+        // Forget the redrives that have ended.
+        if let Some(state) = self.state_mut(before.key)
+            && !state.tracking.redriven.is_empty()
         {
             let live: Vec<_> = state.live.iter().map(|live| state.run(live.fire)).collect();
             state
@@ -262,7 +280,7 @@ impl<V: View> Batch<'_, V> {
 
 /// Whether an undelete could restore the task from just the last outcome in its tombstone (the deleted task's state).
 /// True for nearly all deletes, which therefore store no extra state.
-fn was_plain_timer(tombstone: &TaskState, before: &Before) -> bool {
+fn was_plain_timer(tombstone: &TaskState, before: &TaskSnapshot) -> bool {
     !tombstone.is_recurring()
         && tombstone.answered.len() <= 1
         && tombstone.outcomes.len() <= before.outcomes + 1
@@ -287,7 +305,7 @@ pub(crate) fn execution_of(state: &TaskState, job: &LongJob) -> Execution {
     }
 }
 
-fn position(state: &mut TaskState, due_ms: u64, restarts_since_ms: Option<u64>) {
+fn set_position(state: &mut TaskState, due_ms: u64, restarts_since_ms: Option<u64>) {
     let old_ms = state.next_due_ms.replace(due_ms);
     state
         .tracking
@@ -298,89 +316,101 @@ fn position(state: &mut TaskState, due_ms: u64, restarts_since_ms: Option<u64>) 
         .set_series(restarts_since_ms.map(|since_ms| Restarts { since_ms, due_ms }));
 }
 
+/// Stops counting a worker as active once its next report is overdue at `at_ms`.
 fn release(execution: &mut Execution, at_ms: u64, not_before_ms: u64) {
-    let (until_ms, after) = match &mut execution.status {
+    let (until_ms, next_status) = match &mut execution.status {
         ExecutionStatus::Resumed { until_ms } => (until_ms, ExecutionStatus::Silent),
         ExecutionStatus::Stopping { until_ms, .. } => (until_ms, ExecutionStatus::Ended),
         _ => return,
     };
+
     *until_ms = not_before_ms.max(*until_ms);
     if *until_ms <= at_ms {
-        execution.status = after;
+        execution.status = next_status;
     }
 }
 
-fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &Before) {
-    let (is_edited, has_advanced) = (
-        state.revision != before.revision,
-        state.next_due_ms != before.next_due_ms,
-    );
-    if is_edited {
-        let goes_on = state.carried > 0;
-        state.tracking.edit(|tracked| {
-            tracked.id_revision = goes_on.then(|| tracked.id_revision(before.revision));
-            // If a pause skipped a run that a client had moved to an earlier time, record the run's original due time
-            // in `spent_ms` too, so that the task does not run then.
-            let has_passed = match op {
-                Op::Replace(replace) | Op::ReplaceDelayed(replace, _) | Op::ChangeSchedule(replace, _) => {
-                    replace.passed.is_some()
-                }
-                _ => false,
-            };
-            tracked
-                .spent_ms
-                .extend(Some(before.moved_from_ms).filter(|from_ms| has_passed && Some(*from_ms) > before.next_due_ms));
-            tracked.notes = if let Op::ChangeSchedule(_, change) = op {
-                change.notes.clone()
-            } else {
-                Vec::new()
-            };
-        });
-    } else if has_advanced && state.is_recurring() {
-        let is_early = before.next_due_ms.is_some_and(|due_ms| due_ms < before.moved_from_ms)
-            && state.next_due_ms.is_none_or(|due_ms| due_ms > before.moved_from_ms);
-        // Rescheduling a run a second time can overwrite `moved_from_ms`, so remember the due time that the run
-        // originally replaced.
-        let displaced = Some(before.moved_from_ms)
-            .filter(|from_ms| (1..state.moved_from_ms).contains(from_ms) && Some(*from_ms) != state.next_due_ms);
-        let has_fired = state
-            .attempts
-            .last()
-            .map(|attempt| attempt.fire)
-            .into_iter()
-            .chain(state.jobs.running().iter().map(|job| job.fire))
-            .any(|fire| Some(fire) == before.next_due_ms.map(FireKey::scheduled));
-        if is_early && has_fired && state.next_due_ms.is_some() && state.pause.is_none() {
-            // A calendar change may have added due times before the one that this early run replaced. Marking the
-            // task's calendar version as outdated makes the leader look for them.
-            state.calendar_ms = state.calendar_ms.saturating_sub(1);
+fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
+    if state.revision != before.revision {
+        track_edit(state, op, before);
+    } else if state.next_due_ms != before.next_due_ms && state.is_recurring() {
+        track_spent_dues(state, op, before);
+    }
+}
+
+/// Records how an edit affects the ids of the task's runs and its used-up due times, and keeps the edit's notes.
+fn track_edit(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
+    let keeps_run_ids = state.carried > 0;
+    let was_moved_earlier = Some(before.moved_from_ms) > before.next_due_ms;
+    let was_skipped_by_pause = match op {
+        Op::Replace(replace) | Op::ReplaceDelayed(replace, _) | Op::ChangeSchedule(replace, _) => {
+            replace.passed.is_some()
         }
-        let skipped = if let Op::SkipNext(skip) = op {
-            Some(skip.expected_ms)
-        } else {
-            None
+        _ => false,
+    };
+
+    state.tracking.edit(|tracked| {
+        tracked.id_revision = keeps_run_ids.then(|| tracked.id_revision(before.revision));
+
+        // The skipped run has used up its original due time, so the task must not run then either.
+        if was_moved_earlier && was_skipped_by_pause {
+            tracked.spent_ms.push(before.moved_from_ms);
+        }
+
+        tracked.notes = match op {
+            Op::ChangeSchedule(_, change) => change.notes.clone(),
+            _ => Vec::new(),
         };
-        let now_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
-        state.tracking.edit(|tracked| {
-            tracked.shared_due = None;
-            tracked
-                .spent_ms
-                .retain(|due_ms| due_ms.saturating_add(SPENT_MS) > now_ms);
-            tracked.spent_ms.extend(
-                skipped
-                    .into_iter()
-                    .chain(displaced)
-                    .chain(is_early.then_some(before.moved_from_ms)),
-            );
-            tracked.spent_ms.sort_unstable();
-            tracked
-                .spent_ms
-                .drain(..tracked.spent_ms.len().saturating_sub(SPENT_DUES_MAX));
-        });
-    }
+    });
 }
 
-fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &Before) {
+/// After the next due time has changed, records the due times that were skipped or run early, so that no later change of
+/// the schedule runs them again.
+fn track_spent_dues(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
+    let original_ms = before.moved_from_ms;
+    let was_moved_earlier = before.next_due_ms.is_some_and(|due_ms| due_ms < original_ms);
+    let has_ended_early = was_moved_earlier && state.next_due_ms.is_none_or(|due_ms| due_ms > original_ms);
+
+    // Moving a run a second time overwrites `moved_from_ms`, so the due time that it first replaced must be kept here.
+    let is_moved_again = (1..state.moved_from_ms).contains(&original_ms) && state.next_due_ms != Some(original_ms);
+
+    // A calendar change may have added due times before the one that an early run replaced. Marking the task's calendar
+    // version as outdated makes the leader look for them.
+    let has_run_early = has_ended_early && before.next_due_ms.is_some_and(|due_ms| was_just_sent(state, due_ms));
+    if has_run_early && state.next_due_ms.is_some() && state.pause.is_none() {
+        state.calendar_ms = state.calendar_ms.saturating_sub(1);
+    }
+
+    let now_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
+    state.tracking.edit(|tracked| {
+        tracked.shared_due = None;
+
+        let spent = &mut tracked.spent_ms;
+        spent.retain(|due_ms| due_ms.saturating_add(SPENT_MS) > now_ms);
+        if let Op::SkipNext(skip) = op {
+            spent.push(skip.expected_ms);
+        }
+        if is_moved_again {
+            spent.push(original_ms);
+        }
+        if has_ended_early {
+            spent.push(original_ms);
+        }
+
+        spent.sort_unstable();
+        let excess = spent.len().saturating_sub(SPENT_DUES_MAX);
+        spent.drain(..excess);
+    });
+}
+
+/// Whether the scheduled run at `due_ms` has made the task's latest attempt, or is running as a job.
+fn was_just_sent(state: &TaskState, due_ms: u64) -> bool {
+    let fire = FireKey::scheduled(due_ms);
+    state.attempts.last().is_some_and(|attempt| attempt.fire == fire) || state.jobs.get(fire).is_some()
+}
+
+/// Updates the executions (the records of workers' work) for the jobs that `op` has ended or started.
+fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
     let at_ms = if let Op::Job(op) = op
         && let JobOp::TimeOut { at_ms, .. } = **op
     {
@@ -389,50 +419,61 @@ fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &Before) {
         state.outcomes.last().map_or(0, |outcome| outcome.at_ms)
     };
     for job in &before.jobs {
-        let ended = state.jobs.ended().iter().rfind(|ended| ended.fire == job.fire).copied();
-        let Some(ended) = ended.filter(|_| state.jobs.get(job.fire).is_none()) else {
-            continue;
-        };
-        let status = match ended.reason {
-            Reason::HeartbeatLost => ExecutionStatus::Silent,
-            Reason::JobTimeout | Reason::Cancelled | Reason::Updated | Reason::Gone | Reason::Deleted => {
-                job.stopping(at_ms)
-            }
-            _ => ExecutionStatus::Ended,
-        };
-        state.tracking.edit(|tracked| {
-            let is_winner = |known: &mut Execution| known.fire == job.fire && known.status == ExecutionStatus::Running;
-            let claim = tracked
-                .executions
-                .extract_if(.., is_winner)
-                .next()
-                .and_then(|winner| winner.claim);
-            if claim.is_some() || status != ExecutionStatus::Ended {
-                tracked.add(Execution {
-                    attempt: ended.attempt,
-                    claim,
-                    is_in_doubt: status == ExecutionStatus::Silent,
-                    status,
-                    ..*job
-                });
-            }
-        });
+        if state.jobs.get(job.fire).is_none() {
+            track_ended_job(state, job, at_ms);
+        }
     }
+
+    // A new job supersedes only the workers of other runs. A rerun may go to the same worker as before, so among the
+    // workers of one run, the one that wins the claim continues.
     let is_exclusive = state.extract.has_exclusive_jobs;
-    let is_new = |job: &&LongJob| is_exclusive && before.jobs.iter().all(|old| old.fire != job.fire);
-    if let Some(job) = state.jobs.running().iter().find(is_new) {
-        let (run, at_ms) = (state.run(job.fire), job.accepted_ms);
-        // The new job supersedes only the workers of other runs. A rerun may go to the same worker as before, so among
-        // the workers of one run, the one that wins the claim continues.
+    let is_new = |job: &&LongJob| before.jobs.iter().all(|old| old.fire != job.fire);
+    if is_exclusive && let Some(job) = state.jobs.running().iter().find(is_new) {
+        let run = state.run(job.fire);
         state.tracking.edit_executions(|execution| {
             if execution.run != run {
-                execution.supersede(at_ms);
+                execution.supersede(job.accepted_ms);
             }
         });
     }
-    let holds_all =
-        (state.pause.is_some() && !state.live.is_empty()) || (is_exclusive && state.at_work().next().is_some());
+
+    let is_held_by_pause = state.pause.is_some() && !state.live.is_empty();
+    let holds_all = is_held_by_pause || (is_exclusive && state.at_work().next().is_some());
     if holds_all != state.tracking.holds_all {
         state.tracking.edit(|tracked| tracked.holds_all = holds_all);
     }
+}
+
+/// Records the state of the worker whose job has just ended. The worker may not know of that end, and may go on working.
+fn track_ended_job(state: &mut TaskState, job: &Execution, at_ms: u64) {
+    let Some(&ended) = state.jobs.ended().iter().rfind(|ended| ended.fire == job.fire) else {
+        return;
+    };
+    let status = match ended.reason {
+        Reason::HeartbeatLost => ExecutionStatus::Silent,
+        Reason::JobTimeout | Reason::Cancelled | Reason::Updated | Reason::Gone | Reason::Deleted => {
+            job.stopping(at_ms)
+        }
+        _ => ExecutionStatus::Ended,
+    };
+
+    state.tracking.edit(|tracked| {
+        // The new record replaces that of the worker which had claimed the job.
+        let claim_holder = tracked
+            .executions
+            .iter()
+            .position(|known| known.fire == job.fire && known.status == ExecutionStatus::Running);
+        let claim = claim_holder.and_then(|index| tracked.executions.remove(index).claim);
+
+        // An unclaimed job that its worker has finished needs no record.
+        if claim.is_some() || status != ExecutionStatus::Ended {
+            tracked.add(Execution {
+                attempt: ended.attempt,
+                claim,
+                is_in_doubt: status == ExecutionStatus::Silent,
+                status,
+                ..*job
+            });
+        }
+    });
 }

@@ -16,46 +16,58 @@ impl<V: View> Batch<'_, V> {
             return Ok(None);
         };
         let state = self.touch(delete.key)?.0.after.clone();
-        Ok(self
-            .definition(delete.key)?
-            .zip(state)
-            .map(|(task, state)| TaskView { task, state }))
+        let task = self.definition(delete.key)?;
+        Ok(task.zip(state).map(|(task, state)| TaskView { task, state }))
     }
 
+    /// Brings a deleted task back where the leader has decided, unless its id was written again since that decision.
     pub(super) fn undelete(&mut self, op: &Undelete<'_>) -> Result<Reply, V::Error> {
-        let (extract, plan) = (extract_as(&op.task, self.is_tracking()?), &op.continuation);
+        let extract = extract_as(&op.task, self.is_tracking()?);
         let has_period = extract.labels.contains(&WITH_PERIOD);
+
         self.upgrade_ledger(op.key)?;
         let (touched, tally) = self.touch(op.key)?;
         if !op.checked.holds_for(touched.after.as_ref()) {
             return Ok(Reply::Changed);
         }
+
+        // If the tombstone has expired, the task starts from an empty state.
         let state = touched
             .after
             .get_or_insert_with(|| TaskState::new(TaskState::NO_DUE, op.target));
         reopen(state, op.checked.revision);
-        (state.target, state.extract, state.delay_ms) = (op.target, extract, op.delay_ms);
-        (state.next_due_ms, state.dues_past, state.begun) = (plan.next_due_ms, plan.dues_past, plan.begun);
-        (state.is_touched, state.moved_from_ms) = (plan.moved_from_ms.is_some(), plan.moved_from_ms.unwrap_or(0));
+        state.target = op.target;
+        state.extract = extract;
+        state.delay_ms = op.delay_ms;
+
+        let plan = &op.continuation;
+        state.next_due_ms = plan.next_due_ms;
+        state.dues_past = plan.dues_past;
+        state.begun = plan.begun;
+        state.is_touched = plan.moved_from_ms.is_some();
+        state.moved_from_ms = plan.moved_from_ms.unwrap_or(0);
         state.pause.clone_from(&plan.pause);
         state.templated.note_success(plan.last_success_ms);
         answered(state, op.stamp);
-        let (first, mut failures) = (state.outcomes.len(), state.failed.clone());
+
+        // Record the runs that are in doubt, or that were missed while the task was deleted.
+        let first_new = state.outcomes.len();
+        let mut failures = state.failed.clone();
         for outcome in &plan.outcomes {
             conclude(state, *outcome, tally);
         }
-        failures.extend(
-            state.outcomes[first..]
-                .iter()
-                .filter(|new| new.verdict == Verdict::Failed),
-        );
+        let added = &state.outcomes[first_new..];
+        failures.extend(added.iter().filter(|outcome| outcome.verdict == Verdict::Failed));
         if !has_period {
             finish_if_done(state, op.expire_ms);
         }
-        (touched.task, touched.outcomes_seen) = (TaskChange::Put(op.task.to_vec()), first);
+
+        touched.task = TaskChange::Put(op.task.to_vec());
+        touched.outcomes_seen = first_new;
         tally.created += 1;
         self.defined = has_period.then_some(op.key);
-        self.track_failures(op.key, &failures, first).map(|()| Reply::Done)
+        self.track_failures(op.key, &failures, first_new)?;
+        Ok(Reply::Done)
     }
 }
 
@@ -63,17 +75,25 @@ impl<V: View> Batch<'_, V> {
 /// cleared.
 fn reopen(state: &mut TaskState, deleted_revision: u32) {
     let cleared = cleared_state(state);
+
     while state.outcomes.pop_if(|last| is_cancelled_by_delete(last)).is_some() {}
     let scheduled = cleared.runs.iter().filter(|run| run.fire.trigger == Trigger::Schedule);
     state.counts.cancelled = state.counts.cancelled.saturating_sub(scheduled.count() as u64);
-    (state.life, state.expire_ms) = (Life::Pending, None);
-    (state.failed, state.tracking) = (cleared.failed, cleared.tracking);
+
+    state.life = Life::Pending;
+    state.expire_ms = None;
+    state.failed = cleared.failed;
+    state.tracking = cleared.tracking;
     state.lifecycle.set_series(cleared.series);
     state.lifecycle.set_cleared(None);
+
     // The new revision counts as an edit that keeps the schedule, so runs keep their ids and late reports still count.
-    (state.revision, state.carried) = (deleted_revision.saturating_add(1), state.carried.saturating_add(1));
+    state.revision = deleted_revision.saturating_add(1);
+    state.carried = state.carried.saturating_add(1);
     state.tracking.edit(|tracked| {
         tracked.id_revision = Some(tracked.id_revision(deleted_revision));
-        (tracked.notes, tracked.redriven, tracked.shared_due) = (Vec::new(), Vec::new(), None);
+        tracked.notes.clear();
+        tracked.redriven.clear();
+        tracked.shared_due = None;
     });
 }

@@ -95,15 +95,18 @@ impl LogObject {
             what: WHAT,
             reason: "its checksum is wrong".to_owned(),
         };
-        let checked = bytes
-            .split_first_chunk()
-            .filter(|(checksum, rest): &(&ChainLink, _)| Sha256::digest(rest)[..] == checksum[..]);
-        let (&checksum, rest) = checked.ok_or_else(damaged)?;
-        let (&previous, packed) = rest.split_first_chunk().ok_or_else(damaged)?;
+
+        let (&checksum, rest): (&ChainLink, _) = bytes.split_first_chunk().ok_or_else(damaged)?;
+        if Sha256::digest(rest)[..] != checksum[..] {
+            return Err(damaged());
+        }
+
+        let (&previous, compressed) = rest.split_first_chunk().ok_or_else(damaged)?;
+        let encoded = file::decompress(compressed).map_err(|_| damaged())?;
         Ok(Self {
             checksum,
             previous,
-            read: LogRead::decode(&file::decompress(packed).map_err(|_| damaged())?)?,
+            read: LogRead::decode(&encoded)?,
         })
     }
 }

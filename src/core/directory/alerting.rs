@@ -34,61 +34,90 @@ pub enum Conflict {
 /// The size that one table of the directory (its channels, alert rules or calendars) would have after an entry is
 /// written.
 struct Usage {
-    what: &'static str,
+    table_name: &'static str,
     /// Whether the entry is new. `has_grown` is also true for an existing entry that gets larger.
     is_new: bool,
     has_grown: bool,
-    /// The number of entries in the entry's namespace, then in all namespaces. `bytes` has the same layout.
-    count: [usize; 2],
-    bytes: [usize; 2],
+    namespace: TableSize,
+    cluster: TableSize,
+}
+
+#[derive(Clone, Copy)]
+struct TableSize {
+    entries: usize,
+    bytes: usize,
+}
+
+impl TableSize {
+    fn add_entry(&mut self, bytes: usize) {
+        self.entries += 1;
+        self.bytes += bytes;
+    }
 }
 
 impl Usage {
     /// Computes the table's size after writing `value` under `key`. Each entry counts as its stored bytes plus its
     /// `surcharge`.
     fn after<R: Resource>(
-        all: &Directory,
-        what: &'static str,
+        directory: &Directory,
+        table_name: &'static str,
         key: &str,
         value: &R,
         surcharge: fn(&R) -> usize,
     ) -> Self {
-        let table = R::table(all);
+        let table = R::table(directory);
         let size = |key: &str, value: &R| {
             key.len() + surcharge(value) + postcard::to_stdvec(value).map_or(0, |bytes| bytes.len())
         };
-        let new = size(key, value);
-        let mut usage = Self {
-            what,
-            is_new: !table.contains_key(key),
-            has_grown: table.get(key).is_none_or(|old| size(key, old) < new),
-            count: [1; 2],
-            bytes: [new; 2],
-        };
-        for (other, value) in table.iter().filter(|(other, _)| *other != key) {
-            let (is_own, bytes) = (usize::from(parts_of(other).0 == parts_of(key).0), size(other, value));
-            usage.count = [usage.count[0] + is_own, usage.count[1] + 1];
-            usage.bytes = [usage.bytes[0] + is_own * bytes, usage.bytes[1] + bytes];
+        let bytes = size(key, value);
+
+        let mut namespace = TableSize { entries: 1, bytes };
+        let mut cluster = namespace;
+        for (other_key, other) in table {
+            if other_key == key {
+                continue;
+            }
+
+            let other_bytes = size(other_key, other);
+            cluster.add_entry(other_bytes);
+            if parts_of(other_key).0 == parts_of(key).0 {
+                namespace.add_entry(other_bytes);
+            }
         }
-        usage
+
+        Self {
+            table_name,
+            is_new: !table.contains_key(key),
+            has_grown: table.get(key).is_none_or(|old| size(key, old) < bytes),
+            namespace,
+            cluster,
+        }
     }
 
     fn check_limits(&self) -> Result<(), Conflict> {
-        if self.count[0] > ALERTING_ENTRIES_PER_NAMESPACE_MAX {
-            Err(Conflict::Count(ALERTING_ENTRIES_PER_NAMESPACE_MAX, self.what))
-        } else if self.has_grown && self.bytes[0] > ALERTING_BYTES_PER_NAMESPACE_MAX {
-            Err(Conflict::Bytes(self.what, ALERTING_BYTES_PER_NAMESPACE_MAX))
-        } else if self.count[1] > ALERTING_ENTRIES_MAX || (self.has_grown && self.bytes[1] > ALERTING_BYTES_MAX) {
-            Err(Conflict::Full(self.what))
+        if self.namespace.entries > ALERTING_ENTRIES_PER_NAMESPACE_MAX {
+            Err(Conflict::Count(ALERTING_ENTRIES_PER_NAMESPACE_MAX, self.table_name))
+        } else if self.has_grown && self.namespace.bytes > ALERTING_BYTES_PER_NAMESPACE_MAX {
+            Err(Conflict::Bytes(self.table_name, ALERTING_BYTES_PER_NAMESPACE_MAX))
+        } else if self.cluster.entries > ALERTING_ENTRIES_MAX
+            || (self.has_grown && self.cluster.bytes > ALERTING_BYTES_MAX)
+        {
+            Err(Conflict::Full(self.table_name))
         } else {
             Ok(())
         }
     }
 
     fn is_within_share(&self) -> bool {
-        let [own, all] = self.bytes.map(|bytes| bytes / SHARE_UNIT_BYTES);
-        (!self.is_new || has_room(self.count[0] - 1, self.count[1] - 1, ALERTING_ENTRIES_MAX))
-            && (!self.has_grown || has_room(own, all, ALERTING_BYTES_MAX / SHARE_UNIT_BYTES))
+        let namespace_entries = self.namespace.entries - 1;
+        let cluster_entries = self.cluster.entries - 1;
+        if self.is_new && !has_room(namespace_entries, cluster_entries, ALERTING_ENTRIES_MAX) {
+            return false;
+        }
+
+        let namespace_units = self.namespace.bytes / SHARE_UNIT_BYTES;
+        let cluster_units = self.cluster.bytes / SHARE_UNIT_BYTES;
+        !self.has_grown || has_room(namespace_units, cluster_units, ALERTING_BYTES_MAX / SHARE_UNIT_BYTES)
     }
 }
 
@@ -137,26 +166,32 @@ impl Directory {
                 }
             }
             Edit::PutRule(key, rule) => {
-                let is_unknown = |name: &&String| !self.channels.contains_key(&format!("{}/{name}", parts_of(key).0));
-                if let Some(name) = rule.channels.iter().find(is_unknown) {
-                    return Err(Conflict::UnknownChannel(name.clone()));
+                let (namespace, _) = parts_of(key);
+                for name in &rule.channels {
+                    if !self.channels.contains_key(&format!("{namespace}/{name}")) {
+                        return Err(Conflict::UnknownChannel(name.clone()));
+                    }
                 }
             }
             Edit::PutCalendar(key, days, at_ms) => {
-                self.calendars
-                    .get(key)
-                    .map_or(Ok(()), |old| old.check_room(days, *at_ms))?;
+                if let Some(old) = self.calendars.get(key) {
+                    old.check_room(days, *at_ms)?;
+                }
             }
             _ => {}
         }
-        self.usage_after(edit).as_ref().map_or(Ok(()), Usage::check_limits)
+
+        match self.usage_after(edit) {
+            Some(usage) => usage.check_limits(),
+            None => Ok(()),
+        }
     }
 
     /// If the edit would take its namespace beyond its fair share of a table, returns the table's name, such as
     /// "channels".
     pub(super) fn beyond_share(&self, edit: &Edit) -> Option<&'static str> {
         let usage = self.usage_after(edit)?;
-        (!usage.is_within_share()).then_some(usage.what)
+        (!usage.is_within_share()).then_some(usage.table_name)
     }
 
     fn usage_after(&self, edit: &Edit) -> Option<Usage> {
@@ -179,7 +214,8 @@ impl Directory {
         let old = self.rules.get(key);
         let mut rule = rule.clone();
         if let Some(old) = old {
-            (rule.created_ms, rule.revision) = (old.created_ms, old.revision);
+            rule.created_ms = old.created_ms;
+            rule.revision = old.revision;
         }
         if old != Some(&rule) {
             rule.revision = self.revision + 1;

@@ -69,12 +69,19 @@ impl EditLog {
                 edits: VecDeque::new(),
             };
         }
+
+        // An outdated sender is accepted if the log has all edits since, and none of them has this subject.
         let subject = edit.subject();
-        let mut later = self.edits.iter().rev().take_while(|(on, _)| *on >= seen);
+        let mut later = self
+            .edits
+            .iter()
+            .rev()
+            .take_while(|(applied_to, _)| *applied_to >= seen);
         let is_untouched = (self.since..revision).contains(&seen) && later.all(|(_, other)| *other != subject);
         if seen != revision && !is_untouched {
             return false;
         }
+
         if self.edits.len() >= EDITS_KEPT
             && let Some((forgotten, _)) = self.edits.pop_front()
         {

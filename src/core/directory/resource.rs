@@ -80,10 +80,10 @@ impl ResourceKind {
             extract: |response| Ok(raw(&serde_json::from_str::<R::Definition>(response)?)),
             normalize: |given| Ok(raw(&R::read(json::parse(given.as_bytes())?, 0)?.show())),
             put: |key, given| Ok(R::read(json::parse(given.as_bytes())?, 0)?.put(key, 0)),
-            export: |all| {
-                R::table(all)
+            export: |directory| {
+                R::table(directory)
                     .iter()
-                    .map(|(key, one)| (key, raw(&one.reveal())))
+                    .map(|(key, resource)| (key, raw(&resource.reveal())))
                     .collect()
             },
         }
@@ -187,7 +187,7 @@ impl Resource for FlowLimits {
     fn show(&self) -> Self::Definition {
         Self::Definition {
             rate: self.pace.rate.map(|rate| rate.to_string()),
-            concurrency: self.pace.concurrency.map(|most| u64::from(most).into()),
+            concurrency: self.pace.concurrency.map(|limit| u64::from(limit).into()),
         }
     }
 

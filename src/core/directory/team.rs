@@ -34,42 +34,58 @@ impl Directory {
     /// within its fair share of the space.
     pub fn allows(&self, namespace: &str, edit: &Edit) -> Result<(), Denied> {
         let is_own = |token: &Token| token.namespace.as_deref() == Some(namespace);
+
         match edit.bare() {
             Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) if parts_of(key).0 != namespace => Err(Denied::NotOwn),
+            // Removing a limit or a pause needs no room.
             Edit::PaceFlow(_, pace) if *pace == Pace::default() => Ok(()),
             Edit::PauseFlow(_, None) => Ok(()),
             Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) => self.allows_flow(key),
-            Edit::AddToken(_, token) if is_own(token) => {
-                // Expired tokens do not count, because they are removed when space is needed.
-                let is_valid = |old: &&Token| old.expire_ms.is_none_or(|expire_ms| expire_ms > token.created_ms);
-                let valid = || self.tokens.values().filter(is_valid);
-                let own = valid().filter(|old| is_own(old)).count();
-                let has_room = has_room(own, valid().count(), TOKENS_MAX);
-                has_room.then_some(()).ok_or(Denied::Tokens(own))
-            }
+            Edit::AddToken(_, token) if is_own(token) => self.allows_token(token),
             Edit::RemoveToken(name) if self.tokens.get(name).is_some_and(is_own) => Ok(()),
-            _ if edit.namespace() == Some(namespace) => {
-                self.beyond_share(edit).map_or(Ok(()), |what| Err(Denied::Share(what)))
-            }
+            _ if edit.namespace() == Some(namespace) => match self.beyond_share(edit) {
+                Some(table) => Err(Denied::Share(table)),
+                None => Ok(()),
+            },
             _ => Err(Denied::NotOwn),
         }
     }
 
+    fn allows_token(&self, new: &Token) -> Result<(), Denied> {
+        // Expired tokens do not count, because they are removed when space is needed.
+        let valid = self
+            .tokens
+            .values()
+            .filter(|token| token.expire_ms.is_none_or(|expire_ms| expire_ms > new.created_ms));
+        let in_namespace = valid.clone().filter(|token| token.namespace == new.namespace).count();
+
+        if !has_room(in_namespace, valid.count(), TOKENS_MAX) {
+            return Err(Denied::Tokens(in_namespace));
+        }
+        Ok(())
+    }
+
+    /// Checks that the flow's namespace has room for limits on this flow. A flow that has limits already needs none.
     fn allows_flow(&self, key: &str) -> Result<(), Denied> {
         if self.flows.contains_key(key) {
             return Ok(());
         }
+
         let (namespace, name) = parts_of(key);
-        let own = self
-            .flows
-            .keys()
-            .map(|key| parts_of(key))
-            .filter(|(own, _)| *own == namespace);
-        let (count, bytes) = own.fold((0, 0), |(count, bytes), (_, name)| (count + 1, bytes + name.len()));
-        if !has_room(count, self.user_flows().count(), FLOWS_MAX) {
-            return Err(Denied::Flows(count));
+        let mut own_flows = 0;
+        let mut name_bytes = name.len();
+        for other in self.flows.keys() {
+            let (other_namespace, other_name) = parts_of(other);
+            if other_namespace == namespace {
+                own_flows += 1;
+                name_bytes += other_name.len();
+            }
         }
-        if bytes + name.len() > FLOW_NAMES_BYTES_MAX {
+
+        if !has_room(own_flows, self.user_flows().count(), FLOWS_MAX) {
+            return Err(Denied::Flows(own_flows));
+        }
+        if name_bytes > FLOW_NAMES_BYTES_MAX {
             return Err(Denied::FlowNames);
         }
         Ok(())

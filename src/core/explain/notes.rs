@@ -19,6 +19,7 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
         // All of the warnings concern the times at which runs are due, which a fixed delay leaves open.
         return notes;
     }
+
     for entry in schedule.entries() {
         match (entry, bounds.start_ms) {
             (Schedule::Cron { expression, .. }, start_ms) => {
@@ -40,22 +41,22 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
             _ => {}
         }
     }
+
     let zone = bounds.timezone.as_deref().or(schedule.timezone());
     if let Some(zone) = zone.filter(|zone| zone.starts_with("Etc/GMT+") && *zone != "Etc/GMT+0") {
         let note =
             language.t("{} is behind UTC: these names have the opposite sign. For a zone ahead of UTC, write {}.");
         notes.push(note.with(zone).with(zone.replace('+', "-")).into());
     }
+
+    let mut intervals_ms = schedule.entries().iter().filter_map(interval_ms);
     if let Some(zone) = zone
-        && schedule
-            .entries()
-            .iter()
-            .filter_map(interval_ms)
-            .any(|ms| ms.is_multiple_of(DAY_MS))
+        && intervals_ms.any(|ms| ms.is_multiple_of(DAY_MS))
         && LocalClock::new(zone).is_ok_and(|clock| clock.changes_regularly())
     {
         notes.push(language.t("The interval counts days of 24 hours, so its local time shifts when clocks change in {}, and a date can be repeated or left out. To keep the local time, use a cron expression.").with(zone).into());
     }
+
     if bounds.jitter_ms != 0 && bounds.end_ms.is_some() {
         notes.push(
             language
@@ -63,6 +64,7 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
                 .into(),
         );
     }
+
     notes.dedup();
     notes
 }
@@ -84,23 +86,25 @@ fn interval_ms(entry: &Schedule) -> Option<u64> {
 /// Returns warnings about settings of a task that have no effect or look mistaken. `has_limits` says whether the named
 /// flow has any limits.
 pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, language: Language) -> Vec<String> {
-    let (callback, mut notes) = (&task.callback, Vec::new());
-    let mut texts = callback.headers.iter().map(|(_, value)| value.as_str()).chain([
-        callback.url.as_str(),
-        str::from_utf8(&callback.body).unwrap_or_default(),
-    ]);
+    let callback = &task.callback;
+    let mut notes = Vec::new();
+
+    let header_values = callback.headers.iter().map(|(_, value)| value.as_str());
+    let body = str::from_utf8(&callback.body).unwrap_or_default();
+    let mut texts = header_values.chain([callback.url.as_str(), body]);
     if !callback.is_template() && texts.any(has_placeholder) {
         notes.push(language.t("The callback has a placeholder, which is sent as text. To have it replaced, set `callback.template` (--template).").into());
     }
+
     notes.extend(of_callback(callback, language));
     notes.extend(task.retry.and_then(|policy| unreached_age(policy, language)));
     notes.extend(crate::features::periods::notes::of_definition(task, language));
-    notes.extend(
-        task.flow
-            .as_deref()
-            .filter(|flow| !has_limits(flow))
-            .map(|flow| unlimited_flow(flow, language)),
-    );
+
+    if let Some(flow) = &task.flow
+        && !has_limits(flow)
+    {
+        notes.push(unlimited_flow(flow, language));
+    }
     notes
 }
 
@@ -135,12 +139,12 @@ fn of_callback(callback: &Callback, language: Language) -> Vec<String> {
     if callback.is_template() && formats_year_with(callback, "Gg", "mbBh", "YyF") {
         notes.push(language.t("A placeholder combines the ISO week's year (%G) with a month, which names the wrong year around New Year. Use %Y with a month.").into());
     }
-    if callback.form == BodyForm::Json && callback.body.starts_with(b"\"") {
+
+    let is_json_string = callback.form == BodyForm::Json && callback.body.starts_with(b"\"");
+    if is_json_string {
         let content_type = callback.content_type().to_ascii_lowercase();
-        if ["x-www-form-urlencoded", "/form-data", "/xml", "+xml"]
-            .iter()
-            .any(|kind| content_type.contains(kind))
-        {
+        let forms_and_xml = ["x-www-form-urlencoded", "/form-data", "/xml", "+xml"];
+        if forms_and_xml.iter().any(|kind| content_type.contains(kind)) {
             notes.push(language.t("`callback.body` is sent as JSON, so this string arrives in quotes. To send a form or XML as it is, use `callback.body_text`.").into());
         }
     }

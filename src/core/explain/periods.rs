@@ -18,22 +18,30 @@ const DAYS_SEARCHED: usize = 2 * 366;
 /// times send nothing. `None` for a task without `period`.
 pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = u64>> {
     let TaskView { task, state } = view;
-    let (ledger, dates, clock) = (state.ledger.as_deref()?, Dates::of(task)?, clock_of(&task.definition)?);
-    let (mut next_ms, mut unreached) = (state.next_due_ms, ledger.next);
+    let ledger = state.ledger.as_deref()?;
+    let dates = Dates::of(task)?;
+    let clock = clock_of(&task.definition)?;
+
+    let mut next_ms = state.next_due_ms;
+    let mut first_unreached = ledger.next;
     let days = std::iter::from_fn(move || {
         let due_ms = next_ms?;
+
         // A rescheduled run opens the period of the due time that it replaces, or of the last due time that it was
         // postponed past.
         let scheduled_ms = timetable
             .previous(due_ms.max(state.moved_from_ms) + 1)
             .unwrap_or(due_ms);
-        let own = dates.period_at(scheduled_ms);
-        let opens = (unreached..=own).any(|index| ledger.mark(index) == Mark::Unopened);
-        unreached = unreached.max(own + 1);
+        let period = dates.period_at(scheduled_ms);
+        let opens = (first_unreached..=period).any(|index| ledger.mark(index) == Mark::Unopened);
+        first_unreached = first_unreached.max(period + 1);
+
         // All due times of one day belong to the same period.
-        next_ms = timetable.next_after(dates.start_ms(Day(clock.day(scheduled_ms).0 + 1)) - 1);
+        let next_day = Day(clock.day(scheduled_ms).0 + 1);
+        next_ms = timetable.next_after(dates.start_ms(next_day) - 1);
         Some(opens.then_some(due_ms))
     });
+
     Some(days.take(DAYS_SEARCHED).flatten())
 }
 
@@ -41,30 +49,26 @@ pub(super) fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<S
     let Some(rule) = &view.task.definition.period else {
         return Vec::new();
     };
+
     let mut sentences = vec![match rule.unit {
         Unit::Day => language.t("It runs once for each day."),
         Unit::BusinessDay => language.t("It runs once for each business day."),
         Unit::Week => language.t("It runs once for each week."),
         Unit::Month => language.t("It runs once for each month."),
     }];
-    sentences.extend(view.state.ledger.iter().map(|ledger| {
-        language
-            .t("The first period is {}.")
-            .with(ledger.unit.label(ledger.first))
-    }));
-    if !rule.needs.is_empty() {
-        sentences.push(
-            language
-                .t("A period starts once these tasks have closed its dates: {}.")
-                .with(rule.needs.join(", ")),
-        );
+    if let Some(ledger) = &view.state.ledger {
+        let first = ledger.unit.label(ledger.first);
+        sentences.push(language.t("The first period is {}.").with(first));
     }
-    let waiting = waits(&view.state, now_ms).take(WAITS_SHOWN);
-    sentences.extend(waiting.map(|(label, wait)| {
-        language
-            .t("Period {} is waiting for {}.")
-            .with(label)
-            .with(wait.phrase(language))
-    }));
+
+    if !rule.needs.is_empty() {
+        let sentence = language.t("A period starts once these tasks have closed its dates: {}.");
+        sentences.push(sentence.with(rule.needs.join(", ")));
+    }
+    for (label, wait) in waits(&view.state, now_ms).take(WAITS_SHOWN) {
+        let sentence = language.t("Period {} is waiting for {}.");
+        sentences.push(sentence.with(label).with(wait.phrase(language)));
+    }
+
     sentences.into_iter().map(String::from).collect()
 }

@@ -22,34 +22,43 @@ pub fn read(given: &CalendarDefinition) -> Result<BusinessDays, Invalid> {
             "`holidays` and `workdays` must have at most {CALENDAR_DATES_MAX} dates together"
         )));
     }
-    let bit = |name: &String| {
-        let name = name.trim().to_ascii_lowercase();
-        let found = DAY_NAMES.iter().position(|known| name == *known || name == known[..3]);
-        found
-            .map(|day| 1_u8 << day)
-            .ok_or_else(|| must_be("weekend", r#"a list of days of the week, such as ["SAT","SUN"]"#))
+
+    let weekend = match &given.weekend {
+        Some(names) => weekday_bits(names)?,
+        None => SATURDAY_AND_SUNDAY,
     };
-    let weekend = given
-        .weekend
-        .as_ref()
-        .map(|names| names.iter().try_fold(0, |bits, name| Ok(bits | bit(name)?)));
     let days = BusinessDays {
-        weekend: weekend.unwrap_or(Ok::<_, Invalid>(SATURDAY_AND_SUNDAY))?,
-        holidays: sorted("holidays", &given.holidays)?,
-        workdays: sorted("workdays", &given.workdays)?,
-        valid_until: sorted("valid_until", given.valid_until.as_slice())?.pop(),
+        weekend,
+        holidays: sorted_days("holidays", &given.holidays)?,
+        workdays: sorted_days("workdays", &given.workdays)?,
+        valid_until: sorted_days("valid_until", given.valid_until.as_slice())?.pop(),
     };
-    if let Some(day) = days
-        .workdays
-        .iter()
-        .find(|day| days.holidays.binary_search(day).is_ok())
-    {
-        return Err(malformed(format!("`workdays` has {day}, which is in `holidays` too")));
+
+    for day in &days.workdays {
+        if days.holidays.binary_search(day).is_ok() {
+            return Err(malformed(format!("`workdays` has {day}, which is in `holidays` too")));
+        }
     }
     Ok(days)
 }
 
-fn sorted(field: &str, dates: &[Date]) -> Result<Vec<Day>, Invalid> {
+/// Converts full or three-letter names of weekdays to a set of bits, in which bit 0 is Sunday.
+fn weekday_bits(names: &[String]) -> Result<u8, Invalid> {
+    let mut bits = 0;
+    for name in names {
+        let name = name.trim().to_ascii_lowercase();
+        let Some(day) = DAY_NAMES.iter().position(|known| name == *known || name == known[..3]) else {
+            return Err(must_be(
+                "weekend",
+                r#"a list of days of the week, such as ["SAT","SUN"]"#,
+            ));
+        };
+        bits |= 1 << day;
+    }
+    Ok(bits)
+}
+
+fn sorted_days(field: &str, dates: &[Date]) -> Result<Vec<Day>, Invalid> {
     if let Some(date) = dates
         .iter()
         .find(|date| !(1970..=CALENDAR_YEAR_MAX).contains(&date.0.year()))
@@ -58,6 +67,7 @@ fn sorted(field: &str, dates: &[Date]) -> Result<Vec<Day>, Invalid> {
             "`{field}` has {date}, but dates must be from 1970 to {CALENDAR_YEAR_MAX}"
         )));
     }
+
     let mut days: Vec<Day> = dates.iter().map(|date| Day::of(date.0)).collect();
     days.sort_unstable();
     days.dedup();

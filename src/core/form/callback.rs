@@ -13,7 +13,7 @@ use crate::target::target_of;
 use crate::task::secret::{self, ASTERISKS};
 use crate::task::{BodyForm, Callback, HIDDEN, Handling, Method, OnResult, Success, Verdicts};
 use xcron_types::id::TaskId;
-use xcron_types::json::{Fault, Invalid, malformed, must_be};
+use xcron_types::json::{Fault, Invalid, RawJson, malformed, must_be};
 use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, BODY_BYTES_MAX, HEADERS_MAX};
 use xcron_types::v1::{self as api, StatusPattern};
 
@@ -45,27 +45,13 @@ pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
         on_result,
         ..
     } = given;
+
     let method = Method::from(method.unwrap_or_default());
-    let (form, body) = match (body, body_text, body_base64) {
-        (None, None, None) if method.has_body() => (BodyForm::Json, b"{}".to_vec()),
-        (None, None, None) => (BodyForm::Json, Vec::new()),
-        (Some(json), None, None) => (BodyForm::Json, json.into_string().into_bytes()),
-        (None, Some(text), None) => (BodyForm::Text, text.into_bytes()),
-        (None, None, Some(text)) => {
-            let bytes = STANDARD
-                .decode(text)
-                .map_err(|_| must_be("callback.body_base64", "valid base64"))?;
-            (BodyForm::Bytes, bytes)
-        }
-        _ => {
-            return Err(malformed(
-                "`callback.body`, `callback.body_text` and `callback.body_base64` are mutually exclusive",
-            ));
-        }
-    };
+    let (form, body) = read_body(method, body, body_text, body_base64)?;
     check_body_size(body.len())?;
     check_content_type(content_type.as_deref())?;
     let headers = self::headers(headers)?;
+
     let handling = Handling {
         capture: capture.map(Into::into),
         success_if: success_if
@@ -89,10 +75,33 @@ pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
         sign_with,
         handling: handling.boxed(),
     };
+
     if let Some(name) = &callback.sign_with {
         check_name("callback.sign_with", name)?;
     }
     Ok(callback)
+}
+
+/// Reads the body from whichever of its three fields is given. The default is `{}`, if the method has a body.
+fn read_body(
+    method: Method,
+    json: Option<RawJson>,
+    text: Option<String>,
+    base64: Option<String>,
+) -> Result<(BodyForm, Vec<u8>), Invalid> {
+    match (json, text, base64) {
+        (None, None, None) if method.has_body() => Ok((BodyForm::Json, b"{}".to_vec())),
+        (None, None, None) => Ok((BodyForm::Json, Vec::new())),
+        (Some(json), None, None) => Ok((BodyForm::Json, json.into_string().into_bytes())),
+        (None, Some(text), None) => Ok((BodyForm::Text, text.into_bytes())),
+        (None, None, Some(base64)) => match STANDARD.decode(base64) {
+            Ok(bytes) => Ok((BodyForm::Bytes, bytes)),
+            Err(_) => Err(must_be("callback.body_base64", "valid base64")),
+        },
+        _ => Err(malformed(
+            "`callback.body`, `callback.body_text` and `callback.body_base64` are mutually exclusive",
+        )),
+    }
 }
 
 fn check_content_type(content_type: Option<&str>) -> Result<(), Invalid> {
@@ -119,28 +128,36 @@ pub fn check_name(field: &str, name: &str) -> Result<TaskId, Invalid> {
     TaskId::parse(name).map_err(|error| malformed(format!("`{field}` {error}")))
 }
 
+/// Validates `callback.headers`, and returns them sorted and with lower-case names.
 fn headers(given: BTreeMap<String, String>) -> Result<Vec<(String, String)>, Invalid> {
     if given.len() > HEADERS_MAX {
         return Err(sizes::too_many_headers());
     }
+
     let mut headers: Vec<_> = given.into_iter().collect();
     for (name, _) in &mut headers {
         name.make_ascii_lowercase();
     }
     headers.sort();
-    for (at, (name, value)) in headers.iter().enumerate() {
-        let is_repeated = headers[..at].iter().any(|(other, _)| other == name);
-        let repeated = is_repeated.then_some("it is given twice");
-        let Some(why) = repeated.or_else(|| header_fault(name, value)) else {
+
+    for (index, (name, value)) in headers.iter().enumerate() {
+        let is_repeated = headers[..index].iter().any(|(other, _)| other == name);
+        let fault = if is_repeated {
+            Some("it is given twice")
+        } else {
+            header_fault(name, value)
+        };
+        let Some(fault) = fault else {
             continue;
         };
+
         let hint = if name == "content-type" {
             "; use `callback.content_type`"
         } else {
             ""
         };
         return Err(malformed(format!(
-            "`callback.headers` cannot have {name:?}: {why}{hint}"
+            "`callback.headers` cannot have {name:?}: {fault}{hint}"
         )));
     }
     Ok(headers)
@@ -162,6 +179,7 @@ fn secret_headers(mut names: Vec<String>, headers: &[(String, String)]) -> Resul
     Ok(names)
 }
 
+/// Converts `callback.success` to a sorted list of statuses, in which a single digit stands for its whole class.
 fn success(patterns: &[StatusPattern]) -> Result<Success, Invalid> {
     let status = |StatusPattern(pattern): &StatusPattern| match pattern.as_str() {
         "2xx" => Some(2),
@@ -169,11 +187,13 @@ fn success(patterns: &[StatusPattern]) -> Result<Success, Invalid> {
         "5xx" => Some(5),
         number => number.parse().ok().filter(|status| (200..=599).contains(status)),
     };
+
     let statuses: Option<Vec<u16>> = patterns.iter().map(status).collect();
-    let what = r#"a non-empty array of statuses from 200 to 599, "2xx", "4xx" or "5xx""#;
+    let expected = r#"a non-empty array of statuses from 200 to 599, "2xx", "4xx" or "5xx""#;
     let mut statuses = statuses
         .filter(|statuses| !statuses.is_empty())
-        .ok_or_else(|| must_be("callback.success", what))?;
+        .ok_or_else(|| must_be("callback.success", expected))?;
+
     statuses.sort_unstable();
     statuses.dedup();
     // Store an explicit "2xx" like the default, so that equivalent tasks compare equal.
@@ -209,14 +229,20 @@ pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<
              this scheme, host and port{hint}"
         ))
     };
+
     let at_same_target = old.filter(|old| target_of(&old.url) == target_of(&callback.url));
     let restored = callback.restore_secrets(at_same_target);
     restored.map_err(|name| missing("callback.headers", &name, ""))?;
+
     for (field, url) in callback.urls_mut() {
-        let mut stored = old.into_iter().flat_map(Callback::urls);
-        let stored = stored.find(|(other, stored)| *other == field && target_of(stored) == target_of(url));
-        let restored = secret::restored(url, stored.map_or("", |(_, stored)| stored));
+        let mut old_urls = old.into_iter().flat_map(Callback::urls);
+        let matching =
+            old_urls.find(|(old_field, old_url)| *old_field == field && target_of(old_url) == target_of(url));
+        let old_url = matching.map_or("", |(_, old_url)| old_url);
+
+        let restored = secret::restored(url, old_url);
         *url = restored.map_err(|name| missing(field, &name, &format!(". Write {ASTERISKS} for three asterisks")))?;
     }
+
     sizes::check(callback, old)
 }

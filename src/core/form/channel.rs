@@ -20,15 +20,17 @@ const LOCAL_PART_BYTES_MAX: usize = 64;
 /// A secret is kept only if the channel's kind and its URL's scheme, host and port are unchanged, so that a client
 /// cannot send a secret that it may not read to another host. No error message quotes a secret.
 pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, Invalid> {
-    refuse_foreign_fields(&given)?;
+    refuse_fields_of_other_kinds(&given)?;
     let kind = given.kind;
     let old = old.filter(|old| old.kind == kind);
+
     let (target, url) = if given.url == HIDDEN {
         let old = old.ok_or_else(|| nothing_to_keep("url", "this name and kind"))?;
         (old.target.clone(), old.url.clone())
     } else {
         (target_of(kind, &given.url)?, Secret(given.url.clone()))
     };
+
     let (field, secret) = match kind {
         ChannelKind::Email => ("password", &given.password),
         _ => ("secret", &given.secret),
@@ -43,14 +45,18 @@ pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, 
         Some(text) => Some(Secret(credential(field, text)?)),
         None => None,
     };
+
     if let Some(name) = &given.sign_with {
         check_name("sign_with", name)?;
     }
+    let mail = match kind {
+        ChannelKind::Email => Some(mail(&given, &target)?),
+        _ => None,
+    };
+
     Ok(Channel {
         kind,
-        mail: (kind == ChannelKind::Email)
-            .then(|| mail(&given, &target))
-            .transpose()?,
+        mail,
         target,
         url,
         secret,
@@ -69,10 +75,9 @@ pub fn reveal(channel: &Channel) -> ChannelDefinition {
 }
 
 fn with_secrets(channel: &Channel, text: impl Fn(&Secret) -> String) -> ChannelDefinition {
-    let (plain, secret) = (
-        ChannelDefinition::new(channel.kind, text(&channel.url)),
-        channel.secret.as_ref().map(text),
-    );
+    let plain = ChannelDefinition::new(channel.kind, text(&channel.url));
+    let secret = channel.secret.as_ref().map(text);
+
     match channel.mail.clone() {
         None => ChannelDefinition {
             secret,
@@ -96,7 +101,7 @@ fn nothing_to_keep(field: &str, same: &str) -> Invalid {
     ))
 }
 
-fn refuse_foreign_fields(given: &ChannelDefinition) -> Result<(), Invalid> {
+fn refuse_fields_of_other_kinds(given: &ChannelDefinition) -> Result<(), Invalid> {
     use ChannelKind::{Dingtalk, Email, Feishu, Webhook};
     let fields: [(&str, bool, &[ChannelKind]); 7] = [
         ("secret", given.secret.is_some(), &[Dingtalk, Feishu]),
@@ -107,10 +112,12 @@ fn refuse_foreign_fields(given: &ChannelDefinition) -> Result<(), Invalid> {
         ("password", given.password.is_some(), &[Email]),
         ("starttls", given.starttls.is_some(), &[Email]),
     ];
+
     for (field, is_given, kinds) in fields {
         if is_given && !kinds.contains(&given.kind) {
             let kinds: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
-            let (kinds, kind) = (kinds.join(" and "), given.kind);
+            let kinds = kinds.join(" and ");
+            let kind = given.kind;
             return Err(malformed(format!(
                 "`{field}` is only for {kinds} channels, not for {kind}"
             )));
@@ -121,39 +128,52 @@ fn refuse_foreign_fields(given: &ChannelDefinition) -> Result<(), Invalid> {
 
 /// Checks the URL, and returns its scheme, host and port.
 fn target_of(kind: ChannelKind, url: &str) -> Result<String, Invalid> {
-    let bad = |why: &dyn std::fmt::Display| Invalid::new(Fault::BadUrl, format!("`url` {why}"));
-    let parse = |url: &str, login: &str| match check(url) {
-        Ok(()) => Url::parse(url).map_err(|error| bad(&UrlError::Syntax(error))),
-        Err(UrlError::UserInfo) => Err(bad(&format_args!("must not contain a user name or password{login}"))),
-        Err(error) => Err(bad(&error)),
-    };
     if kind != ChannelKind::Email {
-        return Ok(parse(url, "")?.origin().ascii_serialization());
+        return Ok(parse_http_url(url, "")?.origin().ascii_serialization());
     }
-    let form = || bad(&"must be smtp://host:port or smtps://host:port, without a path");
-    let (scheme, rest) = url.split_once("://").ok_or_else(form)?;
+
+    let not_smtp = || bad_url("must be smtp://host:port or smtps://host:port, without a path");
+    let (scheme, rest) = url.split_once("://").ok_or_else(not_smtp)?;
     let default_port = match scheme {
         "smtp" if !rest.is_empty() => 587,
         "smtps" if !rest.is_empty() => 465,
-        _ => return Err(form()),
+        _ => return Err(not_smtp()),
     };
+
     // Parse the address as an HTTP URL, because the URL parser does not normalise the host for `smtp`.
-    let server = parse(&format!("http://{rest}"), ": use `username` and `password`")?;
+    let server = parse_http_url(&format!("http://{rest}"), ": use `username` and `password`")?;
     if server.path() != "/" || server.query().is_some() || server.fragment().is_some() {
-        return Err(form());
+        return Err(not_smtp());
     }
-    let port = Url::parse(url).map_err(|_| form())?.port().unwrap_or(default_port);
+
+    let port = Url::parse(url).map_err(|_| not_smtp())?.port().unwrap_or(default_port);
     Ok(format!("{scheme}://{}:{port}", server.host_str().unwrap_or_default()))
+}
+
+/// `login_hint` is appended to the error about a user name or password in the URL.
+fn parse_http_url(url: &str, login_hint: &str) -> Result<Url, Invalid> {
+    match check(url) {
+        Ok(()) => Url::parse(url).map_err(|error| bad_url(UrlError::Syntax(error))),
+        Err(UrlError::UserInfo) => Err(bad_url(format_args!(
+            "must not contain a user name or password{login_hint}"
+        ))),
+        Err(error) => Err(bad_url(error)),
+    }
+}
+
+fn bad_url(problem: impl std::fmt::Display) -> Invalid {
+    Invalid::new(Fault::BadUrl, format!("`url` {problem}"))
 }
 
 fn credential(field: &str, text: &str) -> Result<String, Invalid> {
     if !(1..=CHANNEL_SECRET_BYTES_MAX).contains(&text.len()) || text.contains(char::is_control) {
-        let what = format_args!("1 to {CHANNEL_SECRET_BYTES_MAX} bytes long, without control characters");
-        return Err(must_be(field, what));
+        let expected = format_args!("1 to {CHANNEL_SECRET_BYTES_MAX} bytes long, without control characters");
+        return Err(must_be(field, expected));
     }
     Ok(text.to_owned())
 }
 
+/// Validates the settings of an email channel whose server is `target`.
 fn mail(given: &ChannelDefinition, target: &str) -> Result<Mail, Invalid> {
     let security = match (target.strip_prefix("smtp://"), given.starttls) {
         (None, None) => Security::Implicit,
@@ -170,6 +190,7 @@ fn mail(given: &ChannelDefinition, target: &str) -> Result<Mail, Invalid> {
         }
         (Some(_), Some(false)) => Security::Plain,
     };
+
     if given.username.is_some() != given.password.is_some() {
         return Err(malformed("`username` and `password` must be given together"));
     }
@@ -179,17 +200,21 @@ fn mail(given: &ChannelDefinition, target: &str) -> Result<Mail, Invalid> {
             format_args!("a list of 1 to {MAIL_RECIPIENTS_MAX} addresses"),
         ));
     }
-    let to = given.to.iter().enumerate();
+
+    let from = address("from", given.from.as_deref().unwrap_or_default())?;
+    let mut to = Vec::new();
+    for (index, recipient) in given.to.iter().enumerate() {
+        to.push(address(&format!("to[{index}]"), recipient)?);
+    }
+    let username = match &given.username {
+        Some(name) => Some(credential("username", name)?),
+        None => None,
+    };
+
     Ok(Mail {
-        from: address("from", given.from.as_deref().unwrap_or_default())?,
-        to: to
-            .map(|(at, to)| address(&format!("to[{at}]"), to))
-            .collect::<Result<_, _>>()?,
-        username: given
-            .username
-            .as_deref()
-            .map(|name| credential("username", name))
-            .transpose()?,
+        from,
+        to,
+        username,
         security,
     })
 }
@@ -210,9 +235,10 @@ fn address(field: &str, text: &str) -> Result<String, Invalid> {
         !atom.is_empty() && atom.chars().all(is_allowed)
     };
     let is_label = |label: &str| {
-        let is_inside = !label.starts_with('-') && !label.ends_with('-');
-        (1..64).contains(&label.len()) && is_inside && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+        let has_valid_ends = !label.starts_with('-') && !label.ends_with('-');
+        (1..64).contains(&label.len()) && has_valid_ends && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
     };
+
     let is_valid = text.split_once('@').is_some_and(|(local, domain)| {
         local.len() <= LOCAL_PART_BYTES_MAX && local.split('.').all(is_atom) && domain.split('.').all(is_label)
     });

@@ -11,9 +11,10 @@ use xcron_types::json::Timestamp;
 
 /// Converts an attempt to its API form. With [`UrlVisibility::Masked`], all text written by the target or the job is omitted.
 pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibility: UrlVisibility) -> Attempt {
-    let is_whole = visibility == UrlVisibility::Whole;
-    let report = |stored: Option<&StoredReport>| stored.map(|stored| report(stored, is_whole));
+    let shows_text = visibility == UrlVisibility::Whole;
+    let report = |stored: Option<&StoredReport>| stored.map(|stored| report(stored, shows_text));
     let (response, error, fault) = captured(detail.and_then(|detail| detail.captured.as_ref()), visibility);
+
     Attempt {
         attempt: record.number,
         started_at: Timestamp::from_millis(record.at_ms.saturating_sub(record.took_ms)),
@@ -37,7 +38,7 @@ pub fn captured(
     kept: Option<&Captured>,
     visibility: UrlVisibility,
 ) -> (Option<AttemptResponse>, Option<AttemptError>, Option<BodyFault>) {
-    let is_whole = visibility == UrlVisibility::Whole;
+    let shows_text = visibility == UrlVisibility::Whole;
     match kept {
         Some(Captured::Response {
             status,
@@ -46,19 +47,24 @@ pub fn captured(
             is_truncated,
             rejection,
         }) => {
-            let text = str::from_utf8(body).ok();
+            let (body, body_base64) = match str::from_utf8(body) {
+                _ if !shows_text => (None, None),
+                Ok(text) => (Some(text.to_owned()), None),
+                Err(_) => (None, Some(STANDARD.encode(body))),
+            };
+
             let response = AttemptResponse {
                 status: *status,
                 content_type: content_type.clone(),
-                body: text.filter(|_| is_whole).map(str::to_owned),
-                body_base64: (is_whole && text.is_none()).then(|| STANDARD.encode(body)),
+                body,
+                body_base64,
                 truncated: *is_truncated,
             };
             (Some(response), None, *rejection)
         }
         Some(Captured::Error { message, address }) => {
             let error = AttemptError {
-                message: is_whole.then(|| message.clone()),
+                message: shows_text.then(|| message.clone()),
                 address: address.clone(),
             };
             (None, Some(error), None)
@@ -67,8 +73,8 @@ pub fn captured(
     }
 }
 
-fn report(stored: &StoredReport, is_whole: bool) -> AttemptReport {
-    let text = |text: &String| (is_whole && !text.is_empty()).then(|| text.clone());
+fn report(stored: &StoredReport, shows_text: bool) -> AttemptReport {
+    let text = |text: &String| (shows_text && !text.is_empty()).then(|| text.clone());
     AttemptReport {
         at: Timestamp::from_millis(stored.at_ms),
         status: match stored.has_succeeded {

@@ -19,16 +19,14 @@ pub(crate) fn of_patch(patch: &str) -> Feature {
     let schedule = schedule
         .value()
         .and_then(|given| schedule::from_spec(given.clone(), 0).ok());
+    let fields = json::fields(patch.as_bytes());
+
     Feature::newest([
         schedule.map_or(Feature::Base, |(schedule, bounds)| schedule.feature(&bounds)),
         callback.value().map_or(Feature::Base, of_callback),
         Feature::Owners.used_if(!owner.is_keep()),
-        Feature::Periods.used_if(
-            PeriodFields::NAMES
-                .iter()
-                .any(|name| json::fields(patch.as_bytes()).contains_key(*name)),
-        ),
-        Feature::Overdue.used_if(json::fields(patch.as_bytes()).contains_key("overdue_after")),
+        Feature::Periods.used_if(PeriodFields::NAMES.iter().any(|name| fields.contains_key(*name))),
+        Feature::Overdue.used_if(fields.contains_key("overdue_after")),
         Feature::Recovery.used_if(names_persistent_retry(patch)),
         Feature::FixedDelay.used_if(json::value_at(patch, "schedule.fixed_delay").is_some()),
         Feature::SecretMarks.used_if(has_hidden_url(patch)),
@@ -51,6 +49,7 @@ fn of_callback(patch: &CallbackPatch) -> Feature {
         template,
         ..
     } = patch;
+
     Feature::newest([
         Feature::SecretMarks.used_if(!secret_headers.is_keep()),
         Feature::Responses.used_if(!success_if.is_keep() || !capture.is_keep()),

@@ -19,29 +19,34 @@ pub(super) fn success_if(given: api::SuccessIf, method: Method) -> Result<Succes
             "`callback.success_if` cannot be combined with the method HEAD, whose response has no body",
         ));
     }
+
     let pointer = pointer.filter(|pointer| is_pointer(pointer)).ok_or_else(|| {
-        let what = format!(
+        let expected = format!(
             r#"a JSON Pointer of at most {POINTER_BYTES_MAX} bytes, such as "/code" or "/data/0/ok"; write ~0 for ~ and ~1 for / in a name"#
         );
-        must_be("callback.success_if.pointer", what)
+        must_be("callback.success_if.pointer", expected)
     })?;
+
     if !(1..=SUCCESS_VALUES_MAX).contains(&values.len()) {
-        let what = format!("an array of 1 to {SUCCESS_VALUES_MAX} values");
-        return Err(must_be("callback.success_if.in", what));
+        let expected = format!("an array of 1 to {SUCCESS_VALUES_MAX} values");
+        return Err(must_be("callback.success_if.in", expected));
     }
-    let scalar = |(at, value): (usize, RawJson)| match serde_json::from_str(value.as_str()) {
-        Ok(Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_))
-            if value.as_str().len() <= SUCCESS_VALUE_BYTES_MAX =>
-        {
-            Ok(value.into_string())
+    for (index, value) in values.iter().enumerate() {
+        if !is_short_scalar(value.as_str()) {
+            return Err(must_be(
+                format_args!("callback.success_if.in[{index}]"),
+                format_args!("a string, a number, a boolean or null, of at most {SUCCESS_VALUE_BYTES_MAX} bytes"),
+            ));
         }
-        _ => Err(must_be(
-            format_args!("callback.success_if.in[{at}]"),
-            format_args!("a string, a number, a boolean or null, of at most {SUCCESS_VALUE_BYTES_MAX} bytes"),
-        )),
-    };
-    let values = values.into_iter().enumerate().map(scalar).collect::<Result<_, _>>()?;
+    }
+
+    let values = values.into_iter().map(RawJson::into_string).collect();
     Ok(SuccessIf { pointer, values })
+}
+
+fn is_short_scalar(json: &str) -> bool {
+    json.len() <= SUCCESS_VALUE_BYTES_MAX
+        && serde_json::from_str::<Value>(json).is_ok_and(|value| !value.is_array() && !value.is_object())
 }
 
 fn is_pointer(text: &str) -> bool {
@@ -72,9 +77,11 @@ pub(super) fn batch_max(given: &api::Batching) -> Result<u16, Invalid> {
 
 /// Rejects `callback.batch` in combination with settings that need a separate request or response for each run.
 pub(super) fn check_batch(callback: &Callback, delivery: Option<api::Delivery>) -> Result<(), Invalid> {
-    let conflict = if callback.batch_max().is_none() {
+    if callback.batch_max().is_none() {
         return Ok(());
-    } else if delivery == Some(api::Delivery::AtMostOnce) {
+    }
+
+    let conflict = if delivery == Some(api::Delivery::AtMostOnce) {
         "`delivery` \"at_most_once\": one lost response would fail every run in the request"
     } else if callback.completion().is_some() {
         "`callback.completion`: each long job needs a request of its own"
@@ -87,6 +94,7 @@ pub(super) fn check_batch(callback: &Callback, delivery: Option<api::Delivery>) 
     } else {
         return Ok(());
     };
+
     Err(malformed(format!(
         "`callback.batch` cannot be combined with {conflict}"
     )))

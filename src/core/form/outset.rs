@@ -21,6 +21,7 @@ pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Resu
         // Parse the object under its field name, so that errors show the full path.
         Some(object) => Some(parse::<Paused>(format!(r#"{{"paused":{object}}}"#).as_bytes())?.paused),
     };
+
     let Progress {
         created_at,
         runs,

@@ -14,7 +14,8 @@ pub fn duration_within(
 ) -> Result<Option<u64>, Invalid> {
     match given.map(Duration::as_millis) {
         Some(ms) if !range_ms.contains(&ms) => {
-            let (min, max) = (duration(*range_ms.start()), duration(*range_ms.end()));
+            let min = duration(*range_ms.start());
+            let max = duration(*range_ms.end());
             Err(must_be(field, format_args!("a duration from {min} to {max}")))
         }
         ms => Ok(ms),

@@ -41,8 +41,8 @@ fn with_defaults(given: &Retry, default: RetryPolicy) -> Result<RetryPolicy, Inv
 
 fn persistent(given: &Retry) -> Result<RetryPolicy, Invalid> {
     if given.max_attempts.is_some() {
-        let why = "cannot be combined with `retry.persistent`, which is limited by age";
-        return Err(contradiction("max_attempts", why, r#""max_age":"1d""#));
+        let problem = "cannot be combined with `retry.persistent`, which is limited by age";
+        return Err(contradiction("max_attempts", problem, r#""max_age":"1d""#));
     }
 
     let policy = with_defaults(given, RetryPolicy::PERSISTENT)?;
@@ -50,25 +50,25 @@ fn persistent(given: &Retry) -> Result<RetryPolicy, Invalid> {
         .initial_delay
         .is_some_and(|delay| delay.as_millis() > policy.delay_max_ms)
     {
-        let why = format!(
+        let problem = format!(
             "must not exceed `retry.max_delay`, which is {}",
             duration(policy.delay_max_ms)
         );
         return Err(contradiction(
             "initial_delay",
-            &why,
+            &problem,
             r#""initial_delay":"10s","max_delay":"1h""#,
         ));
     }
 
     if policy.age_max_ms <= policy.first_delay_ms {
-        let why = format!(
+        let problem = format!(
             "must exceed `retry.initial_delay`, which is {}, to leave time for a retry",
             duration(policy.first_delay_ms)
         );
         return Err(contradiction(
             "max_age",
-            &why,
+            &problem,
             r#""initial_delay":"10s","max_age":"1d""#,
         ));
     }
@@ -85,6 +85,7 @@ fn check_attempts_last(policy: &RetryPolicy) -> Result<(), Invalid> {
     let mut delay_ms = policy.first_delay_ms;
 
     for delays_left in (1..PERSISTENT_ATTEMPTS_MAX).rev() {
+        // Delays never shrink, so it is enough if the remaining attempts last at the current delay.
         if elapsed_ms + delay_ms * delays_left >= needed_ms {
             return Ok(());
         }
@@ -102,22 +103,22 @@ fn check_attempts_last(policy: &RetryPolicy) -> Result<(), Invalid> {
     } else {
         "factor"
     };
-    let why = format!(
+    let problem = format!(
         "keeps the delays at {}, so {PERSISTENT_ATTEMPTS_MAX} attempts would not last until `retry.max_age`, which is {}",
         duration(delay_ms),
         duration(policy.age_max_ms)
     );
     Err(contradiction(
         field,
-        &why,
+        &problem,
         r#""factor":2,"max_delay":"1m","max_age":"3d""#,
     ))
 }
 
 /// `example` has the members of a valid policy, besides `persistent`.
-fn contradiction(field: &str, why: &str, example: &str) -> Invalid {
+fn contradiction(field: &str, problem: &str, example: &str) -> Invalid {
     malformed(format!(
-        r#"`retry.{field}` {why}; a valid policy is {{"persistent":true,{example}}}"#
+        r#"`retry.{field}` {problem}; a valid policy is {{"persistent":true,{example}}}"#
     ))
 }
 

@@ -32,6 +32,8 @@ pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invali
         (RuleOption::Cluster, conditions.cluster.take()),
         (RuleOption::Incidents, conditions.incidents.take()),
     ];
+
+    // A rule that names no condition reports failed and lost runs.
     let has_only_options = conditions == AlertConditions::default() && options.iter().any(|(_, value)| value.is_some());
     if given.when.is_none() || has_only_options {
         conditions.failed = Some(WhenFailed::default());
@@ -42,7 +44,7 @@ pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invali
         labels: labels(wanted.into_iter().collect())?.into_iter().collect(),
         tasks: tasks.transpose()?.unwrap_or_default(),
         channels: names("channels", given.channels, RULE_CHANNELS_MAX)?,
-        when: when(conditions)?,
+        when: read_conditions(conditions)?,
         digest_ms: duration_within("digest", given.digest, SECOND_MS..=ALERT_DIGEST_MS_MAX)?.unwrap_or(DIGEST_MS),
         created_ms: now_ms,
         revision: 0,
@@ -58,7 +60,8 @@ pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invali
 pub fn show_rule(rule: &Rule) -> AlertRuleDefinition {
     let mut shown: AlertRuleDefinition = show(rule).convert();
     let when = shown.when.get_or_insert_default();
-    (when.lost, when.overdue) = (rule.when.lost, rule.when.overdue);
+    when.lost = rule.when.lost;
+    when.overdue = rule.when.overdue;
     when.cluster = rule.option(RuleOption::Cluster);
     when.incidents = rule.option(RuleOption::Incidents);
     shown
@@ -67,10 +70,17 @@ pub fn show_rule(rule: &Rule) -> AlertRuleDefinition {
 /// Converts a rule to the older API type, which lacks the conditions that were added after release 0.2.0.
 pub fn show(rule: &Rule) -> AlertDefinition {
     let when = rule.when;
+    let labels = rule.task_labels().map(|(name, value)| (name.clone(), value.clone()));
+    let tasks = if rule.tasks.is_empty() {
+        None
+    } else {
+        Some(rule.tasks.clone())
+    };
+
     AlertDefinition {
         matches: AlertMatch {
-            labels: (rule.task_labels().map(|(name, value)| (name.clone(), value.clone()))).collect(),
-            tasks: Some(rule.tasks.clone()).filter(|tasks| !tasks.is_empty()),
+            labels: labels.collect(),
+            tasks,
         },
         channels: rule.channels.clone(),
         when: Some(AlertWhen {
@@ -86,33 +96,36 @@ pub fn show(rule: &Rule) -> AlertDefinition {
     }
 }
 
-/// Validates a list of 1 to `most` names, and returns it sorted and without duplicates.
-fn names(field: &str, given: Vec<String>, most: usize) -> Result<Vec<String>, Invalid> {
-    if !(1..=most).contains(&given.len()) {
-        return Err(must_be(field, format_args!("a list of 1 to {most} names")));
+/// Validates a list of 1 to `count_max` names, and returns it sorted and without duplicates.
+fn names(field: &str, given: Vec<String>, count_max: usize) -> Result<Vec<String>, Invalid> {
+    if !(1..=count_max).contains(&given.len()) {
+        return Err(must_be(field, format_args!("a list of 1 to {count_max} names")));
     }
-    for (at, name) in given.iter().enumerate() {
-        check_name(&format!("{field}[{at}]"), name)?;
+    for (index, name) in given.iter().enumerate() {
+        check_name(&format!("{field}[{index}]"), name)?;
     }
     Ok(BTreeSet::from_iter(given).into_iter().collect())
 }
 
-fn when(mut given: AlertConditions) -> Result<Conditions, Invalid> {
+fn read_conditions(mut given: AlertConditions) -> Result<Conditions, Invalid> {
+    // `overdue` defaults to whether failures are reported, and is stored only if it differs from that.
     given.overdue = given.overdue.filter(|overdue| *overdue != given.failed.is_some());
     if given == AlertConditions::default() {
         return Err(malformed(
             "`when` must have at least one of `failed`, `overdue`, `lost`, `skipped`, `late`, `running_longer_than` and `no_success_for`",
         ));
     }
-    let within = |field: &str, given| duration_within(field, given, ALERT_DURATION_MS_MIN..=ALERT_CONDITION_MS_MAX);
+
+    let threshold_ms =
+        |field: &str, given| duration_within(field, given, ALERT_DURATION_MS_MIN..=ALERT_CONDITION_MS_MAX);
     let after = |failed: WhenFailed| failed.after.map_or(1, |after| after.0.try_into().unwrap_or(u32::MAX));
     Ok(Conditions {
         failed_after: given.failed.map(after),
         skipped: given.skipped,
         lost: given.lost,
         overdue: given.overdue,
-        late_ms: within("when.late", given.late)?,
-        running_longer_than_ms: within("when.running_longer_than", given.running_longer_than)?,
-        no_success_for_ms: within("when.no_success_for", given.no_success_for)?,
+        late_ms: threshold_ms("when.late", given.late)?,
+        running_longer_than_ms: threshold_ms("when.running_longer_than", given.running_longer_than)?,
+        no_success_for_ms: threshold_ms("when.no_success_for", given.no_success_for)?,
     })
 }

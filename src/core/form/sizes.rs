@@ -15,9 +15,11 @@ pub fn check(callback: &Callback, stored: Option<&Callback>) -> Result<(), Inval
             "`callback.content_type` must have at most {CONTENT_TYPE_BYTES_MAX} bytes"
         )));
     }
+
     if callback.header_bytes() > HEADER_BYTES_MAX.max(stored.map_or(0, Callback::header_bytes)) {
         return Err(too_many_headers());
     }
+
     // Check URL lengths again, because replacing `***` with a stored secret can make a URL longer.
     match callback.urls().find(|(_, url)| url.len() > URL_BYTES_MAX) {
         Some((field, _)) => Err(Invalid::new(

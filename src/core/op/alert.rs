@@ -104,18 +104,15 @@ impl AlertOp {
     /// differences.
     pub fn edit(copy: &RuleSet, rules: &RuleSet) -> Self {
         let changed = rules.rules.iter().filter(|rule| copy.get(rule.id) != Some(rule));
+        let removed = copy.rules.iter().filter(|rule| rules.get(rule.id).is_none());
+
         Self::EditRules {
             base: copy.version,
             changed: RuleSet {
                 version: rules.version,
                 rules: changed.cloned().collect(),
             },
-            removed: copy
-                .rules
-                .iter()
-                .map(|rule| rule.id)
-                .filter(|id| rules.get(*id).is_none())
-                .collect(),
+            removed: removed.map(|rule| rule.id).collect(),
         }
     }
 

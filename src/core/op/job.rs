@@ -81,18 +81,18 @@ pub struct JobTicket {
 type StoredTicket = (TaskKey, u64, FireKey, u16, u64, Skipped, Option<u64>, JobTerms, u64);
 
 impl From<JobTicket> for StoredTicket {
-    fn from(own: JobTicket) -> Self {
-        let revision = widened::join(own.revision, own.edits);
+    fn from(ticket: JobTicket) -> Self {
+        let revision = widened::join(ticket.revision, ticket.edits);
         (
-            own.key,
+            ticket.key,
             revision,
-            own.fire,
-            own.attempt,
-            own.expected_ms,
-            own.skipped,
-            own.next_due_ms,
-            own.terms,
-            own.expire_ms,
+            ticket.fire,
+            ticket.attempt,
+            ticket.expected_ms,
+            ticket.skipped,
+            ticket.next_due_ms,
+            ticket.terms,
+            ticket.expire_ms,
         )
     }
 }

@@ -45,8 +45,10 @@ impl TaskState {
 
     /// Closes the failure of `run`, and records the resolution so that a later failure of the same run is closed too.
     pub(crate) fn resolve(&mut self, run: RunRef, by: ResolvedBy, at_ms: u64, note: &str) {
+        // An entry that counts several failures stays open unless a person resolves it.
         self.failed
             .retain(|failed| failed.run() != run || (failed.is_count() && by != ResolvedBy::Person));
+
         self.tracking.edit(|tracked| {
             if tracked.resolution(run).is_none() {
                 tracked.resolutions.push(Resolution {
@@ -55,9 +57,8 @@ impl TaskState {
                     at_ms,
                     note: note.to_owned(),
                 });
-                tracked
-                    .resolutions
-                    .drain(..tracked.resolutions.len().saturating_sub(FAILED_KEPT));
+                let excess = tracked.resolutions.len().saturating_sub(FAILED_KEPT);
+                tracked.resolutions.drain(..excess);
             }
         });
     }

@@ -23,19 +23,23 @@ impl TaskState {
     /// The placeholder inputs of a run: those pinned at its first attempt, or the current ones if it has had no
     /// attempt.
     pub fn fixed(&self, fire: FireKey) -> Fixed {
-        let mut known = self.templated.0.iter().flat_map(|known| &known.runs);
-        let queued_ms = self.live.iter().find_map(|live| match live.phase {
+        if let Some(templated) = &self.templated.0
+            && let Some((_, pinned)) = templated.runs.iter().find(|(key, _)| *key == run_key(fire))
+        {
+            return *pinned;
+        }
+
+        // A backfill uses the calendar as it was when the client asked for it, and any other run that of its due time.
+        let backfill_queued_ms = self.live.iter().find_map(|live| match live.phase {
             Phase::Queued { at_ms } if live.fire == fire && fire.trigger == Trigger::Backfill => Some(at_ms),
             _ => None,
         });
-        let new = Fixed {
+
+        Fixed {
             revision: fire.origin(self.tracking.id_revision(self.revision)).revision,
             last_success_ms: self.last_success_ms(),
-            calendar_ms: queued_ms.unwrap_or(fire.due_ms),
-        };
-        known
-            .find(|(key, _)| *key == run_key(fire))
-            .map_or(new, |(_, fixed)| *fixed)
+            calendar_ms: backfill_queued_ms.unwrap_or(fire.due_ms),
+        }
     }
 
     /// Pins the placeholder inputs of a run attempted under `revision`, and drops those of runs that can no longer be
@@ -44,17 +48,21 @@ impl TaskState {
         if !self.extract.is_template || fire.trigger == Trigger::Result {
             return;
         }
+
         self.templated.note_success(self.last_success_ms());
         let mut fixed = self.fixed(fire);
         fixed.revision = fixed.revision.min(revision);
-        let open = self
-            .live
-            .iter()
-            .map(|live| live.fire)
-            .chain(self.failed.iter().map(|failed| failed.fire));
-        let open: Vec<RunKey> = open.map(run_key).filter(|key| *key != run_key(fire)).collect();
+
+        let unfinished = self.live.iter().map(|live| live.fire);
+        let failed = self.failed.iter().map(|failed| failed.fire);
+        let other_open_runs: Vec<RunKey> = unfinished
+            .chain(failed)
+            .map(run_key)
+            .filter(|key| *key != run_key(fire))
+            .collect();
+
         let runs = &mut self.templated.0.get_or_insert_default().runs;
-        runs.retain(|(key, _)| open.contains(key));
+        runs.retain(|(key, _)| other_open_runs.contains(key));
         runs.push((run_key(fire), fixed));
     }
 }

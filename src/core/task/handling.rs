@@ -90,22 +90,18 @@ impl SuccessIf {
         // Decode lossily, so that a non-UTF-8 message elsewhere in the body does not fail the check.
         let text = String::from_utf8_lossy(body);
         let json: &RawValue = serde_json::from_str(&text).map_err(|_| BodyFault::NotJson)?;
-        let found = self
-            .pointer
-            .split('/')
-            .skip(1)
-            .try_fold(json, member)
-            .ok_or(BodyFault::NoValue)?;
-        let found: &Value = &serde_json::from_str(found.get()).map_err(|_| BodyFault::OtherValue)?;
-        let is_found = |text: &String| match (serde_json::from_str(text), found) {
-            (Ok(Value::Number(wanted)), Value::Number(found)) => is_same_number(&wanted, found),
-            (wanted, found) => wanted.is_ok_and(|wanted| wanted == *found),
-        };
-        self.values
-            .iter()
-            .any(is_found)
-            .then_some(())
-            .ok_or(BodyFault::OtherValue)
+
+        let mut selected = json;
+        for step in self.pointer.split('/').skip(1) {
+            selected = member(selected, step).ok_or(BodyFault::NoValue)?;
+        }
+        let actual: Value = serde_json::from_str(selected.get()).map_err(|_| BodyFault::OtherValue)?;
+
+        if self.values.iter().any(|accepted| is_same_value(accepted, &actual)) {
+            Ok(())
+        } else {
+            Err(BodyFault::OtherValue)
+        }
     }
 }
 
@@ -113,12 +109,21 @@ impl SuccessIf {
 /// does no harm.
 fn member<'j>(json: &'j RawValue, step: &str) -> Option<&'j RawValue> {
     if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json.get()) {
-        return items
-            .get(step.parse().ok().filter(|index: &usize| index.to_string() == step)?)
-            .copied();
+        // RFC 6901 allows no sign or leading zero in an index.
+        let index = step.parse().ok().filter(|index: &usize| index.to_string() == step)?;
+        return items.get(index).copied();
     }
+
     let members: BTreeMap<String, &RawValue> = serde_json::from_str(json.get()).ok()?;
     members.get(&step.replace("~1", "/").replace("~0", "~")).copied()
+}
+
+fn is_same_value(accepted_json: &str, actual: &Value) -> bool {
+    match (serde_json::from_str(accepted_json), actual) {
+        (Ok(Value::Number(accepted)), Value::Number(actual)) => is_same_number(&accepted, actual),
+        (Ok(accepted), _) => accepted == *actual,
+        (Err(_), _) => false,
+    }
 }
 
 /// Compares JSON numbers by value. Two integers are compared exactly, because beyond 2^53 different integers round to

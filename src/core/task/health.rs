@@ -31,6 +31,7 @@ impl TaskState {
         let is_cut_off = |run: &Outcome| run.verdict == Verdict::Cancelled && run.reason == Reason::Gone;
         let mut runs = self.outcomes.iter().rev();
         let last = runs.find(|run| run.fire.trigger != Trigger::Result && !is_cut_off(run));
+
         match last.map(|run| run.verdict) {
             Some(Verdict::Delivered) => Health::Succeeded,
             Some(Verdict::Failed) => Health::Failed,

@@ -118,18 +118,21 @@ impl TaskJobs {
     /// Ends the job of `ended.fire`, if there is one. `live` has the task's other unfinished runs.
     pub fn end(&mut self, ended: EndedJob, live: &[LiveFire]) -> Option<LongJob> {
         let jobs = self.0.as_mut()?;
-        let place = jobs.running.iter().position(|job| job.fire == ended.fire)?;
+        let index = jobs.running.iter().position(|job| job.fire == ended.fire)?;
+
         // Never evict the last job of a run that is being rerun. Otherwise a late report from that job would end the
         // new one.
-        let is_needed = |place: usize, old: &EndedJob| {
-            let is_last = jobs.ended[place + 1..].iter().all(|later| later.fire != old.fire);
+        let is_needed = |index: usize, old: &EndedJob| {
+            let is_last = jobs.ended[index + 1..].iter().all(|later| later.fire != old.fire);
             is_last && old.fire != ended.fire && live.iter().any(|open| open.fire == old.fire)
         };
-        let oldest = (jobs.ended.iter().enumerate()).position(|(place, old)| !is_needed(place, old));
-        if let Some(oldest) = oldest.filter(|_| jobs.ended.len() >= JOBS_ENDED_KEPT) {
+        if jobs.ended.len() >= JOBS_ENDED_KEPT
+            && let Some(oldest) = (0..jobs.ended.len()).find(|&index| !is_needed(index, &jobs.ended[index]))
+        {
             jobs.ended.remove(oldest);
         }
+
         jobs.ended.push(ended);
-        Some(jobs.running.remove(place))
+        Some(jobs.running.remove(index))
     }
 }

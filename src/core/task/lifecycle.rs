@@ -10,10 +10,10 @@ use xcron_types::tasks::Fired;
 
 /// A task's record of its deletes and countdown restarts. Holds `None` if it has had neither.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lifecycle(Option<Box<Remembered>>);
+pub struct Lifecycle(Option<Box<LifecycleRecord>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Remembered {
+struct LifecycleRecord {
     /// Recent delete requests, oldest first; at most `ANSWERED_KEPT`. Kept apart from the task's other request keys, so
     /// that frequent restarts do not evict them.
     deletions: Vec<Deletion>,
@@ -69,7 +69,7 @@ pub struct Restarts {
 
 impl Lifecycle {
     fn deletions(&self) -> &[Deletion] {
-        self.0.as_ref().map_or(&[], |remembered| &remembered.deletions)
+        self.0.as_ref().map_or(&[], |record| &record.deletions)
     }
 
     /// The remembered result of the delete request with this idempotency key, if any.

@@ -8,15 +8,13 @@ impl TaskState {
     /// Whether this is a one-shot task with an id of the form `timer-TOKEN-COUNT`. Replicas use the result when raising
     /// alerts, so the form must never change.
     fn is_sdk_timer(&self) -> bool {
-        let parts = self
-            .extract
-            .id
-            .as_ref()
-            .and_then(|id| id.id().strip_prefix("timer-")?.split_once('-'));
-        !self.is_recurring()
-            && parts.is_some_and(|(token, count)| {
-                token.len() >= 16 && token.bytes().all(|byte| byte.is_ascii_hexdigit()) && count.parse::<u64>().is_ok()
-            })
+        let Some(id) = &self.extract.id else { return false };
+        let Some((token, count)) = id.id().strip_prefix("timer-").and_then(|rest| rest.split_once('-')) else {
+            return false;
+        };
+
+        let is_token = token.len() >= 16 && token.bytes().all(|byte| byte.is_ascii_hexdigit());
+        !self.is_recurring() && is_token && count.parse::<u64>().is_ok()
     }
 
     /// The application's key for this timer, such as `order-7`.

@@ -49,32 +49,47 @@ impl UrlVisibility {
 }
 
 /// A secret parameter of a URL that has a value.
-struct Secret {
+struct SecretParameter {
     /// The parameter's name, percent-decoded and in lower case.
     name: String,
     /// The byte range of the parameter's value in the URL.
     value: Range<usize>,
 }
 
-fn secrets(url: &str) -> Vec<Secret> {
-    let sent = url.split_once('#').map_or(url, |(sent, _)| sent);
-    let Some((before, query)) = sent.split_once('?') else {
+/// Finds the secret parameters in the query of `url`.
+fn secrets(url: &str) -> Vec<SecretParameter> {
+    let without_fragment = url.split_once('#').map_or(url, |(sent, _)| sent);
+    let Some((before, query)) = without_fragment.split_once('?') else {
         return Vec::new();
     };
-    let (mut found, mut start) = (Vec::new(), before.len() + 1);
+
+    let mut secrets = Vec::new();
+    let mut start = before.len() + 1;
     for pair in query.split('&') {
-        if let Some((written, value)) = pair.split_once('=').filter(|(_, value)| !value.is_empty()) {
-            let name = form_urlencoded::parse(written.as_bytes()).next();
-            let name = name.map(|(name, _)| name.to_ascii_lowercase()).unwrap_or_default();
-            if is_secret(&name) || SECRET_PARAMETERS.contains(&name.as_str()) || name.contains(SECRET_PARAMETER_PART) {
-                let end = start + pair.len();
-                let value = end - value.len()..end;
-                found.push(Secret { name, value });
-            }
+        let end = start + pair.len();
+        start = end + 1;
+
+        let Some((encoded_name, value)) = pair.split_once('=') else {
+            continue;
+        };
+        if !value.is_empty()
+            && let Some(name) = secret_name(encoded_name)
+        {
+            let value = end - value.len()..end;
+            secrets.push(SecretParameter { name, value });
         }
-        start += pair.len() + 1;
     }
-    found
+    secrets
+}
+
+/// The decoded, lower-case name of a URL parameter, if that name marks its value as secret.
+fn secret_name(encoded: &str) -> Option<String> {
+    let (name, _) = form_urlencoded::parse(encoded.as_bytes()).next()?;
+    let name = name.to_ascii_lowercase();
+
+    let marks_secret =
+        is_secret(&name) || SECRET_PARAMETERS.contains(&name.as_str()) || name.contains(SECRET_PARAMETER_PART);
+    marks_secret.then_some(name)
 }
 
 /// The values of a URL's secret parameters, as they are written.
@@ -89,13 +104,14 @@ fn is_hidden(value: &str) -> bool {
 /// Replaces the value of each secret parameter in `url` with the result of `value`, which gets the parameter's name and
 /// current value.
 fn with_values<'v>(url: &'v str, mut value: impl FnMut(String, &'v str) -> &'v str) -> String {
-    let (mut new, mut done) = (String::with_capacity(url.len()), 0);
+    let mut new = String::with_capacity(url.len());
+    let mut copied_until = 0;
     for secret in secrets(url) {
-        new += &url[done..secret.value.start];
-        done = secret.value.end;
+        new += &url[copied_until..secret.value.start];
+        copied_until = secret.value.end;
         new += value(secret.name, &url[secret.value]);
     }
-    new + &url[done..]
+    new + &url[copied_until..]
 }
 
 /// The URL with [`HIDDEN`] for each secret.
@@ -117,18 +133,23 @@ pub fn literal(url: &str) -> String {
 /// The URL with each hidden value replaced by that of the same parameter in `old`. If a name is repeated, its values are matched
 /// in their order. The error is the name of a parameter that `old` lacks.
 pub fn restored(url: &str, old: &str) -> Result<String, String> {
-    let (mut known, mut missing) = (secrets(old), None);
+    let mut unmatched = secrets(old);
+    let mut missing = None;
+
     let restored = with_values(url, |name, value| {
-        let at = known.iter().position(|secret| secret.name == name);
-        let stored = at.map(|at| &old[known.remove(at).value]);
+        // A parameter uses up its stored value even if it is not hidden, so that repeated names stay aligned.
+        let index = unmatched.iter().position(|secret| secret.name == name);
+        let stored = index.map(|index| &old[unmatched.remove(index).value]);
         if !is_hidden(value) {
             return value;
         }
+
         stored.unwrap_or_else(|| {
             missing.get_or_insert(name);
             value
         })
     });
+
     missing.map_or(Ok(restored), Err)
 }
 

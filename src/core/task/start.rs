@@ -29,27 +29,46 @@ impl TaskState {
     /// schedule's next due time.
     pub(crate) fn admission(&self, run: Option<&LiveFire>) -> Admission {
         let trigger = run.map_or(Trigger::Schedule, |live| live.fire.trigger);
-        if let Some(ledger) = self.ledger.as_ref().filter(|_| trigger != Trigger::Result) {
+        if let Some(ledger) = &self.ledger
+            && trigger != Trigger::Result
+        {
             return self.period_admission(ledger, run, trigger);
         }
-        let (is_scheduled, holds_all) = (trigger == Trigger::Schedule, self.tracking.holds_all);
-        let is_under_way = run.is_some_and(|live| live.is_claimed() || live.is_running());
-        let is_queued = run.is_some_and(|live| matches!(live.phase, Phase::Queued { .. }));
-        let is_behind_job = match run {
-            None => self.waits_for_job(),
-            Some(live) => self.is_behind_job(live),
-        };
-        if is_scheduled && self.pause.is_some() && !is_under_way && (holds_all || !is_queued) {
+
+        match run {
+            Some(live) => self.run_admission(live),
+            None => self.due_time_admission(),
+        }
+    }
+
+    /// Like [`Self::admission`], for an unfinished run of a task without `period`.
+    fn run_admission(&self, live: &LiveFire) -> Admission {
+        let is_scheduled = live.fire.trigger == Trigger::Schedule;
+
+        // A pause cannot stop a run that is under way. In a state from release 0.2.0, it lets queued runs through too.
+        let is_under_way = live.is_claimed() || live.is_running();
+        let is_queued = matches!(live.phase, Phase::Queued { .. });
+        let obeys_pause = is_scheduled && !is_under_way && (self.tracking.holds_all || !is_queued);
+
+        if obeys_pause && self.pause.is_some() {
             Admission::Paused
-        } else if is_behind_job {
+        } else if self.is_behind_job(live) {
             Admission::BehindJob
-        } else if is_scheduled
-            && self
-                .first_in_line()
-                .is_some_and(|first| run.is_none_or(|live| live.fire != first))
-        {
+        } else if is_scheduled && self.first_in_line().is_some_and(|first| live.fire != first) {
             Admission::BehindRun
-        } else if run.is_none() && (self.at_work().chain(self.scheduled()).next()).is_some() {
+        } else {
+            Admission::Start
+        }
+    }
+
+    fn due_time_admission(&self) -> Admission {
+        if self.pause.is_some() {
+            Admission::Paused
+        } else if self.waits_for_job() {
+            Admission::BehindJob
+        } else if self.first_in_line().is_some() {
+            Admission::BehindRun
+        } else if self.at_work().next().is_some() || self.scheduled().next().is_some() {
             Admission::Overlaps
         } else {
             Admission::Start
@@ -59,9 +78,10 @@ impl TaskState {
     /// Like [`Self::admission`], for a task with `period`. A due time of such a task sends nothing itself and only
     /// queues the runs of its periods, so nothing but a pause delays the due time.
     fn period_admission(&self, ledger: &PeriodLedger, run: Option<&LiveFire>, trigger: Trigger) -> Admission {
-        let is_behind = |own: PeriodRun| {
-            self.at_work().next().is_some() || ledger.doubt.is_some_and(|(index, _)| index != own.index)
+        let is_behind = |period: PeriodRun| {
+            self.at_work().next().is_some() || ledger.doubt.is_some_and(|(index, _)| index != period.index)
         };
+
         if run.is_some_and(LiveFire::is_running) {
             Admission::Start
         } else if trigger.is_scheduled() && self.pause.is_some() {
@@ -86,7 +106,11 @@ impl TaskState {
 
     /// With `overlap: queue_one`, the unfinished scheduled run that all later ones wait for. Otherwise `None`.
     pub fn first_in_line(&self) -> Option<FireKey> {
-        self.scheduled().next().filter(|_| self.extract.is_queued)
+        if self.extract.is_queued {
+            self.scheduled().next()
+        } else {
+            None
+        }
     }
 
     /// Whether the schedule's next due time must wait for a job. Even with `overlap: skip`, a due time waits for the

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 /// A task's stored inputs for placeholders. Empty for a task without placeholders.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Templated(pub(super) Option<Box<Remembered>>);
+pub struct Templated(pub(super) Option<Box<TemplateInputs>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Remembered {
+pub(super) struct TemplateInputs {
     pub(super) last_success_ms: Option<u64>,
     /// The pinned placeholder inputs of each run that is unfinished or can still be retried manually.
     pub(super) runs: Vec<(RunKey, Fixed)>,

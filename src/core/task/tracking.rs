@@ -195,16 +195,23 @@ impl Tracked {
         {
             oldest.status = ExecutionStatus::Ended;
         }
-        let is_idle =
-            |(_, old): &(usize, &Execution)| old.status != ExecutionStatus::Running && old.holds_until_ms().is_none();
-        loop {
-            let idle = self.executions.iter().enumerate().filter(is_idle);
-            let oldest = idle.clone().min_by_key(|(_, old)| old.is_in_doubt);
-            let Some((place, _)) = oldest.filter(|_| idle.count() > EXECUTIONS_KEPT) else {
-                return;
-            };
-            self.executions.remove(place);
+
+        while let Some(index) = self.execution_to_evict() {
+            self.executions.remove(index);
         }
+    }
+
+    /// The index of the inactive execution that matters least. `None` unless there are too many inactive ones.
+    fn execution_to_evict(&self) -> Option<usize> {
+        let executions = self.executions.iter().enumerate();
+        let idle =
+            executions.filter(|(_, old)| old.status != ExecutionStatus::Running && old.holds_until_ms().is_none());
+        if idle.clone().count() <= EXECUTIONS_KEPT {
+            return None;
+        }
+
+        let (index, _) = idle.min_by_key(|(_, old)| old.is_in_doubt)?;
+        Some(index)
     }
 }
 

@@ -26,8 +26,11 @@ pub fn schedule(stored: &Definition) -> api::Schedule {
 
 /// Adds the fields that the frozen [`api::Definition`] lacks to the result of [`whole`] or [`public`].
 pub fn complete(shown: api::Definition, stored: &Definition) -> api::TaskSpec {
-    let (mut spec, periods) = (api::TaskSpec::from(shown), period_fields(stored));
-    (spec.period, spec.needs) = (periods.period, periods.needs);
+    let mut spec = api::TaskSpec::from(shown);
+    let periods = period_fields(stored);
+
+    spec.period = periods.period;
+    spec.needs = periods.needs;
     spec.overdue_after = stored.overdue_after_ms.map(Duration::from_millis);
     spec
 }

@@ -18,12 +18,17 @@ impl<V: View> Decider<'_, V> {
     pub(super) fn start(&self, definition: &Definition, arming: Arming, deleted: Option<u32>) -> Decided<V> {
         let definition = without_hidden(definition, None)?.into_owned();
         let created_ms = self.created_ms()?;
-        let series = arming.restarts.then(|| self.series(&definition, arming, None));
-        let series = series.transpose()?;
+
+        let series = if arming.restarts {
+            Some(self.series(&definition, arming, None)?)
+        } else {
+            None
+        };
         let due_ms = match series {
             Some(series) => series.due_ms,
             None => self.first_due(&definition, created_ms)?,
         };
+
         let task = Task {
             id: self.request.id.clone(),
             definition,
@@ -42,11 +47,12 @@ impl<V: View> Decider<'_, V> {
             revives: deleted,
             series,
         };
-        let made = Written {
+
+        let response = Written {
             is_new: true,
             ..written(task.revision)
         };
-        Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Start(start)), made))
+        Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Start(start)), response))
     }
 
     /// Decides a `PUT` on an existing task, restarting its countdown (the delay in `schedule.after`) if `arming` asks
@@ -63,6 +69,8 @@ impl<V: View> Decider<'_, V> {
             self.check_initial_state(state)?;
             return self.restart(definition, arming, state);
         }
+
+        // Log even a write that changes nothing, so that its retry cannot re-create the task after a delete.
         Ok(match self.put(definition, condition, state)? {
             Decision::Already(written) => {
                 let confirm = LifecycleOp::Confirm {
@@ -76,30 +84,40 @@ impl<V: View> Decider<'_, V> {
         })
     }
 
+    /// Decides the restart of a countdown: its new due time, and whether the runs that are already due still happen.
     fn restart(&self, definition: &Definition, arming: Arming, state: &TaskState) -> Decided<V> {
         let old = self.task(state)?;
         let definition = &without_hidden(definition, Some(&old.definition))?;
+
         // Check for recorded restarts as well as for an `after` schedule, because an import turns a countdown's
         // schedule into a fixed time.
         let was_countdown = matches!(old.definition.schedule, Schedule::After { .. })
             || state.lifecycle.series_since_ms(state.next_due_ms).is_some();
+
         // Treat a run that is about to be due as due: it would be sent before this restart is committed.
         let is_due = |start_ms| start_ms <= self.at.now_ms + TOUCH_BEFORE_MS && state.pause.is_none();
         let is_waiting = was_countdown && state.next_start_ms().is_some_and(|start_ms| !is_due(start_ms));
         let mut series = self.series(definition, arming, is_waiting.then_some(state))?;
+
         // With `max_wait`, keep the runs that are due. Otherwise continuous restarts would cancel every run that
         // `max_wait` forces.
         let keeps_runs = was_countdown && arming.max_wait_ms.is_some() && state.life == Life::Pending;
-        let kept_ms = state.next_due_ms.filter(|_| keeps_runs && !is_waiting);
-        let has_run = state.live.iter().any(|live| live.fire.trigger == Trigger::Schedule);
-        let moves = is_waiting && (keeps_runs || !has_run);
-        if moves || keeps_runs {
-            // Make the new due time later than any already used, because two runs with the same due time would have the
-            // same id.
-            let taken_ms = state.latest_due_ms().max(kept_ms);
-            series.due_ms = series.due_ms.max(taken_ms.map_or(0, |taken_ms| taken_ms + 1));
+        let kept_ms = if keeps_runs && !is_waiting {
+            state.next_due_ms
+        } else {
+            None
+        };
+        let has_open_run = state.live.iter().any(|live| live.fire.trigger == Trigger::Schedule);
+        let moves_due_time = is_waiting && (keeps_runs || !has_open_run);
+
+        // Make the new due time later than any already used, because two runs with one due time would have the same id.
+        let keeps_progress = moves_due_time || keeps_runs;
+        if keeps_progress && let Some(last_used_ms) = state.latest_due_ms().max(kept_ms) {
+            series.due_ms = series.due_ms.max(last_used_ms + 1);
         }
-        if moves && old.definition.is_same(definition) {
+
+        // An unchanged definition needs no new revision.
+        if moves_due_time && old.definition.is_same(definition) {
             let postpone = LifecycleOp::Postpone {
                 key: self.key,
                 revision: state.revision,
@@ -109,7 +127,8 @@ impl<V: View> Decider<'_, V> {
             };
             return Ok(Decision::Propose(Op::Lifecycle(postpone), written(state.revision)));
         }
-        let seen = (moves || keeps_runs).then(|| Seen::of(state));
+
+        let seen = keeps_progress.then(|| Seen::of(state));
         let rearm = Rearm {
             replace: self.replacement(old, definition, (series.due_ms, seen), state)?,
             delay_ms: self.delay_ms(definition),
@@ -133,11 +152,13 @@ impl<V: View> Decider<'_, V> {
             let invalid = malformed("`schedule.after` is required with `restart`, which counts it from now");
             return Err(Rejection::Invalid(invalid));
         };
+
         let now_ms = self.at.now_ms;
         let old_ms = waiting.and_then(|state| state.next_due_ms);
         let since_ms = waiting.and_then(|state| state.lifecycle.series_since_ms(old_ms));
         let since_ms = since_ms.unwrap_or(now_ms);
         let last_ms = since_ms.saturating_add(arming.max_wait_ms.unwrap_or(u64::MAX));
+
         // If `max_wait` has already elapsed, the task is due now, or keeps its earlier due time.
         let last_ms = last_ms.max(now_ms.min(old_ms.unwrap_or(now_ms)));
         let due_ms = now_ms.saturating_add(after_ms).min(last_ms);

@@ -51,29 +51,36 @@ pub(super) fn fired<V: View>(
     if state.live.iter().any(is_requested) {
         return Ok(Fired::Maybe);
     }
-    let mut past = SendHistory {
+
+    let mut history = SendHistory {
         state,
         sends,
         now_ms,
         outcomes: state.outcomes.clone(),
         attempts: state.attempts.clone(),
     };
-    let mut unread = state.pages.end;
+    let mut unread_pages = state.pages.end;
     loop {
-        let fired = past.verdict();
+        let fired = history.verdict();
+
         // Stop reading history at an outcome from before the latest due time, because older outcomes cannot concern
         // that run.
-        let has_all = unread == 0 || (past.outcomes.first()).is_some_and(|oldest| oldest.at_ms < past.latest_due_ms());
+        let oldest = history.outcomes.first();
+        let has_all = unread_pages == 0 || oldest.is_some_and(|oldest| oldest.at_ms < history.latest_due_ms());
         if has_all || fired == Fired::Yes {
             return Ok(fired);
         }
-        unread -= 1;
-        let may_read = unread >= state.pages.first && state.pages.end - unread <= DELETE_PAGES_MAX;
-        let Some(page) = may_read.then(|| view.page(key, unread)).transpose()?.flatten() else {
+
+        unread_pages -= 1;
+        let may_read = unread_pages >= state.pages.first && state.pages.end - unread_pages <= DELETE_PAGES_MAX;
+        if !may_read {
+            return Ok(Fired::Maybe);
+        }
+        let Some(page) = view.page(key, unread_pages)? else {
             return Ok(Fired::Maybe);
         };
-        past.outcomes.splice(..0, page.outcomes);
-        past.attempts.extend(page.attempts);
+        history.outcomes.splice(..0, page.outcomes);
+        history.attempts.extend(page.attempts);
     }
 }
 
@@ -97,21 +104,25 @@ impl SendHistory<'_> {
         dues.map(|fire| fire.due_ms).chain(next).max().unwrap_or(0)
     }
 
+    /// The strongest evidence of a send among the runs from the latest due time on.
     fn verdict(&self) -> Fired {
         let latest_ms = self.latest_due_ms();
-        let counts = |fire: FireKey| fire.due_ms >= latest_ms && fire.trigger != Trigger::Result;
-        let live = self.state.live.iter().filter(|live| counts(live.fire));
-        let ended = self.outcomes.iter().filter(|outcome| counts(outcome.fire));
-        let verdicts = (live.map(|live| self.of_live(live)))
+        let is_relevant = |fire: FireKey| fire.due_ms >= latest_ms && fire.trigger != Trigger::Result;
+        let live = self.state.live.iter().filter(|live| is_relevant(live.fire));
+        let ended = self.outcomes.iter().filter(|outcome| is_relevant(outcome.fire));
+
+        let verdicts = live
+            .map(|live| self.of_live(live))
             .chain(ended.map(|outcome| self.of_ended(outcome)))
             .chain(self.state.next_due_ms.map(|due_ms| self.of_unattempted(due_ms)))
             .chain([self.of_moved(latest_ms)]);
-        let weight = |fired: &Fired| {
-            [Fired::No, Fired::Maybe, Fired::Yes]
-                .iter()
-                .position(|own| own == fired)
-        };
-        verdicts.max_by_key(weight).unwrap_or(Fired::Maybe)
+
+        let strongest = verdicts.max_by_key(|verdict| match verdict {
+            Fired::No => 0,
+            Fired::Maybe => 1,
+            Fired::Yes => 2,
+        });
+        strongest.unwrap_or(Fired::Maybe)
     }
 
     fn of_unattempted(&self, due_ms: u64) -> Fired {
@@ -160,6 +171,7 @@ impl SendHistory<'_> {
         if self.state.was_job(fire) || records().any(|record| !matches!(record.reason, Reason::None(_))) {
             return Fired::Yes;
         }
+
         let is_recorded = |number| records().any(|record| record.number == number);
         let knows_all = attempts.is_some_and(|attempts| (1..=attempts).all(is_recorded));
         if knows_all && records().all(|record| !record.is_sent) {

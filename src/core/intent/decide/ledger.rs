@@ -16,32 +16,28 @@ impl<V: View> Decider<'_, V> {
     /// or has lost its `period`. `None` for any other request.
     pub(super) fn on_whole_ledger(&self, state: Option<&TaskState>) -> Result<Option<Decision>, Undecided<V::Error>> {
         let is_in_use = state.is_some_and(|state| state.ledger.is_some() && state.life != Life::Deleted);
-        let conflict = |why: String| Err(Rejection::PeriodConflict(why).into());
-        let action = match (
-            self.request.intent.bare(),
-            state.and_then(TaskState::any_ledger).filter(|_| !is_in_use),
-        ) {
+        let retired = if is_in_use {
+            None
+        } else {
+            state.and_then(TaskState::any_ledger)
+        };
+
+        let conflict = |message: &str| Err(Rejection::PeriodConflict(message.to_owned()).into());
+        let action = match (self.request.intent.bare(), retired) {
             (Intent::ImportLedger(ledger), _) => return self.import_ledger(&ledger.unpack(), state).map(Some),
             (Intent::PurgeLedger, Some(_)) => Action::Purge,
             (Intent::PurgeLedger, None) if is_in_use => {
-                return conflict("the ledger is in use: delete the task or remove its `period` first".to_owned());
+                return conflict("the ledger is in use: delete the task or remove its `period` first");
             }
-            (Intent::PurgeLedger, None) => return conflict("this id has no ledger".to_owned()),
+            (Intent::PurgeLedger, None) => return conflict("this id has no ledger"),
             (Intent::ResolvePeriod(label, note), Some(ledger)) => {
-                let index = ledger
-                    .unit
-                    .parse(label)
-                    .map_err(|why| Rejection::Invalid(malformed(format!("`period` {why}"))))?;
-                if ledger.is_closed(index) {
-                    return Err(Rejection::PeriodClosed(format!("period {label} is closed already")).into());
-                } else if ledger.mark(index) == Mark::Unopened {
-                    return conflict(format!("period {label} was never opened"));
-                }
-                Action::ResolveRetired(index, note.clone())
+                Action::ResolveRetired(unclosed_period(ledger, label)?, note.clone())
             }
             _ => return Ok(None),
         };
-        Ok(state.map(|state| Decision::Propose(action.on(self.key, self.stamp()), written(state.revision))))
+
+        let op = action.on(self.key, self.stamp());
+        Ok(state.map(|state| Decision::Propose(op, written(state.revision))))
     }
 
     /// The period ledger from an export, if the task definition in the request includes one.
@@ -59,14 +55,15 @@ impl<V: View> Decider<'_, V> {
     /// then succeeds only if it adds nothing, as when it is repeated.
     pub(super) fn import_ledger(&self, imported: &PeriodLedger, state: Option<&TaskState>) -> Decided<V> {
         let written = written(state.map_or(1, |state| state.revision));
-        let conflict = |why: String| {
+        let conflict = |cause: String| {
             Err(Rejection::PeriodConflict(format!(
-            "the exported ledger conflicts with the one that this id has here: {why}. To use the exported one, delete the task, purge its ledger and import again"
+            "the exported ledger conflicts with the one that this id has here: {cause}. To use the exported one, delete the task, purge its ledger and import again"
         )).into())
         };
+
         match state.and_then(TaskState::any_ledger) {
-            Some(own) if own.unit != imported.unit => conflict("their units differ".to_owned()),
-            Some(own) if !own.is_unused() => match &conflicts(own, imported)[..] {
+            Some(stored) if stored.unit != imported.unit => conflict("their units differ".to_owned()),
+            Some(stored) if !stored.is_unused() => match &conflicts(stored, imported)[..] {
                 [] => Ok(Decision::Already(written)),
                 labels => conflict(format!("they disagree about {}", named(labels))),
             },
@@ -78,16 +75,43 @@ impl<V: View> Decider<'_, V> {
     }
 }
 
-/// The labels of the periods on which the ledgers disagree: keeping `own` would repeat work that `imported` has closed,
+/// The labels of the periods on which the ledgers disagree: keeping `stored` would repeat work that `imported` has closed,
 /// or drop work that it has not.
-fn conflicts(own: &PeriodLedger, imported: &PeriodLedger) -> Vec<String> {
-    let differs = |index: &u32| match imported.mark(*index) {
-        Mark::Unopened => (imported.next..own.first).contains(index),
-        _ if imported.is_closed(*index) => !own.is_closed(*index) && own.latest_round(*index).round == 0,
-        _ => *index < own.first || own.mark(*index) == Mark::Unopened,
-    };
-    (imported.first..imported.marked().end.max(own.first))
-        .filter(differs)
-        .map(|index| own.unit.label(index))
-        .collect()
+fn conflicts(stored: &PeriodLedger, imported: &PeriodLedger) -> Vec<String> {
+    let end = imported.marked().end.max(stored.first);
+
+    let mut labels = Vec::new();
+    for index in imported.first..end {
+        let disagrees = if imported.mark(index) == Mark::Unopened {
+            // The export has yet to run this period, but `stored` begins after it.
+            (imported.next..stored.first).contains(&index)
+        } else if imported.is_closed(index) {
+            // The period is done, but `stored` would run it although nobody has asked for a rerun.
+            !stored.is_closed(index) && stored.latest_round(index).round == 0
+        } else {
+            // The period is unfinished, but `stored` does not know of it.
+            index < stored.first || stored.mark(index) == Mark::Unopened
+        };
+
+        if disagrees {
+            labels.push(stored.unit.label(index));
+        }
+    }
+    labels
+}
+
+/// The index of the period with this `label`, which must have been opened and not closed yet.
+fn unclosed_period(ledger: &PeriodLedger, label: &str) -> Result<u32, Rejection> {
+    let index = ledger
+        .unit
+        .parse(label)
+        .map_err(|error| Rejection::Invalid(malformed(format!("`period` {error}"))))?;
+
+    if ledger.is_closed(index) {
+        return Err(Rejection::PeriodClosed(format!("period {label} is closed already")));
+    }
+    if ledger.mark(index) == Mark::Unopened {
+        return Err(Rejection::PeriodConflict(format!("period {label} was never opened")));
+    }
+    Ok(index)
 }

@@ -26,9 +26,13 @@ impl<V: View> Decider<'_, V> {
                 | Intent::Run
                 | Intent::Redrive(_)
         );
-        let Some(id) = state.extract.calendar.filter(|_| !is_independent) else {
+        if is_independent {
+            return Ok(None);
+        }
+        let Some(id) = state.extract.calendar else {
             return Ok(None);
         };
+
         let task = self.task(state)?;
         let Ok(Some(timetable)) = task.timetable() else {
             return Ok(None);
@@ -38,15 +42,16 @@ impl<V: View> Decider<'_, V> {
         };
         let seen = SeenCalendar { id, since_ms };
         self.calendar.set(Some(seen));
-        Ok(
-            catch_up(self.key, &timetable, state, self.finished_expire_ms(&task, state)).map(|moved| {
-                let op = CalendarOp::Move {
-                    seen,
-                    moves: vec![moved],
-                };
-                Decision::Propose(Op::Calendar(Box::new(op)), written(state.revision))
-            }),
-        )
+
+        let expire_ms = self.finished_expire_ms(&task, state);
+        let Some(moved) = catch_up(self.key, &timetable, state, expire_ms) else {
+            return Ok(None);
+        };
+        let op = Op::Calendar(Box::new(CalendarOp::Move {
+            seen,
+            moves: vec![moved],
+        }));
+        Ok(Some(Decision::Propose(op, written(state.revision))))
     }
 
     /// Returns the definition with the dates of the calendar that it names loaded into its `attached` field. A deleted
@@ -59,14 +64,19 @@ impl<V: View> Decider<'_, V> {
             return Ok(Cow::Borrowed(definition));
         };
         let id = CalendarId::of(self.request.id.namespace(), &used.name);
-        let known = self.calendar.get().filter(|seen| seen.id == id);
-        let copy = CalendarCopy::read(self.view, id).map_err(Undecided::View)?;
-        let copy = copy.filter(|copy| !copy.is_deleted || known.is_some());
-        let CalendarCopy { calendar, .. } = copy.ok_or_else(|| Rejection::UnknownCalendar(used.name.clone()))?;
-        self.calendar.set(known.or(Some(SeenCalendar {
-            id,
-            since_ms: calendar.since_ms,
-        })));
+        let is_in_use = self.calendar.get().is_some_and(|seen| seen.id == id);
+
+        let calendar = match CalendarCopy::read(self.view, id).map_err(Undecided::View)? {
+            Some(copy) if !copy.is_deleted || is_in_use => copy.calendar,
+            _ => return Err(Rejection::UnknownCalendar(used.name.clone()).into()),
+        };
+
+        // Remember the first version that this decision has read, so that apply can detect a change since then.
+        if !is_in_use {
+            let since_ms = calendar.since_ms;
+            self.calendar.set(Some(SeenCalendar { id, since_ms }));
+        }
+
         let mut definition = definition.clone();
         if let Some(used) = &mut definition.bounds.calendar {
             used.attached = Some(Arc::new(calendar));
@@ -105,24 +115,28 @@ impl<V: View> Decider<'_, V> {
         Ok(())
     }
 
+    /// Wraps the decided operation with the calendar version on which its due time depends, and with the initial state of
+    /// a new task. Most operations need neither.
     pub(super) fn with_terms(&self, decision: Decision) -> Decision {
         let Decision::Propose(op, written) = decision else {
             return decision;
         };
+
         let sets_due = match &op {
             Op::Resume(_) | Op::SkipNext(_) | Op::Touch(_) => true,
             Op::Tracking(op) => matches!(**op, TrackingOp::Postpone { .. }),
             Op::Amend(_) => false,
             op => op.task().is_some(),
         };
-        let calendar = self.calendar.get().filter(|_| sets_due);
-        let outset = self
-            .initial_state()
-            .filter(|_| written.is_new)
-            .map(|outset| (outset.clone(), self.received_ms));
+        let calendar = if sets_due { self.calendar.get() } else { None };
+        let outset = match self.initial_state() {
+            Some(initial) if written.is_new => Some((initial.clone(), self.received_ms)),
+            _ => None,
+        };
         if calendar.is_none() && outset.is_none() {
             return Decision::Propose(op, written);
         }
+
         let terms = Terms {
             key: self.key,
             calendar,

@@ -19,6 +19,8 @@ use xcron_types::limits::{CLOCK_OFFSET_MS_MAX, FAILED_MS_MAX, MISFIRE_MS_MIN};
 use xcron_types::tasks::Fired;
 
 impl<V: View> Decider<'_, V> {
+    /// Decides the undelete of a task from its exported `definition`. `tombstone` is `None` if the deleted task's record
+    /// has expired.
     pub(super) fn undelete(
         &self,
         definition: &Definition,
@@ -29,36 +31,40 @@ impl<V: View> Decider<'_, V> {
             let revision = tombstone.map_or(0, |state| state.revision);
             return Err(Rejection::Outdated { revision }.into());
         }
-        let (exported, now_ms) = (
-            definition.outset.as_deref().cloned().unwrap_or_default(),
-            self.at.now_ms,
-        );
+
+        let now_ms = self.at.now_ms;
+        let exported = definition.outset.as_deref().cloned().unwrap_or_default();
         let mut task = Task {
             id: self.request.id.clone(),
             definition: without_hidden(definition, None)?.into_owned(),
             created_ms: exported.created_ms.unwrap_or(now_ms).min(now_ms),
             revision: checked.revision.saturating_add(1),
         };
+
         let has_ledger = tombstone.is_some_and(|state| state.any_ledger().is_some());
-        if let Some(rule) = task.definition.period.as_mut().filter(|_| has_ledger) {
+        if has_ledger && let Some(rule) = &mut task.definition.period {
             // Ignore the exported period ledger, because the deleted task's tombstone has a newer one.
             rule.initial.0 = None;
         }
+
         let timetable = self
             .with_calendar(&task.definition)?
             .timetable(self.seed(), task.created_ms);
         let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
-        let mut state = tombstone
-            .cloned()
-            .unwrap_or_else(|| assumed_tombstone(&task, timetable.as_ref(), &exported, checked, now_ms));
+        let mut state = match tombstone {
+            Some(tombstone) => tombstone.clone(),
+            None => assumed_tombstone(&task, timetable.as_ref(), &exported, checked, now_ms),
+        };
         state.delay_ms = self.delay_ms(&task.definition);
         let delay_ms = state.delay_ms;
-        let planner = Planner {
+        let planner = ContinuationPlanner {
             state,
             timetable: timetable.as_ref(),
             outcomes: Vec::new(),
             now_ms,
         };
+
+        let retention_ms = task.definition.retention_ms.unwrap_or(self.at.retention_ms);
         let mut op = Op::Lifecycle(LifecycleOp::Undelete(Box::new(Undelete {
             key: self.key,
             task: stored::encode_task(&task).into(),
@@ -67,23 +73,17 @@ impl<V: View> Decider<'_, V> {
             checked,
             continuation: planner.plan(&task.definition, exported),
             stamp: self.stamp(),
-            expire_ms: now_ms.saturating_add(
-                task.definition
-                    .retention_ms
-                    .unwrap_or(self.at.retention_ms)
-                    .max(FAILED_MS_MAX),
-            ),
+            expire_ms: now_ms.saturating_add(retention_ms.max(FAILED_MS_MAX)),
         })));
         if !has_ledger {
             self.fit_ledger(&mut op, tombstone)?;
         }
-        Ok(self.with_terms(Decision::Propose(
-            op,
-            Written {
-                is_new: true,
-                ..written(task.revision)
-            },
-        )))
+
+        let response = Written {
+            is_new: true,
+            ..written(task.revision)
+        };
+        Ok(self.with_terms(Decision::Propose(op, response)))
     }
 }
 
@@ -102,17 +102,26 @@ fn assumed_tombstone(
         Schedule::After { after_ms } => Some(task.created_ms.saturating_add(after_ms).min(now_ms)),
         _ => None,
     });
+
     let mut state = TaskState::new(TaskState::NO_DUE, Target::default());
-    (state.revision, state.begun, state.dues_past) = (checked.revision, exported.runs.into(), due_ms.is_some().into());
+    state.revision = checked.revision;
+    state.begun = exported.runs.into();
+
+    // A future due time that is not the schedule's next one was moved by a client.
     state.is_touched = timetable.is_some_and(|table| due_ms > Some(now_ms) && table.next_after(now_ms) != due_ms);
-    state.outcomes =
-        Vec::from_iter(due_ms.map(|due_ms| failure(&state, FireKey::scheduled(due_ms), 0, (now_ms, Reason::Deleted))));
+
+    // A real delete leaves an outcome for the next due time.
+    if let Some(due_ms) = due_ms {
+        let cancelled = failure(&state, FireKey::scheduled(due_ms), 0, (now_ms, Reason::Deleted));
+        state.outcomes.push(cancelled);
+        state.dues_past = 1;
+    }
     state
 }
 
 /// Computes the state with which an undeleted task continues, by advancing a copy of its tombstone from the delete to
 /// the present.
-struct Planner<'t> {
+struct ContinuationPlanner<'t> {
     state: TaskState,
     /// The task's timetable. `None` for a one-shot task.
     timetable: Option<&'t Timetable>,
@@ -120,45 +129,30 @@ struct Planner<'t> {
     now_ms: u64,
 }
 
-impl Planner<'_> {
+impl ContinuationPlanner<'_> {
+    /// Decides the task's next due time and pause, and which of its runs are in doubt (possibly sent) or were missed.
     fn plan(mut self, definition: &Definition, exported: InitialState) -> Continuation {
-        let mut cleared = cleared_state(&self.state);
-        (self.state.pause, self.state.tracking) = (cleared.pause, cleared.tracking);
-        let next = cleared
-            .runs
-            .iter()
-            .rposition(|run| run.fire.trigger == Trigger::Schedule);
-        let next = next.map(|place| cleared.runs.remove(place));
-        let had_open_run = cleared.runs.iter().any(|run| run.fire.trigger == Trigger::Schedule);
-        let was_provisional = had_open_run && definition.schedule.is_fixed_delay();
-        // Only a task without `period` needs its runs marked as possibly done. With `period`, the ledger already records that.
-        let is_plain = definition.period.is_none();
-        for run in cleared.runs.into_iter().filter(|_| is_plain) {
-            self.put_in_doubt(run, 1);
-        }
-        if let Some(next) = next {
-            self.state.next_due_ms = Some(next.fire.due_ms);
-            self.state.dues_past = self.state.dues_past.saturating_sub(1);
-            if is_plain && !was_provisional && self.may_have_run(&next) {
-                self.pass_in_doubt(next);
-            } else {
-                self.follow_calendar(next.at_ms);
-            }
-        }
+        let cleared = cleared_state(&self.state);
+        self.state.pause = cleared.pause;
+        self.state.tracking = cleared.tracking;
+        self.resume_runs(cleared.runs, definition);
+
         if self.state.lifecycle.cleared().is_none() {
             // The tombstone has no saved pause, so use the export's. The pause must begin before the next due time, or
             // that run would not be skipped.
-            let at_ms = self
-                .state
-                .next_due_ms
-                .map_or(self.now_ms, |due_ms| self.now_ms.min(due_ms.saturating_sub(1)));
+            let at_ms = match self.state.next_due_ms {
+                Some(due_ms) => self.now_ms.min(due_ms.saturating_sub(1)),
+                None => self.now_ms,
+            };
             self.state.pause = exported
                 .pause
                 .map(|(until_ms, note)| PauseState { at_ms, until_ms, note });
         }
-        if is_plain && self.state.pause.is_none() {
+
+        if definition.period.is_none() && self.state.pause.is_none() {
             self.pass_missed(definition.misfire.policy);
         }
+
         Continuation {
             next_due_ms: self.state.next_due_ms,
             moved_from_ms: self.state.is_touched.then_some(self.state.moved_from_ms),
@@ -167,6 +161,33 @@ impl Planner<'_> {
             last_success_ms: exported.last_success_ms,
             pause: self.state.pause,
             outcomes: self.outcomes,
+        }
+    }
+
+    /// Restores the next due time from the runs that the delete has `cancelled`, and puts the other runs in doubt.
+    fn resume_runs(&mut self, mut cancelled: Vec<Outcome>, definition: &Definition) {
+        let is_scheduled = |run: &Outcome| run.fire.trigger == Trigger::Schedule;
+        let next_index = cancelled.iter().rposition(is_scheduled);
+        let next = next_index.map(|index| cancelled.remove(index));
+
+        // With a fixed delay, a due time behind an open run cannot have been sent.
+        let was_provisional = definition.schedule.is_fixed_delay() && cancelled.iter().any(is_scheduled);
+
+        // With `period`, the ledger already records which runs are possibly done.
+        let has_period = definition.period.is_some();
+        if !has_period {
+            for run in cancelled {
+                self.put_in_doubt(run, 1);
+            }
+        }
+
+        let Some(next) = next else { return };
+        self.state.next_due_ms = Some(next.fire.due_ms);
+        self.state.dues_past = self.state.dues_past.saturating_sub(1);
+        if !has_period && !was_provisional && self.may_have_run(&next) {
+            self.pass_in_doubt(next);
+        } else {
+            self.follow_calendar(next.at_ms);
         }
     }
 
@@ -222,9 +243,12 @@ impl Planner<'_> {
     /// Applies the `misfire` policy to the due times that passed while the task was deleted. The dispatcher would
     /// otherwise treat them as overlaps.
     fn pass_missed(&mut self, policy: MisfirePolicy) {
-        let Some(due_ms) = self.state.next_due_ms.filter(|_| self.timetable.is_some()) else {
+        let Some(due_ms) = self.state.next_due_ms else { return };
+        if self.timetable.is_none() {
             return;
-        };
+        }
+
+        // The latest missed due time still runs, unless the policy is `skip` and that time is long past.
         let (further, latest_ms) = self.dues_after(due_ms, self.now_ms);
         let skips_latest =
             policy == MisfirePolicy::Skip && latest_ms + self.state.delay_ms + MISFIRE_MS_MIN < self.now_ms;
@@ -232,6 +256,7 @@ impl Planner<'_> {
         if count == 0 {
             return;
         }
+
         let (verdict, reason) = match policy {
             MisfirePolicy::All => (Verdict::Failed, Reason::Missed),
             _ => (Verdict::Skipped, Reason::Misfire),
@@ -243,7 +268,9 @@ impl Planner<'_> {
             is_sent: false,
             ..missed
         });
-        self.advance(count, self.following(latest_ms - u64::from(!skips_latest)));
+
+        let passed_until_ms = if skips_latest { latest_ms } else { latest_ms - 1 };
+        self.advance(count, self.following(passed_until_ms));
     }
 
     /// Counts the due times after `next_ms` whose runs could start by `until_ms`. Returns the count and the latest due

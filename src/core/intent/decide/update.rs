@@ -65,7 +65,9 @@ impl<V: View> Decider<'_, V> {
             state.next_due_ms.is_none() && (is_redriven || !state.failed.is_empty() || state.ledger.is_some());
         match self.due_after_update(definition, &old, state, is_named) {
             Err(Undecided::Rejected(Rejection::Finished)) if may_amend => Ok(self.amend(&revised(old, definition))),
-            Ok(due) if self.keeps_runs(&old, due, state)? => self.change_schedule(old, definition, due, state),
+            Ok((due_ms, seen)) if self.keeps_runs(&old, due_ms, seen.is_some(), state)? => {
+                self.change_schedule(old, definition, due_ms, seen.is_some(), state)
+            }
             due => self.replace(old, definition, due?, state),
         }
     }

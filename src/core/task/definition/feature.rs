@@ -29,6 +29,7 @@ impl Definition {
             history: _,
             retention_ms: _,
         } = self;
+
         Feature::newest([
             schedule.feature(bounds),
             callback.feature(),
@@ -53,6 +54,7 @@ impl Schedule {
             runs_max: _,
             jitter_ms: _,
         } = bounds;
+
         let kind = match self {
             Self::Once { .. } | Self::Cron { .. } | Self::After { .. } | Self::Every { .. } | Self::Any(_) => {
                 Feature::Base
@@ -60,11 +62,12 @@ impl Schedule {
             Self::Manual => Feature::Schedules,
         };
         let mut lines = self.lines().chain(exclude.iter().filter_map(Exclusion::line));
+        let has_newer_syntax = *dialect != Dialect::Linux || !lines.all(|(expression, _)| is_classic(expression));
+
         Feature::newest([
             kind,
             Feature::FixedDelay.used_if(self.is_fixed_delay()),
-            Feature::Schedules
-                .used_if(*dialect != Dialect::Linux || !lines.all(|(expression, _)| is_classic(expression))),
+            Feature::Schedules.used_if(has_newer_syntax),
             Feature::Schedules.used_if(timezone.is_some() || self.overrides_exclusion(bounds)),
             Feature::Calendars.used_if(calendar.is_some()),
         ])
@@ -87,6 +90,7 @@ impl Callback {
             on_result: _,
             sign_with: _,
         } = self;
+
         // Release 0.1.0 would treat `***` in a URL as the literal value rather than as the stored secret.
         let has_marks = !secret_headers.is_empty() || self.urls().any(|(_, url)| secret::has_hidden(url));
         let handling = handling.as_deref().map_or(Feature::Base, Handling::feature);
@@ -103,6 +107,7 @@ impl Handling {
             batch_max,
             is_template,
         } = self;
+
         Feature::newest([
             Feature::Responses.used_if(capture.is_some() || success_if.is_some()),
             Feature::Jobs.used_if(completion.is_some()),
