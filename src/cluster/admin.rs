@@ -18,6 +18,7 @@ mod names;
 mod node_log;
 mod nodes;
 mod observe;
+mod problems;
 mod publish;
 mod readiness;
 mod relay;
@@ -35,7 +36,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join_all, join3};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use xcron_core::activity::Measurements;
@@ -61,7 +62,7 @@ pub use readiness::Takeover;
 pub use relay::Routes;
 use status::{Answer, ClusterStatus, Report, Request};
 pub use suspects::SuspectTargets;
-use xcron_types::cluster::NodeSettings;
+use xcron_types::cluster::{NamedStatus, NodeSettings};
 use xcron_types::health::HealthFinding;
 pub use zones::{zone_summary, zone_warning_for_drain};
 
@@ -160,6 +161,16 @@ pub trait ClusterCalls: Send + Sync + 'static {
         BTreeMap::new()
     }
 
+    /// Like [`Self::status`], with the names of the nodes and the problems as values.
+    fn named_status(&self) -> BoxFuture<'_, NamedStatus> {
+        Box::pin(async { NamedStatus::new(self.status().await, self.names()) })
+    }
+
+    /// Like [`Self::named_status`], but shares the work of [`Self::observe`], and so may be about a second old.
+    fn cached_named_status(&self) -> BoxFuture<'_, NamedStatus> {
+        Box::pin(async { NamedStatus::new(self.observe().await.status.clone(), self.names()) })
+    }
+
     /// State and activity of the cluster, about a second old at most. All who ask in that time share the work.
     fn observe(&self) -> BoxFuture<'_, Arc<Observation>>;
 
@@ -208,7 +219,15 @@ impl ClusterCalls for Cluster {
     }
 
     fn observe(&self) -> BoxFuture<'_, Arc<Observation>> {
-        Box::pin(self.observation())
+        Box::pin(async { self.recent_state().await.observation.clone() })
+    }
+
+    fn named_status(&self) -> BoxFuture<'_, NamedStatus> {
+        Box::pin(self.status_with_problems())
+    }
+
+    fn cached_named_status(&self) -> BoxFuture<'_, NamedStatus> {
+        Box::pin(async { self.recent_state().await.named.clone() })
     }
 
     fn measure<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Measurements> {
@@ -272,39 +291,10 @@ impl Cluster {
     }
 
     async fn status(&self) -> ClusterStatus {
-        let (mut status, others, outdated) = join3(
-            self.reports(),
-            self.ask_all(Request::Faults),
-            self.outdated_directories(),
-        )
-        .await;
-        let others = others.into_iter().filter_map(|(node, answer)| match answer {
-            Answer::Faults(faults) => Some((node, faults)),
-            _ => None,
-        });
-        let nodes: BTreeMap<_, _> = others.chain([(self.0.node, self.0.groups.faults())]).collect();
-        let faults = nodes.iter().flat_map(|(node, faults)| verify::problems(*node, faults));
-        status.problems.splice(0..0, faults);
-        status.problems.extend(outdated);
-        let of_zones = self.zone_problems(&status).await;
-        status.problems.extend(of_zones);
-        status
+        self.status_with_problems().await.status
     }
 
-    /// A problem for each node whose copy of the directory is out of date.
-    async fn outdated_directories(&self) -> Vec<String> {
-        let others = self.ask_all(Request::DirectoryAge).await.into_iter();
-        let others = others.filter_map(|(node, answer)| match answer {
-            Answer::DirectoryAge(age_ms) => Some((node, age_ms)),
-            _ => None,
-        });
-        let ages: BTreeMap<_, _> = others.chain([(self.0.node, self.0.directory_age.ms())]).collect();
-        ages.into_iter()
-            .filter_map(|(node, age_ms)| DirectoryAge::problem(node, age_ms))
-            .collect()
-    }
-
-    /// Asks every live node for its report, and combines the reports.
+    /// Asks every live node for its report, and combines the reports. The result lists no problems yet.
     async fn reports(&self) -> ClusterStatus {
         let parts = &self.0;
         let view = parts.view.borrow().clone();
@@ -323,20 +313,9 @@ impl Cluster {
             plan: &plan,
             reports: &reports,
             removed: &directory.removed_nodes,
-            bottlenecks: &self.bottlenecks(&view),
         };
         let (count, copies) = (parts.groups.count(), self.wanted_replicas());
-        let mut status = status::picture(parts.cluster, count, &sources, copies, now_ms);
-        status.problems.extend(directory.hold_problem());
-        status.problems.extend(names::shared(&view, &status));
-        // A replica's own list of members counts only while no leader is known, because it may be outdated.
-        let unled = parts.groups.iter().filter(|group| group.leader().is_none());
-        let members = unled.flat_map(|group| group.members().members.into_keys());
-        let members = members.filter(|node| !directory.removed_nodes.contains(node)).collect();
-        let mut status = status::with_unheard(status, &members, &(parts.remembered)());
-        let foreign = parts.foreign.as_ref().and_then(foreign::ForeignTraffic::problem);
-        status.problems.splice(0..0, foreign);
-        status
+        status::picture(parts.cluster, count, &sources, copies, now_ms)
     }
 
     fn wanted_replicas(&self) -> usize {

@@ -2,6 +2,7 @@
 
 mod activity;
 mod names;
+mod problem;
 mod settings;
 mod status;
 
@@ -10,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 pub use activity::{ActiveNamespace, Activity, ClusterChange, DueSoon, NodeDisk, Period};
 pub use names::{AmbiguousName, NamedStatus, is_node_name};
+pub(crate) use problem::if_understood;
+pub use problem::{AffectedGroups, ClusterProblem, NodeAddress, StandDownCause};
 pub use settings::{ClusterSettings, KeyFingerprint, NodeSettings};
 pub use status::{ClusterStatus, GroupStatus, NodeStatus, StatusQuery};
 

@@ -3,7 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::{ClusterProblem, if_understood};
 use crate::json::{Timestamp, is_default};
+use crate::language::Language;
 use crate::named_enum;
 
 /// Unfinished work and other problems, as far as the token may see them.
@@ -27,17 +29,20 @@ impl HealthReport {
     /// Sorts the findings, and derives the status and the totals from them.
     pub fn new(namespace: Option<String>, mut findings: Vec<HealthFinding>) -> Self {
         findings.sort_by_key(|finding| (finding.severity, !finding.recurring, finding.task.is_none()));
+
+        let status = match findings.first().map(|worst| worst.severity) {
+            Some(FindingSeverity::Critical) => HealthStatus::Critical,
+            Some(FindingSeverity::Warning | FindingSeverity::Unfinished) => HealthStatus::Warning,
+            Some(FindingSeverity::Unknown) => HealthStatus::Unknown,
+            Some(FindingSeverity::Note) | None => HealthStatus::Ok,
+        };
+
         let total = |kind| -> u64 {
             let of_kind = findings.iter().filter(|finding| finding.kind == kind);
             of_kind.map(|finding| finding.count).sum()
         };
         Self {
-            status: match findings.first().map(|worst| worst.severity) {
-                Some(FindingSeverity::Critical) => HealthStatus::Critical,
-                Some(FindingSeverity::Warning | FindingSeverity::Unfinished) => HealthStatus::Warning,
-                Some(FindingSeverity::Unknown) => HealthStatus::Unknown,
-                Some(FindingSeverity::Note) | None => HealthStatus::Ok,
-            },
+            status,
             namespace,
             overdue: total(FindingKind::Overdue),
             open_failures: total(FindingKind::OpenFailures) + total(FindingKind::ExpiredFailures),
@@ -124,6 +129,22 @@ named_enum! {
     }
 }
 
+impl FindingKind {
+    fn default_severity(self) -> FindingSeverity {
+        match self {
+            Self::Overdue
+            | Self::OpenFailures
+            | Self::ExpiredFailures
+            | Self::Task
+            | Self::RefusedCreates
+            | Self::Token => FindingSeverity::Unfinished,
+            Self::Retrying | Self::Flow | Self::NoAlertRule | Self::FinishedLate => FindingSeverity::Note,
+            Self::Unknown => FindingSeverity::Unknown,
+            _ => FindingSeverity::Warning,
+        }
+    }
+}
+
 /// One entry of the health report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
@@ -180,6 +201,9 @@ pub struct HealthFinding {
     /// Whether an affected task is delivered at most once, so that a retry needs care.
     #[serde(default, skip_serializing_if = "is_default")]
     pub at_most_once: bool,
+    /// The code and the values of `message`, for a problem that `GET /v1/cluster` lists too.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "if_understood")]
+    pub problem: Option<Box<ClusterProblem>>,
 }
 
 impl HealthFinding {
@@ -187,19 +211,7 @@ impl HealthFinding {
     pub fn new(kind: FindingKind, namespace: Option<&str>, message: impl Into<String>) -> Self {
         Self {
             kind,
-            severity: match kind {
-                FindingKind::Overdue
-                | FindingKind::OpenFailures
-                | FindingKind::ExpiredFailures
-                | FindingKind::Task
-                | FindingKind::RefusedCreates
-                | FindingKind::Token => FindingSeverity::Unfinished,
-                FindingKind::Retrying | FindingKind::Flow | FindingKind::NoAlertRule | FindingKind::FinishedLate => {
-                    FindingSeverity::Note
-                }
-                FindingKind::Unknown => FindingSeverity::Unknown,
-                _ => FindingSeverity::Warning,
-            },
+            severity: kind.default_severity(),
             message: message.into(),
             command: None,
             namespace: namespace.map(str::to_owned),
@@ -216,6 +228,22 @@ impl HealthFinding {
             alert_rules: Vec::new(),
             has_deadline: false,
             at_most_once: false,
+            problem: None,
+        }
+    }
+
+    /// Creates a finding about the whole cluster, with the default severity for `kind`.
+    pub fn of_problem(kind: FindingKind, problem: ClusterProblem) -> Self {
+        let mut finding = Self::new(kind, None, problem.to_string());
+        finding.problem = Some(Box::new(problem));
+        finding
+    }
+
+    /// Returns the message in `language` if the finding has a `problem`, and otherwise in English.
+    pub fn text(&self, language: Language) -> String {
+        match &self.problem {
+            Some(problem) => problem.text(language),
+            None => self.message.clone(),
         }
     }
 

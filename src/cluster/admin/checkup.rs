@@ -93,11 +93,10 @@ impl Cluster {
             let must_compare = self.must_compare();
             // A successor must know every slow voter before its election, also one that has not stood down yet.
             let is_any_unfit = view.live().any(|member| member.facts.health >= Health::StoreBehind);
-            join_all(
-                self.running_peers(&view)
-                    .map(|peer| self.poll_peer(peer, must_compare, is_any_unfit)),
-            )
-            .await;
+            let polls = self
+                .running_peers(&view)
+                .map(|peer| self.poll_peer(peer, must_compare, is_any_unfit));
+            join_all(polls).await;
 
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -128,6 +127,7 @@ impl Cluster {
         let request = if has_vitals && (must_compare || has_symptom) {
             Request::Vitals
         } else if must_compare {
+            // An older release has no vitals, but its activity includes the duration of its last log sync.
             Request::Activity
         } else {
             return;

@@ -49,10 +49,12 @@ impl Cluster {
         let Some(suspects) = self.0.observing.own.suspects() else {
             return;
         };
-        let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut running = FuturesUnordered::new();
+        let mut busy_namespaces = BTreeSet::new();
+
         loop {
             for suspect in suspects.due(self.0.clock.monotonic()) {
-                if busy.len() < NAMESPACES_AT_ONCE && busy.insert(suspect.namespace.clone()) {
+                if busy_namespaces.len() < NAMESPACES_AT_ONCE && busy_namespaces.insert(suspect.namespace.clone()) {
                     running.push(async move {
                         let block = self.examine(&suspect).await;
                         suspects.conclude(&suspect, block.as_ref(), self.0.clock.monotonic());
@@ -63,10 +65,11 @@ impl Cluster {
                     });
                 }
             }
+
             tokio::select! {
                 biased;
                 Some(namespace) = running.next() => {
-                    busy.remove(&namespace);
+                    busy_namespaces.remove(&namespace);
                 }
                 () = sleep(POLL_INTERVAL) => {}
             }
@@ -91,6 +94,7 @@ impl Cluster {
         };
 
         let deadline = ROUND_ALLOWANCE + 2 * took;
+        // A block that is already proven needs only the last probe below.
         let rounds = if known.is_some() { 0 } else { ROUNDS };
         for _ in 0..rounds {
             sleep(pause).await;
@@ -102,6 +106,7 @@ impl Cluster {
                 return None;
             }
         }
+
         // This node's last probe gets a longer timeout, because its earlier probes may have timed out only because it
         // is further from the target than the peer is.
         sleep(pause).await;
@@ -158,16 +163,16 @@ impl Cluster {
         let view = self.0.view.borrow().clone();
         let mut peers: Vec<_> = view.live().map(|member| &member.facts).collect();
         peers.retain(|peer| peer.node != view.me && Feature::Zones.is_read_by(peer.commands));
-        // The XOR in the sort key makes different nodes choose different peers, which spreads the load.
+
         peers.sort_by_key(|peer| {
-            (
-                Some(peer.node) != known,
-                peer.health.stands_down(),
-                peer.zone == view.own().facts.zone,
-                peer.node ^ view.me,
-            )
+            let is_untried = Some(peer.node) != known;
+            let shares_zone = peer.zone == view.own().facts.zone;
+            // The XOR makes different nodes choose different peers, which spreads the load.
+            let tie_breaker = peer.node ^ view.me;
+            (is_untried, peer.health.stands_down(), shares_zone, tie_breaker)
         });
         peers.truncate(WITNESSES_MAX);
+
         for peer in peers {
             sleep(pause).await;
             if let Some(took) = self.probe_from(peer.node, namespace, origin).await {
@@ -184,13 +189,13 @@ impl Cluster {
             namespace: namespace.to_owned(),
             origin: origin.to_owned(),
         };
+        let deadline = WITNESS_DEADLINE + REPORT_DEADLINE;
+
         let began = self.0.clock.monotonic();
-        let answer = self
-            .0
-            .routes
-            .ask(peer, &request, WITNESS_DEADLINE + REPORT_DEADLINE)
-            .await?;
-        (answer == Answer::Probed(Some(true))).then(|| self.0.clock.monotonic().saturating_sub(began))
+        match self.0.routes.ask(peer, &request, deadline).await? {
+            Answer::Probed(Some(true)) => Some(self.0.clock.monotonic().saturating_sub(began)),
+            _ => None,
+        }
     }
 
     async fn probe(&self, namespace: &str, origin: &str, deadline: Duration) -> Option<bool> {
@@ -214,7 +219,10 @@ impl Cluster {
         channel: Channel,
         message: AlertMessage,
     ) -> Option<String> {
+        // A single node has nobody to ask.
         self.0.peers.as_ref()?;
+
+        // A probe only opens a connection, so an HTTP URL can stand for a mail server.
         let origin = match channel.target.split_once("://") {
             Some((_, server)) if channel.mail.is_some() => format!("http://{server}"),
             _ => channel.target.clone(),
@@ -222,10 +230,12 @@ impl Cluster {
         if self.probe(&message.namespace, &origin, WITNESS_DEADLINE).await == Some(true) {
             return None;
         }
+
         let (peer, _) = self
             .find_witness(&message.namespace, &origin, None, Duration::ZERO)
             .await?;
         tracing::warn!(channel = key, node = %NodeHex(peer), "cannot connect to an alert channel; sending through another node");
+
         let request = Request::SendAlert(Box::new(ForwardedAlert { key, channel, message }));
         match self.0.routes.ask(peer, &request, ALERT_DEADLINE).await? {
             Answer::AlertSent(reply) => reply,

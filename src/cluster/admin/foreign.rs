@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use crate::gossip::{DatagramSender, Datagrams, Network};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::log_limit::LogLimit;
+use xcron_types::cluster::ClusterProblem;
 
 /// How long this node's status reports a problem after the last gossip datagram from another cluster. That cluster's
 /// members retry a silent address several times within this time, so the problem stays visible.
@@ -80,6 +81,10 @@ impl ForeignTraffic {
 
     /// Returns a problem message for the cluster's status if another cluster has contacted this node recently.
     pub fn problem(&self) -> Option<String> {
+        self.finding().map(|problem| problem.to_string())
+    }
+
+    pub(super) fn finding(&self) -> Option<ClusterProblem> {
         let (cluster, from, at) = self.state.lock().other?;
         (self.clock.monotonic() < at + PROBLEM_LASTS).then(|| describe(cluster, from))
     }
@@ -89,7 +94,9 @@ impl ForeignTraffic {
         let Some(sender) = DatagramSender::of(datagram, &state.keys) else {
             return;
         };
+
         match (state.cluster, sender.cluster) {
+            // A new node with the same secret was started to join this one.
             (None, None) if sender.has_known_key => {}
             (None, _) => state.stranger = Some(from),
             (Some(own), Some(cluster)) if cluster != own => {
@@ -104,11 +111,11 @@ impl ForeignTraffic {
     }
 }
 
-fn describe(cluster: u128, from: SocketAddr) -> String {
-    format!(
-        "Another cluster ({cluster:032x}) is contacting this node from {from}. If this node was a member and lost its disk, there are \
-         now two clusters: export this node's tasks, empty its data directory, and restart it with --join and the other cluster's secret"
-    )
+fn describe(cluster: u128, from: SocketAddr) -> ClusterProblem {
+    ClusterProblem::ForeignCluster {
+        cluster: format!("{cluster:032x}"),
+        from: from.to_string(),
+    }
 }
 
 /// Wraps a network or a socket, and passes each received datagram to [`ForeignTraffic`].
@@ -205,7 +212,7 @@ mod tests {
         }
         assert_eq!(traffic.problem(), None);
         traffic.received(&datagram(OTHER_KEY, Some(7)), FROM);
-        assert_eq!(traffic.problem(), Some(describe(7, FROM)));
+        assert_eq!(traffic.problem(), Some(describe(7, FROM).to_string()));
         *clock.0.lock() = PROBLEM_LASTS;
         assert_eq!(traffic.problem(), None);
     }

@@ -51,15 +51,17 @@ pub(super) struct HealthMonitor {
 
 impl HealthMonitor {
     pub fn observe(&mut self, sample: Sample) -> Health {
-        let count = |before: u32, holds: bool| if holds { before.saturating_add(1) } else { 0 };
-        let has_applied = std::mem::replace(&mut self.applied, sample.progress.applied) != self.applied;
-        let is_full = sample.backlog >= BACKLOG_FULL;
+        let has_applied = sample.progress.applied != self.applied;
+        self.applied = sample.progress.applied;
+
         // Replicas that have fallen far behind do not report waiting log entries. So once the store is stalled, a full
         // backlog also counts as waiting entries; otherwise the stall would seem to have ended.
-        let is_waiting = sample.progress.is_waiting || self.health == Health::Stalled && is_full;
-        self.full = count(self.full, is_full);
-        self.stuck = count(self.stuck, is_waiting && !has_applied);
-        let now = if self.stuck >= STALLED_SAMPLES {
+        let is_full = sample.backlog >= BACKLOG_FULL;
+        let is_waiting = sample.progress.is_waiting || (self.health == Health::Stalled && is_full);
+        self.full = extend_streak(self.full, is_full);
+        self.stuck = extend_streak(self.stuck, is_waiting && !has_applied);
+
+        let measured = if self.stuck >= STALLED_SAMPLES {
             Health::Stalled
         } else if sample.is_in_reserve {
             Health::DiskReserve
@@ -70,22 +72,33 @@ impl HealthMonitor {
         } else {
             Health::Healthy
         };
-        self.calm = count(self.calm, now == Health::Healthy);
+
+        // Health worsens at once, but the node stays `Busy` or `Recovering` until it has been calm for a while.
+        self.calm = extend_streak(self.calm, measured == Health::Healthy);
         self.health = if self.calm >= CALM_SAMPLES {
-            now
+            measured
         } else {
-            now.max(self.health.min(Health::Recovering))
+            let lingering = self.health.min(Health::Recovering);
+            measured.max(lingering)
         };
         self.health
     }
+}
+
+/// Counts the consecutive samples for which a condition `holds`.
+fn extend_streak(streak: u32, holds: bool) -> u32 {
+    if holds { streak.saturating_add(1) } else { 0 }
 }
 
 /// Returns how long this node delays its own elections, so that a healthier node wins. Returns zero if no live node is
 /// healthier, because waiting would only slow down a failover.
 pub(super) fn election_delay(own: Health, view: &ClusterView) -> Duration {
     let mut others = view.live().filter(|member| member.facts.node != view.me);
+    if !others.any(|member| own.yields_to(member.facts.health)) {
+        return Duration::ZERO;
+    }
+
     match own {
-        _ if !others.any(|member| own.yields_to(member.facts.health)) => Duration::ZERO,
         Health::Stalled => 2 * ELECTION_DELAY,
         _ => ELECTION_DELAY,
     }

@@ -36,13 +36,17 @@ impl Links {
     pub(super) fn record(&self, view: &ClusterView, pings: impl IntoIterator<Item = (NodeId, bool)>) {
         let mut links = self.pings.lock();
         let before = std::mem::take(&mut *links);
+
         for (node, has_answered) in pings {
             let Some(&Member { since_ms, .. }) = view.members.get(&node) else {
                 continue;
             };
-            let same = before.get(&node).filter(|link| link.since_ms == since_ms);
-            let failed = same.map_or(0, |link| link.failures).saturating_add(1);
-            let failures = if has_answered { 0 } else { failed };
+
+            let failures = match before.get(&node) {
+                _ if has_answered => 0,
+                Some(link) if link.since_ms == since_ms => link.failures.saturating_add(1),
+                _ => 1,
+            };
             links.insert(node, Link { failures, since_ms });
         }
     }
@@ -80,6 +84,7 @@ impl Links {
         if !target.is_alive || !self.is_down(target) {
             return None;
         }
+
         let can_relay = |member: &&Member| {
             Feature::Relays.is_read_by(member.facts.commands) && !member.facts.unreachable.contains(&to)
         };

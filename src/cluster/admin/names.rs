@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::admin::status::{ClusterStatus, node_text};
 use crate::gossip::ClusterView;
+use xcron_types::cluster::ClusterProblem;
 
 pub(super) fn by_id(view: &ClusterView) -> BTreeMap<String, String> {
     let members = view.members.iter();
@@ -12,21 +13,23 @@ pub(super) fn by_id(view: &ClusterView) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Returns a problem message for each name that several running nodes share. Only responding nodes count, because
+/// Returns a problem for each name that several running nodes share. Only responding nodes count, because
 /// gossip still shows a node as alive just after it was killed.
-pub(super) fn shared(view: &ClusterView, status: &ClusterStatus) -> Vec<String> {
-    let mut holders: BTreeMap<String, Vec<String>> = BTreeMap::new();
+pub(super) fn shared(view: &ClusterView, status: &ClusterStatus) -> Vec<ClusterProblem> {
+    let mut nodes_by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (id, name) in by_id(view) {
-        if status
+        let is_running = status
             .nodes
             .iter()
-            .any(|node| node.id == id && node.responds && !node.draining)
-        {
-            holders.entry(name).or_default().push(id);
+            .any(|node| node.id == id && node.responds && !node.draining);
+        if is_running {
+            nodes_by_name.entry(name).or_default().push(id);
         }
     }
-    let shared = holders.iter().filter(|(_, ids)| ids.len() > 1);
-    shared
-        .map(|(name, ids)| format!("Nodes {} are all named {name}. Give each its own name", ids.join(", ")))
+
+    nodes_by_name
+        .into_iter()
+        .filter(|(_, nodes)| nodes.len() > 1)
+        .map(|(name, nodes)| ClusterProblem::SharedName { name, nodes })
         .collect()
 }

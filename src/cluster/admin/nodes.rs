@@ -1,5 +1,6 @@
 //! Provides node addresses to the network layer, and group leaders to the router.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,24 +70,26 @@ impl Routes {
     pub(super) async fn find_silent_leaders(&self) {
         loop {
             let view = self.view.borrow().clone();
-            let silent = view
+            let silent_nodes: Vec<NodeId> = view
                 .members
                 .values()
-                .filter(|member| !member.is_alive && self.links.is_running(member));
-            let silent: Vec<NodeId> = silent.map(|member| member.facts.node).collect();
-            let answers = join_all(
-                silent
-                    .iter()
-                    .map(|node| self.ask(*node, &Request::Report, REPORT_DEADLINE)),
-            )
-            .await;
-            let mut led = Vec::new();
-            for (node, answer) in silent.into_iter().zip(answers) {
+                .filter(|member| !member.is_alive && self.links.is_running(member))
+                .map(|member| member.facts.node)
+                .collect();
+
+            let requests = silent_nodes
+                .iter()
+                .map(|node| self.ask(*node, &Request::Report, REPORT_DEADLINE));
+            let answers = join_all(requests).await;
+
+            let mut leaders = BTreeMap::new();
+            for (node, answer) in silent_nodes.into_iter().zip(answers) {
                 if let Some(Answer::Report(report)) = answer {
-                    led.extend(report.groups().map(|group| (group, node)));
+                    leaders.extend(report.groups().map(|group| (group, node)));
                 }
             }
-            *self.links.silent_leaders.lock() = led.into_iter().collect();
+            *self.links.silent_leaders.lock() = leaders;
+
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

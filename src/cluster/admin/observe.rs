@@ -20,7 +20,7 @@ use xcron_core::activity::NodeActivity;
 use xcron_core::features::alerts::channel::Channel;
 use xcron_core::features::alerts::message::AlertMessage;
 use xcron_runtime::recent::Recent;
-use xcron_types::cluster::NodeSettings;
+use xcron_types::cluster::{NamedStatus, NodeSettings};
 use xcron_types::health::HealthFinding;
 
 /// A little less than a second, so that whoever asks every second gets a new observation each time.
@@ -69,7 +69,14 @@ pub struct Observing {
     pub(super) own: Box<dyn OwnActivity>,
     pub(super) checkup: Checkup,
     observer: Mutex<Observer>,
-    recent: Recent<Observation>,
+    recent: Recent<RecentState>,
+}
+
+/// The result of one round of questions to all nodes.
+pub(super) struct RecentState {
+    pub observation: Arc<Observation>,
+    /// The observation's status with its typed problems, for which the released `Observation` has no field.
+    pub named: NamedStatus,
 }
 
 impl Observing {
@@ -88,22 +95,26 @@ impl Cluster {
         self.0.observing.own.collect(self.0.trusted_clock.best_ms()).await
     }
 
-    pub(super) async fn observation(&self) -> Arc<Observation> {
+    pub(super) async fn recent_state(&self) -> Arc<RecentState> {
         let parts = &self.0;
         let observe = async {
             // Read before the nodes are asked: the seconds before it are complete in their answers.
             let now_ms = parts.trusted_clock.best_ms();
-            let (status, others, own) =
-                join3(self.status(), self.ask_all(Request::Activity), self.own_activity()).await;
+            let (named, others, own) = join3(
+                self.status_with_problems(),
+                self.ask_all(Request::Activity),
+                self.own_activity(),
+            )
+            .await;
             let others = others.into_iter().filter_map(|(node, answer)| match answer {
                 Answer::Activity(activity) => Some((node, activity)),
                 _ => None,
             });
             let nodes = others.chain([(parts.node, own)]).collect();
-            (
-                parts.observing.observer.lock().observe(now_ms, status, nodes),
-                OBSERVATION_KEPT,
-            )
+
+            let status = named.status.clone();
+            let observation = Arc::new(parts.observing.observer.lock().observe(now_ms, status, nodes));
+            (RecentState { observation, named }, OBSERVATION_KEPT)
         };
         parts
             .observing

@@ -9,11 +9,11 @@ use crate::admin::checkup::DiskProbe;
 use crate::admin::diagnosis::{DiskVerdict, Symptoms, bottleneck};
 use crate::admin::health::{HealthMonitor, Sample, election_delay, log_change};
 use crate::admin::stand_down::{Signs, StandDown};
-use crate::admin::status::{fewer_replicas, link_advice, node_text};
+use crate::admin::status::{fewer_replicas, node_text, starved_node};
 use crate::admin::suspects::SuspectTargets;
 use crate::admin::vitals::SAMPLE_INTERVAL;
 use crate::admin::vitals::{Vitals, VitalsHistory};
-use crate::gossip::{ClusterView, Health, Member, UNREACHABLE_MAX};
+use crate::gossip::{ClusterView, Health, UNREACHABLE_MAX};
 use crate::placement::HandOver;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{NodeId, nodes_text};
@@ -48,22 +48,29 @@ impl Cluster {
 
     async fn sample_health(&self) {
         let mut monitors = Monitors::default();
-        let mut replicas = None;
+        let mut last_replicas = None;
+
         loop {
             let view = self.0.view.borrow().clone();
             self.publish_health(&mut monitors, &view);
             self.publish_links(&view);
+
             let directory = self.0.directory.borrow().clone();
             if let Some(directory) = directory {
                 if directory.removed_nodes.contains(&self.0.node) && !view.own().facts.draining {
                     tracing::warn!("this node was removed from its cluster while it was down");
                     self.begin_drain();
                 }
-                let now = self.wanted_replicas();
-                if let Some(warning) = replicas.replace(now).and_then(|before| fewer_replicas(before, now)) {
+
+                let replicas = self.wanted_replicas();
+                if let Some(before) = last_replicas
+                    && let Some(warning) = fewer_replicas(before, replicas)
+                {
                     tracing::warn!("{warning}");
                 }
+                last_replicas = Some(replicas);
             }
+
             tokio::time::sleep(SAMPLE_INTERVAL).await;
         }
     }
@@ -95,27 +102,23 @@ impl Cluster {
     }
 
     /// Combines the store's health with the reasons to stand down, and tells placement which peers may take over.
-    fn diagnose(&self, monitors: &mut Monitors, of_store: Health, view: &ClusterView) -> Symptoms {
+    fn diagnose(&self, monitors: &mut Monitors, store_health: Health, view: &ClusterView) -> Symptoms {
         let lost_leases = self.0.groups.take_lost_leases();
         let vitals = self.measure_vitals(monitors, lost_leases);
         let mut peers = self.peer_readings(view);
-        let unblocked_peers = self
-            .0
-            .observing
-            .own
-            .suspects()
-            .and_then(SuspectTargets::unblocked_peers);
+        let suspects = self.0.observing.own.suspects();
+        let unblocked_peers = suspects.and_then(SuspectTargets::unblocked_peers);
 
         let signs = Signs {
             has_lost_lease: lost_leases > 0,
             is_blocked: unblocked_peers.is_some(),
             is_disk_slow: monitors.disk.observe(&vitals, &peers),
         };
-        let of_stand_down = monitors.stand_down.observe(signs, view);
+        let stand_down_health = monitors.stand_down.observe(signs, view);
         let symptoms = Symptoms {
-            health: of_store.max(of_stand_down),
+            health: store_health.max(stand_down_health),
             vitals,
-            has_slow_disk: of_stand_down == Health::StoreBehind,
+            has_slow_disk: stand_down_health == Health::StoreBehind,
             unblocked_peers,
         };
 
@@ -134,13 +137,14 @@ impl Cluster {
             is_in_reserve: !parts.space.takes_more(),
             progress: parts.groups.progress(),
         };
-        let of_store = monitors.store.observe(sample);
-        let Symptoms { health, vitals, .. } = self.diagnose(monitors, of_store, view);
+        let store_health = monitors.store.observe(sample);
+        let Symptoms { health, vitals, .. } = self.diagnose(monitors, store_health, view);
 
         parts.metrics.disk_in_reserve.set(sample.is_in_reserve);
         parts.metrics.store_stalled.set(health == Health::Stalled);
         parts.groups.allow_for_slow_disks(&self.slow_disks(view));
         parts.groups.delay_elections(election_delay(health, view));
+
         let before = std::mem::replace(&mut *parts.health.lock(), health);
         if before != health {
             log_change(before, health, vitals.bottleneck);
@@ -154,18 +158,11 @@ impl Cluster {
         // Each connection also sends pings without a deadline, and every response records a clock offset. A recent
         // offset therefore proves that the peer responds.
         let since = self.0.clock.monotonic().saturating_sub(LATE_ANSWER_KEPT);
-        let answers_late = |node: &NodeId| {
-            self.0
-                .peers
-                .as_ref()
-                .is_some_and(|peers| peers.offsets_since(since).contains_key(node))
-        };
-        self.0
-            .routes
-            .links
-            .unreachable(view)
-            .into_iter()
-            .partition(answers_late)
+        let peers = self.0.peers.as_ref();
+        let responds_late = |node: &NodeId| peers.is_some_and(|peers| peers.offsets_since(since).contains_key(node));
+
+        let timing_out = self.0.routes.links.unreachable(view);
+        timing_out.into_iter().partition(responds_late)
     }
 
     pub(super) fn egress_findings(&self) -> Vec<HealthFinding> {
@@ -185,8 +182,12 @@ impl Cluster {
         }
 
         let ends: Vec<String> = slow.iter().copied().chain([view.me]).map(node_text).collect();
-        let network_advice = "Check the network's latency, packet loss and bandwidth";
-        let advice = link_advice(&ends, &self.bottlenecks(&view), network_advice);
+        let advice = match starved_node(&ends, &self.bottlenecks(&view)) {
+            Some(node) => {
+                format!("Node {node} is short of CPU time. Check its CPU limit, other processes and swapping")
+            }
+            None => "Check the network's latency, packet loss and bandwidth".to_owned(),
+        };
         let message = format!("The link to node {} is open but slow. {advice}", nodes_text(&slow));
         Some(HealthFinding::new(FindingKind::Node, None, message))
     }
@@ -195,6 +196,7 @@ impl Cluster {
         let (_, mut unreachable) = self.slow_and_cut_links(view);
         self.0.metrics.peers_unreachable.set(unreachable.len());
         unreachable.truncate(UNREACHABLE_MAX);
+
         let before = &view.own().facts.unreachable;
         if unreachable.iter().any(|node| !before.contains(node)) {
             tracing::warn!(
@@ -202,6 +204,7 @@ impl Cluster {
                 "cannot reach these nodes over TCP, although gossip (UDP) shows them alive"
             );
         }
+
         if unreachable != *before {
             self.tell(|facts| facts.unreachable = unreachable);
         }
@@ -214,21 +217,27 @@ impl Cluster {
 
     /// Returns this node and every node that it can call, directly or through a relay.
     pub fn reachable(&self) -> BTreeSet<NodeId> {
-        let (view, links) = (self.0.view.borrow().clone(), &self.0.routes.links);
+        let view = self.0.view.borrow().clone();
+        let links = &self.0.routes.links;
+
         // A known clock offset proves that the peer has responded, so a starting node need not wait for its first round
         // of pings.
-        let answered = self
-            .0
-            .peers
-            .as_ref()
+        let peers = self.0.peers.as_ref();
+        let offsets = peers
             .map(|peers| peers.offsets_since(Duration::ZERO))
             .unwrap_or_default();
-        let is_reached = |(node, member): &(&NodeId, &Member)| {
-            if links.is_down(member) {
-                return links.relay_for(&view, **node).is_some();
+
+        let mut reachable = BTreeSet::new();
+        for (&node, member) in &view.members {
+            let is_reached = if links.is_down(member) {
+                links.relay_for(&view, node).is_some()
+            } else {
+                node == view.me || links.is_up(member) || offsets.contains_key(&node)
+            };
+            if is_reached {
+                reachable.insert(node);
             }
-            **node == view.me || links.is_up(member) || answered.contains_key(*node)
-        };
-        view.members.iter().filter(is_reached).map(|(node, _)| *node).collect()
+        }
+        reachable
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::admin::Cluster;
 use crate::admin::status::{ClusterStatus, GroupStatus, node_text};
-use crate::gossip::{ClusterView, Health, Member};
+use crate::gossip::{ClusterView, Health};
 use xcron_types::id::NodeId;
 use xcron_types::limits::CLOCK_OFFSET_MS_MAX;
 
@@ -31,25 +31,28 @@ impl Cluster {
         let view = self.0.view.borrow().clone();
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
         let successions = view.successions();
-        let is_gone = |member: &Member| {
-            let node = &member.facts.node;
-            let is_replaced = member.successor.is_some() || successions.contains_key(node);
-            !member.is_alive && (is_replaced || member.facts.draining || directory.removed_nodes.contains(node))
-        };
-        let shown = view
-            .members
-            .values()
-            .filter(|member| member.facts.cluster.is_some() && !is_gone(member));
+
+        let mut members: BTreeSet<NodeId> = BTreeSet::new();
+        for member in view.members.values() {
+            let node = member.facts.node;
+            let is_replaced = member.successor.is_some() || successions.contains_key(&node);
+            let is_retired = is_replaced || member.facts.draining || directory.removed_nodes.contains(&node);
+            if member.facts.cluster.is_some() && (member.is_alive || !is_retired) {
+                members.insert(node);
+            }
+        }
         // Gossip eventually forgets a dead node, so also count the nodes that are still Raft voters.
-        let voters = self.0.groups.iter().flat_map(|group| group.members().voters());
-        let members: BTreeSet<NodeId> = shown.map(|member| member.facts.node).chain(voters).collect();
-        let reachable = &self.reachable() & &members;
-        let running = view
+        members.extend(self.0.groups.iter().flat_map(|group| group.members().voters()));
+
+        let reachable = self.reachable();
+        let reached = view
             .members
             .values()
-            .filter(|member| self.0.routes.links.is_running(member));
-        let reached = running.filter(|member| reachable.contains(&member.facts.node));
-        (reached.count(), members.len())
+            .filter(|member| self.0.routes.links.is_running(member))
+            .map(|member| member.facts.node)
+            .filter(|node| members.contains(node) && reachable.contains(node))
+            .count();
+        (reached, members.len())
     }
 
     /// Gossips whether this node is halted, which means that it cannot start runs in the groups that it leads.
@@ -67,13 +70,16 @@ impl Cluster {
 fn takeover(status: &ClusterStatus) -> Takeover {
     // Use `responds` instead of gossip, which shows a node as alive for some seconds after its death.
     let running = || status.nodes.iter().filter(|node| node.responds);
+
+    // A dead voter matters only in a group where a running node could take its place.
     let has_spare = |group: &&GroupStatus| running().any(|node| !node.draining && !group.voters.contains(&node.id));
-    let voters = status.all_groups().filter(has_spare).flat_map(|group| &group.voters);
+    let replaceable_voters = status.all_groups().filter(has_spare).flat_map(|group| &group.voters);
     let silent_leaders = status.all_groups().filter_map(|group| group.gossiped_leader.as_ref());
-    let mut dead = voters
+    let dead_voter = replaceable_voters
         .chain(silent_leaders)
-        .filter(|id| running().all(|node| node.id != **id));
-    match dead.next() {
+        .find(|id| running().all(|node| node.id != **id));
+
+    match dead_voter {
         Some(id) => Takeover::Pending(format!(
             "node {id} is not responding and still votes. Restart it, wait until it is replaced, or run 'xcron cluster remove {id}'"
         )),
@@ -89,6 +95,7 @@ fn can_leaders_fire(status: &ClusterStatus, view: &ClusterView) -> bool {
         !facts.halted && facts.health != Health::Stalled && facts.clock_offset_ms.unsigned_abs() <= CLOCK_OFFSET_MS_MAX
     });
     let able: BTreeSet<String> = able.map(|facts| node_text(facts.node)).collect();
+
     let mut leaders = status.groups.iter().map(|group| group.leader.as_ref());
     leaders.all(|leader| leader.is_some_and(|id| able.contains(id)))
 }

@@ -40,10 +40,11 @@ impl Routes {
             Service::Cluster
         };
         let deadline = Duration::from_millis(call.deadline_ms.into());
+
         match self.direct.call(call.to, service, call.request.into(), deadline).await {
             Ok(answer) => Relayed::Answered(answer.into()),
-            Err(CallError::NotSent(why)) => Relayed::NotSent(why),
-            Err(CallError::Unknown(why)) => Relayed::Unknown(why),
+            Err(CallError::NotSent(reason)) => Relayed::NotSent(reason),
+            Err(CallError::Unknown(reason)) => Relayed::Unknown(reason),
         }
     }
 }
@@ -57,9 +58,11 @@ impl Call for Routes {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         let relay = self.links.relay_for(&self.view.borrow(), to);
-        let Some(relay) = relay.filter(|_| service != Service::Raft) else {
-            return self.direct.call(to, service, request, deadline);
+        let relay = match relay {
+            Some(relay) if service != Service::Raft => relay,
+            _ => return self.direct.call(to, service, request, deadline),
         };
+
         let request = status::encode(&Request::Relay(RelayedCall {
             to,
             is_for_router: service == Service::Router,
@@ -68,12 +71,13 @@ impl Call for Routes {
             deadline_ms: u32::try_from((deadline * 9 / 10).as_millis()).unwrap_or(u32::MAX),
             request: request.into(),
         }));
+
         Box::pin(async move {
             let answer = self.direct.call(relay, Service::Cluster, request, deadline).await?;
             match status::decode(&answer) {
                 Ok(Answer::Relayed(Relayed::Answered(answer))) => Ok(answer.into()),
-                Ok(Answer::Relayed(Relayed::NotSent(why))) => Err(CallError::NotSent(why)),
-                Ok(Answer::Relayed(Relayed::Unknown(why))) => Err(CallError::Unknown(why)),
+                Ok(Answer::Relayed(Relayed::NotSent(reason))) => Err(CallError::NotSent(reason)),
+                Ok(Answer::Relayed(Relayed::Unknown(reason))) => Err(CallError::Unknown(reason)),
                 _ => Err(CallError::Unknown("the answer of the relay cannot be read".into())),
             }
         })

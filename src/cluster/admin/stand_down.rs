@@ -63,23 +63,32 @@ impl StandDown {
         let fault = faults
             .into_iter()
             .find(|(holds, cause)| *holds && is_within_limit(*cause, view));
+
         self.calm = self.calm.saturating_add(1);
         if let Some((_, cause)) = fault {
             if !self.is_down() {
-                let last = if self.calm < BACKOFF_SAMPLES_MAX {
-                    self.backoff
-                } else {
-                    0
-                };
-                self.backoff = (2 * last).clamp(BACKOFF_SAMPLES_MIN, BACKOFF_SAMPLES_MAX);
+                self.backoff = self.next_backoff();
             }
-            (self.health, self.calm) = (cause, 0);
+            self.enter(cause);
         } else if self.is_down() && (self.calm >= self.backoff || !is_within_limit(self.health, view)) {
-            (self.health, self.calm) = (Health::Returning, 0);
+            self.enter(Health::Returning);
         } else if self.health == Health::Returning && self.calm >= RETURNING_SAMPLES {
-            (self.health, self.calm) = (Health::Healthy, 0);
+            self.enter(Health::Healthy);
         }
         self.health
+    }
+
+    fn enter(&mut self, health: Health) {
+        self.health = health;
+        self.calm = 0;
+    }
+
+    /// Doubles the backoff after a relapse, and starts over after a long time without a fault.
+    fn next_backoff(&self) -> u32 {
+        if self.calm >= BACKOFF_SAMPLES_MAX {
+            return BACKOFF_SAMPLES_MIN;
+        }
+        (2 * self.backoff).clamp(BACKOFF_SAMPLES_MIN, BACKOFF_SAMPLES_MAX)
     }
 
     fn is_down(&self) -> bool {
@@ -90,16 +99,24 @@ impl StandDown {
         // Forget earlier losses when a node starts or dies: a crash or a clean partition explains them, and elections
         // handle those cases.
         let changed_ms = view.members.values().map(|member| member.since_ms).max();
-        if std::mem::replace(&mut self.members_changed_ms, changed_ms) != changed_ms {
+        if self.members_changed_ms != changed_ms {
+            self.members_changed_ms = changed_ms;
             self.since_lost_lease = None;
         }
-        let age = self.since_lost_lease.map(|age| age + u32::from(!self.is_down()));
-        let age = age.filter(|age| *age < REPEAT_SAMPLES.end);
-        let is_repeat = has_lost_lease && age >= Some(REPEAT_SAMPLES.start);
-        self.since_lost_lease = if is_repeat {
-            Some(REPEAT_SAMPLES.start)
-        } else {
-            age.or(has_lost_lease.then_some(0))
+
+        // The previous loss ages only while the node has leases to lose, and is forgotten once it is too old.
+        let elapsed_samples = u32::from(!self.is_down());
+        let loss_age = self
+            .since_lost_lease
+            .map(|age| age + elapsed_samples)
+            .filter(|age| *age < REPEAT_SAMPLES.end);
+
+        let is_repeat = has_lost_lease && loss_age.is_some_and(|age| age >= REPEAT_SAMPLES.start);
+        self.since_lost_lease = match loss_age {
+            // After one repeat, even an immediate further loss counts as another.
+            Some(_) if is_repeat => Some(REPEAT_SAMPLES.start),
+            None if has_lost_lease => Some(0),
+            age => age,
         };
         is_repeat
     }
@@ -120,6 +137,7 @@ fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
     let precedes =
         |other: &&Member| other.facts.health == cause && (own.health != cause || other.facts.node < own.node);
     let others: Vec<&Member> = view.live().filter(precedes).collect();
+
     // Count members that are down too. Otherwise a rolling restart would lower the limit, and make a faulty node take
     // its leaderships back.
     let members = view
@@ -131,8 +149,10 @@ fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
         .map(|member| &member.facts.zone)
         .filter(|zone| !zone.is_empty())
         .collect();
+
     let is_one_zone = zones.contains(&own.zone) && others.iter().all(|other| other.facts.zone == own.zone);
-    3 * (others.len() + 1) <= members.count() || zones.len() >= ZONES_MIN && is_one_zone
+    let is_within_a_third = 3 * (others.len() + 1) <= members.count();
+    is_within_a_third || (zones.len() >= ZONES_MIN && is_one_zone)
 }
 
 #[cfg(test)]

@@ -20,9 +20,11 @@ use xcron_core::features::alerts::message::AlertMessage;
 use xcron_core::plan::Plan;
 use xcron_core::stored::{self, RecordError};
 use xcron_core::verify::{Integrity, Verified};
+use xcron_types::cluster::NodeAddress;
 use xcron_types::id::{GroupCount, GroupId, NodeHex, NodeId};
 
-pub(super) use causes::{Bottlenecks, link_advice};
+pub(super) use causes::{Bottlenecks, starved_node};
+pub(super) use problems::of as problems_of;
 pub use warnings::fewer_replicas;
 pub(super) use warnings::removal_warning;
 pub use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
@@ -189,30 +191,23 @@ impl Report {
     }
 }
 
-/// Adds a problem for nodes that groups depend on but gossip does not know. `members` are those of groups without a leader.
+/// Returns the nodes that groups depend on but gossip does not know. `members` are those of groups without a leader.
 /// `addresses` are the last known ones.
-pub(super) fn with_unheard(
-    mut status: ClusterStatus,
+pub(super) fn unheard_nodes(
+    status: &ClusterStatus,
     members: &BTreeSet<NodeId>,
     addresses: &BTreeMap<NodeId, SocketAddr>,
-) -> ClusterStatus {
-    let mut unheard: BTreeMap<String, Option<SocketAddr>> =
-        problems::hidden(&status).map(|node| (node, None)).collect();
-    unheard.extend(members.iter().map(|node| (node_text(*node), None)));
-    unheard.retain(|id, _| status.nodes.iter().all(|node| node.id != *id));
-    for (node, address) in addresses {
-        unheard
-            .entry(node_text(*node))
-            .and_modify(|known| *known = Some(*address));
+) -> Vec<NodeAddress> {
+    let mut ids: BTreeSet<String> = problems::hidden(status).collect();
+    ids.extend(members.iter().copied().map(node_text));
+    ids.retain(|id| status.nodes.iter().all(|node| node.id != *id));
+
+    let mut unheard = Vec::new();
+    for id in ids {
+        let last_known = addresses.iter().find(|(node, _)| node_text(**node) == id);
+        unheard.push(NodeAddress::new(id, last_known.map(|(_, address)| address.to_string())));
     }
-    if let Some(first) = status.problems.first_mut().filter(|_| !unheard.is_empty()) {
-        *first = first.replace(problems::NOT_FIRING, problems::MAYBE_FIRING);
-    }
-    // Comes after the groups without a leader, because it explains them.
-    let at = usize::from(status.groups.iter().any(GroupStatus::is_leaderless));
-    let at = at.min(status.problems.len());
-    status.problems.splice(at..at, problems::unheard(&unheard));
-    status
+    unheard
 }
 
 /// Whether every group has a leader and none of them has the node as a member.
@@ -236,7 +231,6 @@ pub(super) struct Sources<'a> {
     pub reports: &'a BTreeMap<NodeId, Report>,
     /// The nodes that an operator has removed.
     pub removed: &'a [NodeId],
-    pub bottlenecks: &'a Bottlenecks,
 }
 
 impl Sources<'_> {
@@ -320,14 +314,12 @@ pub(super) fn picture(
         let is_gone = sources.removed.contains(&member.facts.node) && !node.alive && node.replicas == Some(0);
         (!is_gone).then_some(node)
     });
-    let mut status = ClusterStatus {
+    ClusterStatus {
         cluster: format!("{cluster:032x}"),
         problems: Vec::new(),
         copies_wanted,
         nodes: nodes.collect(),
         directory: Some(sources.group(GroupId::DIRECTORY)),
         groups,
-    };
-    status.problems = problems::of(&status, sources.bottlenecks);
-    status
+    }
 }

@@ -55,12 +55,13 @@ impl SuspectTargets {
     /// Records that an attempt could not resolve or connect to its target.
     pub fn note_failure(&self, namespace: &str, url: &str, now: Duration) {
         let Some(origin) = origin_text(url) else { return };
-        let mut all = self.by_namespace.lock();
-        if all.len() >= NAMESPACES_MAX && !all.contains_key(namespace) {
+        let mut by_namespace = self.by_namespace.lock();
+        if by_namespace.len() >= NAMESPACES_MAX && !by_namespace.contains_key(namespace) {
             return;
         }
+
         self.has_any.store(true, Ordering::Relaxed);
-        let suspects = all.entry(namespace.to_owned()).or_default();
+        let suspects = by_namespace.entry(namespace.to_owned()).or_default();
         if let Some(known) = suspects.iter_mut().find(|known| known.origin == origin) {
             known.failed = now;
         } else if suspects.len() < PER_NAMESPACE_MAX {
@@ -88,10 +89,11 @@ impl SuspectTargets {
     /// Returns the unreachable callback targets that are due for a connection probe, those that have waited longest
     /// first.
     pub(super) fn due(&self, now: Duration) -> Vec<Suspect> {
-        let mut all = self.by_namespace.lock();
-        all.retain(|_, suspects| !suspects.is_empty());
-        self.has_any.store(!all.is_empty(), Ordering::Relaxed);
-        let mut due: Vec<_> = all
+        let mut by_namespace = self.by_namespace.lock();
+        by_namespace.retain(|_, suspects| !suspects.is_empty());
+        self.has_any.store(!by_namespace.is_empty(), Ordering::Relaxed);
+
+        let mut due: Vec<_> = by_namespace
             .values()
             .flatten()
             .filter(|suspect| suspect.probe_at <= now)
@@ -109,6 +111,7 @@ impl SuspectTargets {
                 if suspect.origin != probed.origin || suspect.probe_at != probed.probe_at {
                     return true;
                 }
+
                 suspect.block = block.cloned();
                 suspect.probe_at = now + RECHECK_INTERVAL;
                 block.is_some() && now < suspect.failed + FAILURE_KEPT
@@ -119,18 +122,26 @@ impl SuspectTargets {
     /// Returns the peers that reach every target for which this node is blocked, or `None` if there is no such target.
     /// A target that is down for everyone rules out no peer, unless all blocked targets are down.
     pub(super) fn unblocked_peers(&self) -> Option<BTreeSet<NodeId>> {
-        let all = self.by_namespace.lock();
-        let mut blocks = all
+        let by_namespace = self.by_namespace.lock();
+        let blocks = by_namespace
             .values()
             .flatten()
-            .filter_map(|suspect| suspect.block.as_ref())
-            .peekable();
-        blocks.peek()?;
+            .filter_map(|suspect| suspect.block.as_ref());
 
-        let reached = blocks
-            .map(|block| block.reached_by.clone())
-            .filter(|peers| !peers.is_empty());
-        Some(reached.reduce(|common, peers| &common & &peers).unwrap_or_default())
+        let mut is_blocked = false;
+        let mut common_peers: Option<BTreeSet<NodeId>> = None;
+        for block in blocks {
+            is_blocked = true;
+            if block.reached_by.is_empty() {
+                continue;
+            }
+            match &mut common_peers {
+                Some(peers) => peers.retain(|peer| block.reached_by.contains(peer)),
+                None => common_peers = Some(block.reached_by.clone()),
+            }
+        }
+
+        is_blocked.then(|| common_peers.unwrap_or_default())
     }
 
     /// Returns an entry for the health report for each callback target that a peer can reach and this node cannot.
@@ -141,8 +152,9 @@ impl SuspectTargets {
             );
             HealthFinding::new(FindingKind::Node, Some(namespace), message)
         };
-        let all = self.by_namespace.lock();
-        all.values()
+        let by_namespace = self.by_namespace.lock();
+        by_namespace
+            .values()
             .flatten()
             .filter(|suspect| suspect.block.is_some())
             .map(finding)

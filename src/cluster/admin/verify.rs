@@ -1,9 +1,10 @@
-//! Builds the result of an on-demand verification of the cluster, and the problem messages for damaged replicas.
+//! Builds the result of an on-demand verification of the cluster, and the problems for damaged replicas.
 //! `raft/verifier.rs` runs the checks.
 
 use std::collections::BTreeMap;
 
 use xcron_core::verify::{Integrity, Verified};
+use xcron_types::cluster::ClusterProblem;
 use xcron_types::id::{GroupCount, GroupId, NodeHex, NodeId};
 
 pub use xcron_types::cluster::{ReplicaFinding, ReplicaResult, Verification};
@@ -12,29 +13,37 @@ pub use xcron_types::cluster::{ReplicaFinding, ReplicaResult, Verification};
 /// it has yet to verify.
 pub(super) fn combine(run: u64, count: GroupCount, nodes: Vec<(Vec<Verified>, usize)>) -> Verification {
     let pending = nodes.iter().map(|(_, pending)| pending).sum();
-    // A group whose leadership moved during the verification has a result from each leader. Prefer the one that found a
-    // fault, although the replica may be repaired by now.
-    let mut found: BTreeMap<GroupId, Vec<ReplicaFinding>> = BTreeMap::new();
-    let weight = |findings: &[ReplicaFinding]| {
-        let is_fault = findings.iter().any(|found| found.result != ReplicaResult::Unknown);
-        (is_fault, findings.is_empty())
-    };
+
+    let mut by_group: BTreeMap<GroupId, Vec<ReplicaFinding>> = BTreeMap::new();
     for Verified { group, replicas } in nodes.into_iter().flat_map(|(results, _)| results) {
-        let replicas = replicas.into_iter();
-        let new: Vec<_> = replicas.filter_map(|(node, is)| finding(group, node, is)).collect();
-        if found.get(&group).is_none_or(|old| weight(old) < weight(&new)) {
-            found.insert(group, new);
+        let findings: Vec<_> = replicas
+            .into_iter()
+            .filter_map(|(node, integrity)| finding(group, node, integrity))
+            .collect();
+
+        // A group whose leadership moved during the verification has a result from each leader.
+        let earlier = by_group.get(&group);
+        if earlier.is_none_or(|earlier| precedence(earlier) < precedence(&findings)) {
+            by_group.insert(group, findings);
         }
     }
-    let unverified = count.with_directory().filter(|group| !found.contains_key(group));
+
+    let unverified = count.with_directory().filter(|group| !by_group.contains_key(group));
     Verification {
         run: format!("{run:016x}"),
         pending,
         groups: count.with_directory().count(),
-        intact: found.values().filter(|findings| findings.is_empty()).count(),
+        intact: by_group.values().filter(|findings| findings.is_empty()).count(),
         unverified: unverified.map(|group| group.0).collect(),
-        findings: found.into_values().flatten().collect(),
+        findings: by_group.into_values().flatten().collect(),
     }
+}
+
+/// Ranks the results for one group. A fault wins, although the replica may be repaired by now. Next comes a clean
+/// result, and last one with replicas that could not be compared.
+fn precedence(findings: &[ReplicaFinding]) -> (bool, bool) {
+    let has_fault = findings.iter().any(|finding| finding.result != ReplicaResult::Unknown);
+    (has_fault, findings.is_empty())
 }
 
 fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option<ReplicaFinding> {
@@ -47,6 +56,7 @@ fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option
             "not compared: a node of the group is down, too far behind, or on an older release".to_owned(),
         ),
     };
+
     Some(ReplicaFinding {
         group: group.0,
         node: NodeHex(node).to_string(),
@@ -55,34 +65,28 @@ fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option
     })
 }
 
-/// Summarises a node's faulty replicas in at most two problem messages: one for disputed replicas, which may be damaged
+/// Summarises a node's faulty replicas in at most two problems: one for disputed replicas, which may be damaged
 /// and cannot be repaired automatically, and one for damaged replicas, which a snapshot from the leader repairs.
-pub(super) fn problems(node: NodeId, faults: &[(GroupId, Integrity)]) -> Vec<String> {
-    let line = |is_damaged: bool, next: &str| {
+pub(super) fn problems(node: NodeId, faults: &[(GroupId, Integrity)]) -> Vec<ClusterProblem> {
+    let mut problems = Vec::new();
+    for repairable in [false, true] {
         let mut causes = faults.iter().filter_map(|(group, integrity)| match integrity {
-            Integrity::Damaged(cause) if is_damaged => Some((group, cause)),
-            Integrity::Disputed(cause) if !is_damaged => Some((group, cause)),
+            Integrity::Damaged(cause) if repairable => Some((group, cause)),
+            Integrity::Disputed(cause) if !repairable => Some((group, cause)),
             _ => None,
         });
-        let (group, cause) = causes.next()?;
-        let more = match causes.count() {
-            0 => String::new(),
-            more => format!(" (and {more} more)"),
-        };
-        let node = NodeHex(node);
-        Some(format!(
-            "The replica of group {group}{more} on node {node} has failed verification: {cause}. {next}"
-        ))
-    };
-    let disputed = line(
-        false,
-        "It cannot be repaired automatically: see doc/runbooks/replica-damaged.md",
-    );
-    let damaged = line(
-        true,
-        "It is out of service until it receives a snapshot from the leader",
-    );
-    disputed.into_iter().chain(damaged).collect()
+
+        if let Some((group, cause)) = causes.next() {
+            problems.push(ClusterProblem::FaultyReplicas {
+                node: NodeHex(node).to_string(),
+                group: group.0,
+                more: causes.count(),
+                cause: cause.clone(),
+                repairable,
+            });
+        }
+    }
+    problems
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::admin::Cluster;
 use crate::admin::status::{Answer, ClusterStatus, DiskUse, GroupStatus, Request, node_text};
 use crate::placement::{AskForRoom, current_plan, zones_come_first};
 use xcron_core::plan::ZONES_MIN;
+use xcron_types::cluster::ClusterProblem;
 use xcron_types::id::NodeId;
 
 /// Installing a replica needs twice its size on disk: once for the snapshot, and once for the tables built from it.
@@ -15,27 +16,41 @@ const INSTALL_FACTOR: u64 = 2;
 /// Returns a sentence that says which zone outages the cluster would survive, given the voters that are running now.
 /// Returns `None` if no node has a zone.
 pub fn zone_summary(status: &ClusterStatus) -> Option<String> {
-    if let doubt @ Some(_) = unclear_zones(status) {
-        return doubt;
+    if let Some(problem) = unclear_zones(status) {
+        return Some(problem.to_string());
     }
-    let survives = |zone: &&str| {
-        let outside = status
-            .nodes
-            .iter()
-            .filter(|node| node.zone != *zone && (node.alive || node.responds));
-        let outside = outside.map(|node| &node.id).collect();
-        status.all_groups().all(|group| has_majority(group, &outside))
+
+    let zones = zones(status);
+    if zones.is_empty() {
+        return None;
+    }
+    if status.all_groups().any(|group| group.voters.is_empty()) {
+        return Some("Zone safety is unknown until every group's leader responds".to_owned());
+    }
+
+    let (safe, needed): (Vec<&str>, Vec<&str>) = zones.into_iter().partition(|zone| survives_loss_of(status, zone));
+    let safe = safe.join(", ");
+    let needed = needed.join(", ");
+
+    let summary = if needed.is_empty() {
+        format!("The cluster can lose any one of its zones: {safe}")
+    } else if safe.is_empty() {
+        format!("Losing any one of these zones would stop tasks: {needed}")
+    } else {
+        format!("The cluster can lose one of these zones: {safe}. It cannot lose: {needed}")
     };
-    let (safe, needed): (Vec<&str>, Vec<&str>) = zones(status).into_iter().partition(survives);
-    Some(match (&*safe.join(", "), &*needed.join(", ")) {
-        ("", "") => return None,
-        _ if status.all_groups().any(|group| group.voters.is_empty()) => {
-            "Zone safety is unknown until every group's leader responds".to_owned()
-        }
-        (safe, "") => format!("The cluster can lose any one of its zones: {safe}"),
-        ("", needed) => format!("Losing any one of these zones would stop tasks: {needed}"),
-        (safe, needed) => format!("The cluster can lose one of these zones: {safe}. It cannot lose: {needed}"),
-    })
+    Some(summary)
+}
+
+/// Whether every group has a majority of running voters outside `zone`.
+fn survives_loss_of(status: &ClusterStatus, zone: &str) -> bool {
+    let survivors = status
+        .nodes
+        .iter()
+        .filter(|node| node.zone != zone && (node.alive || node.responds))
+        .map(|node| &node.id)
+        .collect();
+    status.all_groups().all(|group| has_majority(group, &survivors))
 }
 
 /// Returns a warning if draining node `id` would leave too few zones to survive a zone outage.
@@ -45,6 +60,7 @@ pub fn zone_warning_for_drain(status: &ClusterStatus, id: &str) -> Option<String
         .iter()
         .filter(|node| node.is_eligible())
         .partition(|node| node.id == id);
+
     let zone = &leaving.first()?.zone;
     let is_last = !zone.is_empty() && staying.iter().all(|node| node.zone != *zone);
     (is_last && zones(status).len() == ZONES_MIN).then(|| {
@@ -61,41 +77,45 @@ fn zones(status: &ClusterStatus) -> BTreeSet<&str> {
     nodes.map(|node| node.zone.as_str()).collect()
 }
 
-/// Returns a message if the nodes' `zone` settings look wrong: a node has none, or two names differ only in letter
+/// Returns a problem if the nodes' `zone` settings look wrong: a node has none, or two names differ only in letter
 /// case.
-fn unclear_zones(status: &ClusterStatus) -> Option<String> {
+fn unclear_zones(status: &ClusterStatus) -> Option<ClusterProblem> {
     let zones = zones(status);
-    let cause = status.nodes.iter().filter(|node| node.is_eligible()).find_map(|node| {
+    for node in status.nodes.iter().filter(|node| node.is_eligible()) {
         if node.zone.is_empty() && !zones.is_empty() {
-            return Some(format!("node {} has no zone", node.id));
+            return Some(ClusterProblem::ZoneMissing { node: node.id.clone() });
         }
-        let similar = zones
-            .iter()
-            .find(|other| **other != node.zone && other.eq_ignore_ascii_case(&node.zone))?;
-        Some(format!("zones {} and {similar} differ only in letter case", node.zone))
-    })?;
-    Some(format!(
-        "Zone safety is unknown, because {cause}. Correct the setting `zone`, and restart that node"
-    ))
+
+        for &other in &zones {
+            if other != node.zone && other.eq_ignore_ascii_case(&node.zone) {
+                return Some(ClusterProblem::ZonesAlike {
+                    zone: node.zone.clone(),
+                    similar: other.to_owned(),
+                });
+            }
+        }
+    }
+    None
 }
 
-/// Returns a problem message if an outage has left too few zones to survive another. The problem remains even after the
+/// Returns a problem if an outage has left too few zones to survive another. The problem remains even after the
 /// dead nodes' replicas have been rebuilt elsewhere.
-fn lost_zones(status: &ClusterStatus) -> Option<String> {
+fn lost_zones(status: &ClusterStatus) -> Option<ClusterProblem> {
     let live = zones(status);
-    let named = status
+    let lost: BTreeSet<&str> = status
         .nodes
         .iter()
-        .filter(|node| !node.draining && !node.zone.is_empty());
-    let lost: BTreeSet<&str> = named
+        .filter(|node| !node.draining && !node.zone.is_empty())
         .map(|node| node.zone.as_str())
         .filter(|zone| !live.contains(zone))
         .collect();
-    (live.len() < ZONES_MIN && live.len() + lost.len() >= ZONES_MIN).then(|| {
-        format!(
-            "No node runs in zone {}, so the loss of another zone can stop tasks",
-            Vec::from_iter(lost).join(" or ")
-        )
+
+    let had_enough = live.len() + lost.len() >= ZONES_MIN;
+    if live.len() >= ZONES_MIN || !had_enough {
+        return None;
+    }
+    Some(ClusterProblem::ZonesLost {
+        zones: lost.into_iter().map(str::to_owned).collect(),
     })
 }
 
@@ -103,28 +123,33 @@ fn has_majority(group: &GroupStatus, nodes: &BTreeSet<&String>) -> bool {
     2 * group.voters.iter().filter(|voter| nodes.contains(voter)).count() > group.voters.len()
 }
 
-/// Returns a problem message for each zone that holds a majority of some group's voters, although there are enough
+/// Returns a problem for each zone that holds a majority of some group's voters, although there are enough
 /// zones to avoid that.
-fn majorities(status: &ClusterStatus) -> Vec<String> {
-    let problem = |zone: &&str| {
-        let inside = status.nodes.iter().filter(|node| node.zone == *zone);
-        let inside = inside.map(|node| &node.id).collect();
+fn majorities(status: &ClusterStatus) -> Vec<ClusterProblem> {
+    let zones = zones(status);
+    if zones.len() < ZONES_MIN {
+        return Vec::new();
+    }
+
+    let mut problems = Vec::new();
+    for zone in zones {
+        let nodes = status.nodes.iter().filter(|node| node.zone == zone);
+        let node_ids = nodes.map(|node| &node.id).collect();
         let exposed = status
             .groups
             .iter()
-            .filter(|group| group.voters.len() >= ZONES_MIN && has_majority(group, &inside))
+            .filter(|group| group.voters.len() >= ZONES_MIN && has_majority(group, &node_ids))
             .count();
-        (exposed > 0).then(|| format!(
-            "Losing zone {zone} would stop {exposed} of {} groups. Wait for 'xcron cluster moves', or add a node to the smallest zone",
-            status.groups.len()
-        ))
-    };
-    let zones = zones(status);
-    zones
-        .iter()
-        .filter(|_| zones.len() >= ZONES_MIN)
-        .filter_map(problem)
-        .collect()
+
+        if exposed > 0 {
+            problems.push(ClusterProblem::ZoneMajority {
+                zone: zone.to_owned(),
+                exposed,
+                groups: status.groups.len(),
+            });
+        }
+    }
+    problems
 }
 
 impl Cluster {
@@ -132,24 +157,30 @@ impl Cluster {
     ///
     /// Returns no problems during a rolling upgrade, because they would block it: the operator waits for a check
     /// without problems after each node, but replicas move to safer zones only after the last node is upgraded.
-    pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<String> {
+    pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<ClusterProblem> {
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
         if !zones_come_first(&self.0.view.borrow(), &directory) {
             return Vec::new();
         }
+
         let mut problems = majorities(status);
         if problems.is_empty() {
-            let unclear = unclear_zones(status).filter(|_| zones(status).len() >= ZONES_MIN);
-            return unclear.into_iter().chain(lost_zones(status)).collect();
+            if zones(status).len() >= ZONES_MIN {
+                problems.extend(unclear_zones(status));
+            }
+            problems.extend(lost_zones(status));
+            return problems;
         }
-        let short = self.missing_bytes().await.into_iter().filter(|(_, bytes)| *bytes > 0);
-        problems.extend(short.map(|(node, bytes)| {
-            format!(
-                "Node {} lacks about {} MiB of disk space for its zone's replicas. Enlarge its disk, or add a node to its zone",
-                node_text(node),
-                bytes.div_ceil(1 << 20)
-            )
-        }));
+
+        // A lack of disk space may be the reason why the replicas have not been spread.
+        for (node, bytes) in self.missing_bytes().await {
+            if bytes > 0 {
+                problems.push(ClusterProblem::ZoneLacksSpace {
+                    node: node_text(node),
+                    missing_mib: bytes.div_ceil(1 << 20),
+                });
+            }
+        }
         problems
     }
 
@@ -177,38 +208,32 @@ impl Cluster {
     /// yet to move to it, or for one more replica if it already has them all. 0 means enough space.
     async fn missing_bytes(&self) -> BTreeMap<NodeId, u64> {
         let parts = &self.0;
-        let others = self.ask_all(Request::DiskUse).await.into_iter();
-        let others = others.filter_map(|(node, answer)| match answer {
-            Answer::DiskUse(disk) => Some((node, disk)),
-            _ => None,
-        });
-        let disks: Vec<_> = others.chain([(parts.node, self.disk_use())]).collect();
-        let total = |part: fn(&DiskUse) -> u64| disks.iter().map(|(_, disk)| part(disk)).sum::<u64>();
-        let replica_bytes = (total(|disk| disk.table_bytes) / total(|disk| disk.replicas).max(1)).max(1);
-        let (view, directory) = (
-            parts.view.borrow().clone(),
-            parts.directory.borrow().clone().unwrap_or_default(),
-        );
-        let plan = current_plan(
-            &view,
-            &directory,
-            &parts.groups,
-            parts.clock.monotonic_ms(),
-            parts.replace_after_ms,
-        );
-        let missing = |(node, disk): &(NodeId, DiskUse)| {
-            let share = parts
-                .groups
-                .count()
-                .iter()
-                .filter(|group| plan.replicas(*group).contains(node));
-            let to_come = (share.count() as u64).saturating_sub(disk.replicas).max(1);
-            (
-                *node,
-                (INSTALL_FACTOR * to_come * replica_bytes).saturating_sub(disk.spare_bytes),
-            )
-        };
-        disks.iter().map(missing).collect()
+        let mut disks = BTreeMap::new();
+        for (node, answer) in self.ask_all(Request::DiskUse).await {
+            if let Answer::DiskUse(disk) = answer {
+                disks.insert(node, disk);
+            }
+        }
+        disks.insert(parts.node, self.disk_use());
+
+        let total_bytes: u64 = disks.values().map(|disk| disk.table_bytes).sum();
+        let total_replicas: u64 = disks.values().map(|disk| disk.replicas).sum();
+        let bytes_per_replica = (total_bytes / total_replicas.max(1)).max(1);
+
+        let view = parts.view.borrow().clone();
+        let directory = parts.directory.borrow().clone().unwrap_or_default();
+        let now_ms = parts.clock.monotonic_ms();
+        let plan = current_plan(&view, &directory, &parts.groups, now_ms, parts.replace_after_ms);
+
+        let mut missing = BTreeMap::new();
+        for (node, disk) in disks {
+            let groups = parts.groups.count().iter();
+            let planned = groups.filter(|group| plan.replicas(*group).contains(&node)).count() as u64;
+            let incoming = planned.saturating_sub(disk.replicas).max(1);
+            let needed_bytes = INSTALL_FACTOR * incoming * bytes_per_replica;
+            missing.insert(node, needed_bytes.saturating_sub(disk.spare_bytes));
+        }
+        missing
     }
 }
 
@@ -262,7 +287,7 @@ mod tests {
         let mut status = status("a1 a2 b1 c1", "a1 a2 b1");
         assert_eq!(lost_zones(&status), None);
         status.nodes[3].alive = false;
-        assert!(lost_zones(&status).is_some_and(|problem| problem.contains("zone c,")));
+        assert!(lost_zones(&status).is_some_and(|problem| problem.to_string().contains("zone c,")));
         status.nodes[3].draining = true;
         assert_eq!(lost_zones(&status), None);
     }
@@ -277,7 +302,11 @@ mod tests {
 
     #[test]
     fn a_majority_is_a_problem_only_with_three_zones_and_three_voters() {
-        assert!(majorities(&status("a1 a2 b1 c1", "a1 a2 b1"))[0].starts_with("Losing zone a would stop 1 of 1"));
+        assert!(
+            majorities(&status("a1 a2 b1 c1", "a1 a2 b1"))[0]
+                .to_string()
+                .starts_with("Losing zone a would stop 1 of 1")
+        );
         assert!(majorities(&status("a1 a2 b1", "a1 a2 b1")).is_empty());
         assert!(majorities(&status("a1 b1 c1", "a1")).is_empty());
     }

@@ -1,10 +1,11 @@
-//! Validates node names, and resolves a name to a node id.
+//! The cluster's status with its node names and typed problems. Validates names, and resolves them to node ids.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::problem::{ClusterProblem, if_understood};
 use crate::cluster::status::{ClusterStatus, NodeStatus};
 use crate::limits::NODE_NAME_BYTES_MAX;
 
@@ -24,6 +25,9 @@ pub struct NamedStatus {
     /// The name of each node that has one, by node id. A node that was replaced has the same name as its successor.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub names: BTreeMap<String, String>,
+    /// The code and the values of each entry of `problems`, in the same order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "if_understood")]
+    problem_details: Vec<ClusterProblem>,
 }
 
 /// The error for a name that matches several nodes equally well.
@@ -47,7 +51,38 @@ impl NamedStatus {
     /// Combines a status with node names, dropping the names of nodes that `status` does not list.
     pub fn new(status: ClusterStatus, mut names: BTreeMap<String, String>) -> Self {
         names.retain(|id, _| status.nodes.iter().any(|node| node.id == *id));
-        Self { status, names }
+        Self {
+            status,
+            names,
+            problem_details: Vec::new(),
+        }
+    }
+
+    /// Returns the cluster's problems, most severe first. Those from a node of another release may have only a message.
+    pub fn problems(&self) -> Vec<ClusterProblem> {
+        self.problem_details
+            .iter()
+            .cloned()
+            .chain(self.untyped_problems())
+            .collect()
+    }
+
+    /// Appends a problem, and its English message to `status.problems`.
+    pub fn push_problem(&mut self, problem: ClusterProblem) {
+        // The two lists are matched by position.
+        let untyped = self.untyped_problems();
+        self.problem_details.extend(untyped);
+
+        self.status.problems.push(problem.to_string());
+        self.problem_details.push(problem);
+    }
+
+    fn untyped_problems(&self) -> Vec<ClusterProblem> {
+        let messages = self.status.problems.iter().skip(self.problem_details.len());
+        messages
+            .cloned()
+            .map(|message| ClusterProblem::Other { message })
+            .collect()
     }
 
     /// Returns the id of the node with this name, or `None` if there is no such node.
@@ -56,14 +91,16 @@ impl NamedStatus {
     /// still holds replicas wins. A remaining tie is an error.
     pub fn id_of(&self, name: &str, prefers_alive: bool) -> Result<Option<&str>, AmbiguousName> {
         let has_name = |node: &&NodeStatus| self.names.get(&node.id).is_some_and(|own| own == name);
-        let named = self.status.nodes.iter().filter(has_name);
+        let namesakes = self.status.nodes.iter().filter(has_name);
+
         // Two live nodes with the same name are ambiguous, even if only one holds replicas.
         let rank = |node: &NodeStatus| (node.alive == prefers_alive, node.alive || node.replicas != Some(0));
-        let best = named.clone().map(rank).max();
-        let ids: Vec<&str> = named
-            .filter(|node| Some(rank(node)) == best)
-            .map(|node| &*node.id)
+        let best_rank = namesakes.clone().map(rank).max();
+        let ids: Vec<&str> = namesakes
+            .filter(|node| Some(rank(node)) == best_rank)
+            .map(|node| node.id.as_str())
             .collect();
+
         if ids.len() > 1 {
             return Err(AmbiguousName {
                 name: name.to_owned(),

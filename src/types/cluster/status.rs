@@ -160,18 +160,25 @@ impl ClusterStatus {
 
     /// Whether a broken link or a slow store keeps a running node from working.
     pub fn has_impaired_node(&self) -> bool {
-        let is_alive = |id: &String| self.nodes.iter().any(|node| node.alive && node.id == *id);
-        let is_impaired = |node: &NodeStatus| {
-            if node.alive {
-                matches!(
-                    &*node.health,
-                    "stalled" | "store_behind" | "losing_leases" | "egress_blocked"
-                ) || node.unreachable.iter().any(is_alive)
-            } else {
-                node.responds
-            }
-        };
-        self.nodes.iter().any(is_impaired) || self.all_groups().any(|group| group.gossiped_leader.is_some())
+        let has_silent_leader = self.all_groups().any(|group| group.gossiped_leader.is_some());
+        has_silent_leader || self.nodes.iter().any(|node| self.is_impaired(node))
+    }
+
+    fn is_impaired(&self, node: &NodeStatus) -> bool {
+        if !node.alive {
+            // A node that responds over TCP is running, so its gossip must be blocked.
+            return node.responds;
+        }
+
+        let is_unfit = matches!(
+            node.health.as_str(),
+            "stalled" | "store_behind" | "losing_leases" | "egress_blocked"
+        );
+        let has_cut_link = self
+            .nodes
+            .iter()
+            .any(|peer| peer.alive && node.unreachable.contains(&peer.id));
+        is_unfit || has_cut_link
     }
 
     /// The ids of all nodes, including group members that gossip does not know.

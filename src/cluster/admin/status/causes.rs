@@ -1,69 +1,80 @@
-//! Problem messages for running nodes whose network, disk or CPU keeps them from working. Used by `problems.rs`.
+//! The problems of running nodes whose network, disk or CPU keeps them from working. Used by `problems.rs`.
 
 use std::collections::BTreeMap;
 
 use crate::admin::vitals::Bottleneck;
 use crate::gossip::Health;
-use xcron_types::cluster::{ClusterStatus, NodeStatus};
+use xcron_types::cluster::{ClusterProblem, ClusterStatus, NodeAddress, NodeStatus, StandDownCause};
 
 /// Each node's bottleneck, by node id. A node without an entry may have a bottleneck that is not known.
 pub(in crate::admin) type Bottlenecks = BTreeMap<String, Bottleneck>;
 
-const CPU_ADVICE: &str = "Check its CPU limit, other processes and swapping";
-
-/// Returns the advice for late or missing responses between the nodes `ends`. A node that is short of CPU time looks
-/// like a faulty network to its peers, so `network_advice` applies only if there is no such node.
-pub(in crate::admin) fn link_advice<'a>(
+/// Returns the first of a link's `ends` that is short of CPU time. To its peers, such a node looks like a faulty
+/// network, so the network is blamed only if there is none.
+pub(in crate::admin) fn starved_node<'a>(
     ends: impl IntoIterator<Item = &'a String>,
     bottlenecks: &Bottlenecks,
-    network_advice: &str,
-) -> String {
-    match ends
-        .into_iter()
+) -> Option<&'a String> {
+    ends.into_iter()
         .find(|node| bottlenecks.get(*node) == Some(&Bottleneck::Cpu))
-    {
-        Some(node) => format!("Node {node} is short of CPU time. {CPU_ADVICE}"),
-        None => network_advice.to_owned(),
-    }
 }
 
-/// Returns a problem message for each broken link between nodes, saying whether TCP or UDP fails.
-pub(super) fn of_links(status: &ClusterStatus, bottlenecks: &Bottlenecks) -> Vec<String> {
-    let mut problems = Vec::new();
-    for node in status.nodes.iter().filter(|node| node.alive) {
-        let is_cut = |other: &&NodeStatus| other.alive && node.unreachable.contains(&other.id);
-        let cut = status.nodes.iter().filter(is_cut);
-        let cut: Vec<String> = cut.map(|other| format!("{} at {}", other.id, other.peer)).collect();
-        if !cut.is_empty() {
-            let ends = node.unreachable.iter().chain([&node.id]);
-            let advice = link_advice(ends, bottlenecks, "Check the firewall and routing");
-            problems.push(format!(
-                "Node {} cannot connect over TCP to node {}, although gossip (UDP) shows both alive. {advice}",
-                node.id,
-                cut.join(" and node ")
-            ));
-        }
+/// Returns a problem for each broken link between nodes, saying whether TCP or UDP fails.
+pub(super) fn of_links(status: &ClusterStatus, bottlenecks: &Bottlenecks) -> Vec<ClusterProblem> {
+    let cut = status
+        .nodes
+        .iter()
+        .filter_map(|node| of_cut_links(status, node, bottlenecks));
+    let half_silent = status
+        .nodes
+        .iter()
+        .filter_map(|node| of_half_silent_node(status, node, bottlenecks));
+    cut.chain(half_silent).collect()
+}
+
+/// Reports the live peers to which a live node cannot connect.
+fn of_cut_links(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlenecks) -> Option<ClusterProblem> {
+    let peers: Vec<NodeAddress> = status
+        .nodes
+        .iter()
+        .filter(|other| other.alive && node.unreachable.contains(&other.id))
+        .map(|other| NodeAddress::new(other.id.clone(), Some(other.peer.clone())))
+        .collect();
+    if !node.alive || peers.is_empty() {
+        return None;
     }
-    for node in &status.nodes {
-        let is_named = status
-            .nodes
-            .iter()
-            .any(|other| other.alive && other.unreachable.contains(&node.id));
-        if node.responds && !node.alive {
-            let advice = link_advice([&node.id], bottlenecks, "Check the UDP firewall rules and the clocks");
-            problems.push(format!(
-                "Node {} at {} responds over TCP, but its gossip (UDP) is not arriving. {advice}",
-                node.id, node.peer
-            ));
-        } else if !is_named && leads_by_gossip(status, node) {
-            let advice = link_advice([&node.id], bottlenecks, "Check its network and its load");
-            problems.push(format!(
-                "Node {} at {} is not responding over TCP, although gossip (UDP) shows it alive and leading groups. {advice}",
-                node.id, node.peer
-            ));
-        }
+
+    let ends = node.unreachable.iter().chain([&node.id]);
+    Some(ClusterProblem::LinksCut {
+        node: node.id.clone(),
+        peers,
+        starved: starved_node(ends, bottlenecks).cloned(),
+    })
+}
+
+/// Reports a node that is heard over only one of TCP and UDP.
+fn of_half_silent_node(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlenecks) -> Option<ClusterProblem> {
+    let starved = starved_node([&node.id], bottlenecks).is_some();
+    if node.responds && !node.alive {
+        return Some(ClusterProblem::GossipMissing {
+            node: node.id.clone(),
+            address: node.peer.clone(),
+            starved,
+        });
     }
-    problems
+
+    let is_reported_as_cut = status
+        .nodes
+        .iter()
+        .any(|other| other.alive && other.unreachable.contains(&node.id));
+    if is_reported_as_cut || !leads_by_gossip(status, node) {
+        return None;
+    }
+    Some(ClusterProblem::LeaderSilent {
+        node: node.id.clone(),
+        address: node.peer.clone(),
+        starved,
+    })
 }
 
 fn leads_by_gossip(status: &ClusterStatus, node: &NodeStatus) -> bool {
@@ -72,54 +83,31 @@ fn leads_by_gossip(status: &ClusterStatus, node: &NodeStatus) -> bool {
         .any(|group| group.gossiped_leader.as_ref() == Some(&node.id))
 }
 
-/// Returns a problem message for each live node that gives up its leaderships because of its disk, CPU or network.
-pub(super) fn of_unfit_nodes(status: &ClusterStatus, bottlenecks: &Bottlenecks) -> Vec<String> {
-    let live = status.nodes.iter().filter(|node| node.alive);
-    live.filter_map(|node| {
-        of_unfit_node(
-            &node.id,
-            Health::of_label(&node.health),
-            bottlenecks.get(&node.id).copied(),
-        )
-    })
-    .collect()
+/// Returns a problem for each live node that gives up its leaderships because of its disk, CPU or network.
+pub(super) fn of_unfit_nodes(status: &ClusterStatus, bottlenecks: &Bottlenecks) -> Vec<ClusterProblem> {
+    let mut problems = Vec::new();
+    for node in status.nodes.iter().filter(|node| node.alive) {
+        let health = Health::of_label(&node.health);
+        let bottleneck = bottlenecks.get(&node.id).copied();
+        problems.extend(of_unfit_node(&node.id, health, bottleneck));
+    }
+    problems
 }
 
-fn of_unfit_node(node: &str, health: Health, bottleneck: Option<Bottleneck>) -> Option<String> {
-    let message = match (health, bottleneck) {
-        (Health::Stalled, _) => of_store(node, "is stalled, so the node is not ready", bottleneck),
-        (Health::StoreBehind, None) => of_store(node, "is behind, so the groups it leads reject new tasks", None),
-        (Health::StoreBehind, Some(Bottleneck::Disk)) => of_stand_down(
-            node,
-            "its disk has been slow. Check the disk's load, errors and I/O limits",
-        ),
-        (Health::StoreBehind | Health::LosingLeases, Some(Bottleneck::Cpu)) => {
-            of_stand_down(node, &format!("it has been short of CPU time. {CPU_ADVICE}"))
-        }
-        (Health::LosingLeases, _) => of_stand_down(
-            node,
-            "it kept losing contact with its followers. Check its network for packet loss",
-        ),
-        (Health::EgressBlocked, _) => of_stand_down(
-            node,
-            "it could not connect to a target that other nodes reach. 'xcron check --details' names the target",
-        ),
+fn of_unfit_node(node: &str, health: Health, bottleneck: Option<Bottleneck>) -> Option<ClusterProblem> {
+    let node = node.to_owned();
+    let starved = bottleneck == Some(Bottleneck::Cpu);
+
+    let cause = match health {
+        Health::Stalled => return Some(ClusterProblem::StoreStalled { node, starved }),
+        Health::StoreBehind if bottleneck.is_none() => return Some(ClusterProblem::StoreBehind { node }),
+        Health::StoreBehind | Health::LosingLeases if starved => StandDownCause::Cpu,
+        Health::StoreBehind => StandDownCause::Disk,
+        Health::LosingLeases => StandDownCause::Network,
+        Health::EgressBlocked => StandDownCause::Egress,
         _ => return None,
     };
-    Some(message)
-}
-
-fn of_store(node: &str, state: &str, bottleneck: Option<Bottleneck>) -> String {
-    let advice = if bottleneck == Some(Bottleneck::Cpu) {
-        CPU_ADVICE
-    } else {
-        "Check its disk"
-    };
-    format!("The store on node {node} {state}. Healthier voters, if any, take over its groups. {advice}")
-}
-
-fn of_stand_down(node: &str, reason: &str) -> String {
-    format!("Node {node} leaves its groups to healthier voters, if any: {reason}")
+    Some(ClusterProblem::StandingDown { node, cause })
 }
 
 #[cfg(test)]
@@ -136,7 +124,9 @@ mod tests {
             (Health::LosingLeases, None, "network"),
             (Health::LosingLeases, Some(Bottleneck::Cpu), "CPU"),
         ] {
-            let message = of_unfit_node("a", health, bottleneck).expect("the node is unfit");
+            let message = of_unfit_node("a", health, bottleneck)
+                .expect("the node is unfit")
+                .to_string();
             for word in ["disk", "CPU", "network"] {
                 assert_eq!(message.contains(word), word == cause, "{message}");
             }

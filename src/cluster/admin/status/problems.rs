@@ -1,151 +1,146 @@
-//! Describes the problems of a cluster for its operator.
+//! Finds the problems that a cluster's status shows.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
 
 use crate::admin::status::causes::{self, Bottlenecks};
 use xcron_core::plan::odd;
-use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
+use xcron_types::cluster::{AffectedGroups, ClusterProblem, ClusterStatus, GroupStatus, NodeAddress, NodeStatus};
 use xcron_types::limits::CLOCK_OFFSET_MS_MAX;
 
-/// What a missing leader means if every node has responded.
-pub(super) const NOT_FIRING: &str = ": their tasks do not run";
-/// What it means otherwise.
-pub(super) const MAYBE_FIRING: &str =
-    " among the responding nodes: their tasks run only if the other nodes are up and have a majority";
 /// Digits of a node id in advice. Commands accept such a prefix.
 const ID_DIGITS: usize = 8;
 
-/// All problems, most severe first.
-pub(super) fn of(status: &ClusterStatus, bottlenecks: &Bottlenecks) -> Vec<String> {
+/// Returns all problems, most severe first. `unheard` are the members of groups that gossip does not know.
+pub(in crate::admin) fn of(
+    status: &ClusterStatus,
+    bottlenecks: &Bottlenecks,
+    unheard: Vec<NodeAddress>,
+) -> Vec<ClusterProblem> {
     let mut problems = Vec::new();
-    problems.extend(without_leader(status));
+    problems.extend(without_leader(status, &unheard));
+    if !unheard.is_empty() {
+        // Comes after the groups without a leader, because it explains them.
+        let position = usize::from(status.groups.iter().any(GroupStatus::is_leaderless));
+        problems.insert(position, ClusterProblem::NoContact { nodes: unheard });
+    }
+
     problems.extend(causes::of_links(status, bottlenecks));
     problems.extend(causes::of_unfit_nodes(status, bottlenecks));
-    let dead = || status.nodes.iter().filter(|node| node.is_missing());
-    problems.extend(dead().map(|node| match &node.successor {
-        None => format!("Node {} has been dead for {}", node.id, time(node.since_secs)),
-        Some(successor) => format!(
-            "Node {} is dead, and node {successor} has its address. Some groups depend on the old node until its replicas are replaced",
-            node.id
-        ),
-    }));
-    if dead().next().is_some() {
-        let leaves = |node: &&NodeStatus| node.alive && node.draining && node.replicas != Some(0);
-        problems.extend(status.nodes.iter().filter(leaves).map(|node| {
-            format!(
-                "Node {} is draining, and may have to wait until the dead node is back or replaced",
-                node.id
-            )
-        }));
-    }
-    let wanted = status.copies_wanted;
-    if let Some((fewest, place)) = below(status, wanted, |group| group.copies) {
-        problems.push(format!(
-            "Degraded: {fewest} of {wanted} replicas{place}{}",
-            advice(status)
-        ));
-    }
-    let wanted = odd(status.eligible_nodes().min(wanted));
-    let voters = |group: &GroupStatus| {
-        let is_whole = group.copies.is_some_and(|copies| copies >= wanted);
-        is_whole.then_some(group.voters.len())
-    };
-    if let Some((fewest, place)) = below(status, wanted, voters) {
-        problems.push(format!(
-            "Degraded: {fewest} of {wanted} voters{place}. Do not stop a node until the other replicas have caught up"
-        ));
-    }
+    problems.extend(of_dead_nodes(status));
+    problems.extend(too_few_replicas(status));
+    problems.extend(too_few_voters(status));
     problems.extend(of_machines(status));
     problems
 }
 
-/// The smallest `size` below `wanted`, and which groups fall short unless all do. The directory counts only if no other group does.
+/// Reports the dead nodes that hold replicas, and the drains that may have to wait for them.
+fn of_dead_nodes(status: &ClusterStatus) -> Vec<ClusterProblem> {
+    let mut problems = Vec::new();
+    for dead in status.nodes.iter().filter(|node| node.is_missing()) {
+        let node = dead.id.clone();
+        problems.push(match dead.successor.clone() {
+            None => ClusterProblem::NodeDead {
+                node,
+                dead_secs: dead.since_secs,
+            },
+            Some(successor) => ClusterProblem::NodeReplaced { node, successor },
+        });
+    }
+    if problems.is_empty() {
+        return problems;
+    }
+
+    for node in &status.nodes {
+        if node.alive && node.draining && node.replicas != Some(0) {
+            problems.push(ClusterProblem::DrainWaiting { node: node.id.clone() });
+        }
+    }
+    problems
+}
+
+fn too_few_replicas(status: &ClusterStatus) -> Option<ClusterProblem> {
+    let wanted = status.copies_wanted;
+    let (fewest, affected) = below(status, wanted, |group| group.copies)?;
+
+    let stopped = status.nodes.iter().filter(|node| may_return(node));
+    let stopped = stopped.map(|node| node.id.clone()).chain(hidden(status));
+    let short_ids: BTreeSet<String> = stopped.map(|id| id.chars().take(ID_DIGITS).collect()).collect();
+
+    Some(ClusterProblem::TooFewReplicas {
+        fewest,
+        wanted,
+        affected,
+        nodes_needed: wanted.saturating_sub(status.eligible_nodes()),
+        stopped: Vec::from_iter(short_ids),
+    })
+}
+
+fn too_few_voters(status: &ClusterStatus) -> Option<ClusterProblem> {
+    let wanted = odd(status.eligible_nodes().min(status.copies_wanted));
+    let voters = |group: &GroupStatus| {
+        let is_whole = group.copies.is_some_and(|copies| copies >= wanted);
+        is_whole.then_some(group.voters.len())
+    };
+
+    let (fewest, affected) = below(status, wanted, voters)?;
+    Some(ClusterProblem::TooFewVoters {
+        fewest,
+        wanted,
+        affected,
+    })
+}
+
+/// The smallest `size` below `wanted`, and which groups fall short. The directory counts only if no other group does.
 fn below(
     status: &ClusterStatus,
     wanted: usize,
     size: impl Fn(&GroupStatus) -> Option<usize>,
-) -> Option<(usize, String)> {
+) -> Option<(usize, AffectedGroups)> {
     let size = |group| size(group).filter(|size| *size < wanted);
     let sizes: Vec<usize> = status.groups.iter().filter_map(size).collect();
-    let (short, all) = (sizes.len(), status.groups.len());
+    let count = sizes.len();
+    let total = status.groups.len();
+
     match sizes.into_iter().min() {
-        Some(fewest) if short == all => Some((fewest, String::new())),
-        Some(fewest) => Some((fewest, format!(" in {short} of {all} groups"))),
-        None => Some((
-            status.directory.as_ref().and_then(size)?,
-            " in the cluster directory".to_owned(),
-        )),
+        Some(fewest) if count == total => Some((fewest, AffectedGroups::All)),
+        Some(fewest) => Some((fewest, AffectedGroups::Part { count, total })),
+        None => Some((status.directory.as_ref().and_then(size)?, AffectedGroups::Directory)),
     }
 }
 
-/// What to do about missing replicas. Empty if there are enough nodes to replace them.
-fn advice(status: &ClusterStatus) -> String {
-    let lacking = status.copies_wanted.saturating_sub(status.eligible_nodes());
-    let stopped = status.nodes.iter().filter(|node| may_return(node));
-    let stopped = stopped.map(|node| node.id.clone()).chain(hidden(status));
-    let stopped: BTreeSet<String> = stopped.map(|id| id.chars().take(ID_DIGITS).collect()).collect();
-    match (lacking, &Vec::from_iter(stopped)[..]) {
-        (0, _) => String::new(),
-        (1, []) => ". Add a node".to_owned(),
-        (_, []) => format!(". Add {lacking} nodes"),
-        (_, [node]) => format!(". Restart node {node}"),
-        (_, nodes) => format!(". Restart nodes {}", nodes.join(", ")),
-    }
-}
-
-/// What is wrong with the disks and clocks of live nodes.
-fn of_machines(status: &ClusterStatus) -> Vec<String> {
-    let mut problems = Vec::new();
+/// Reports the full disks and wrong clocks of live nodes.
+fn of_machines(status: &ClusterStatus) -> Vec<ClusterProblem> {
     let full = status.nodes.iter().filter(|node| node.alive && node.disk_reserve);
-    problems.extend(full.map(|node| {
-        format!(
-            "The disk of node {} is nearly full, so the groups it leads reject new tasks. Voters with free space take them over",
-            node.id
-        )
-    }));
-    let off = |node: &&NodeStatus| node.alive && node.clock_offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX;
-    problems.extend(status.nodes.iter().filter(off).map(|node| {
-        format!(
-            "The clock of node {} is off by {} ms. It leads no groups until the clock is corrected",
-            node.id, node.clock_offset_ms
-        )
-    }));
+    let mut problems: Vec<_> = full
+        .map(|node| ClusterProblem::DiskFull { node: node.id.clone() })
+        .collect();
+
+    for node in &status.nodes {
+        if node.alive && node.clock_offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX {
+            problems.push(ClusterProblem::ClockSkew {
+                node: node.id.clone(),
+                offset_ms: node.clock_offset_ms,
+            });
+        }
+    }
     problems
 }
 
-/// That some groups, or the directory, have no leader.
-fn without_leader(status: &ClusterStatus) -> Option<String> {
-    let groups = status.groups.len();
-    let unled = status.groups.iter().filter(|group| group.is_leaderless()).count();
-    if unled > 0 {
+/// Reports that some groups, or the directory, have no leader.
+fn without_leader(status: &ClusterStatus, unheard: &[NodeAddress]) -> Option<ClusterProblem> {
+    let leaderless = status.groups.iter().filter(|group| group.is_leaderless()).count();
+    if leaderless > 0 {
         // A node that has not responded may only be cut off from this one, and may lead.
-        let has_all = status.nodes.iter().all(|node| node.responds || node.left);
-        return Some(format!(
-            "No leader for {unled} of {groups} groups{}",
-            if has_all { NOT_FIRING } else { MAYBE_FIRING }
-        ));
+        let all_responded = unheard.is_empty() && status.nodes.iter().all(|node| node.responds || node.left);
+        return Some(ClusterProblem::NoLeader {
+            leaderless,
+            groups: status.groups.len(),
+            all_responded,
+        });
     }
-    let directory = status.directory.as_ref().filter(|group| group.is_leaderless());
-    directory.map(|_| {
-        "No leader for the cluster directory: tasks run, but tokens, flows, quotas and replicas cannot be changed"
-            .to_owned()
-    })
-}
 
-/// That nothing is heard from these nodes, each with its last address.
-pub(super) fn unheard(nodes: &BTreeMap<String, Option<SocketAddr>>) -> Option<String> {
-    let nodes = nodes.iter().map(|(node, address)| match address {
-        Some(address) => format!("{node} at {address}"),
-        None => node.clone(),
-    });
-    let nodes = nodes.collect::<Vec<_>>().join(", ");
-    (!nodes.is_empty()).then(|| {
-        format!(
-            "No contact with nodes that hold replicas: {nodes}. Check that they are running, listed in --join and reachable over TCP \
-             and UDP, and that all nodes have the same secret and time"
-        )
-    })
+    let directory = status.directory.as_ref()?;
+    directory.is_leaderless().then_some(ClusterProblem::NoDirectoryLeader)
 }
 
 /// Members of groups that gossip does not show: they were dead when the node that was asked started.
@@ -164,21 +159,24 @@ fn may_return(node: &NodeStatus) -> bool {
     !node.alive && !node.draining && node.successor.is_none() && node.replicas != Some(0)
 }
 
-fn time(secs: u64) -> String {
-    match secs {
-        0..120 => format!("{secs} s"),
-        120..7_200 => format!("{} min", secs / 60),
-        _ => format!("{} h", secs / 3_600),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::net::SocketAddr;
+
     use super::*;
-    use crate::admin::status::{does_without, with_unheard};
+    use crate::admin::status::{does_without, unheard_nodes};
+
+    const MAYBE_FIRING: &str =
+        " among the responding nodes: their tasks run only if the other nodes are up and have a majority";
 
     fn of(status: &ClusterStatus) -> Vec<String> {
-        super::of(status, &Bottlenecks::new())
+        with_unheard(status, Vec::new())
+    }
+
+    fn with_unheard(status: &ClusterStatus, unheard: Vec<NodeAddress>) -> Vec<String> {
+        let problems = super::of(status, &Bottlenecks::new(), unheard);
+        problems.iter().map(ToString::to_string).collect()
     }
 
     fn status(copies: &[Option<usize>]) -> ClusterStatus {
@@ -251,14 +249,13 @@ mod tests {
         let mut status = status(&[None]);
         status.nodes.truncate(1);
         status.groups[0].voters.clear();
-        status.problems = of(&status);
         let known = BTreeMap::from([(0xab, SocketAddr::from(([10, 0, 0, 2], 8_100)))]);
         assert_eq!(
-            with_unheard(status.clone(), &BTreeSet::new(), &known),
-            status,
+            unheard_nodes(&status, &BTreeSet::new(), &known),
+            [],
             "no group counts on it"
         );
-        let found = with_unheard(status, &BTreeSet::from([0xab, 0xcd]), &known).problems;
+        let found = with_unheard(&status, unheard_nodes(&status, &BTreeSet::from([0xab, 0xcd]), &known));
         assert_eq!(found[0], format!("No leader for 1 of 1 groups{MAYBE_FIRING}"));
         for part in [
             "00000000000000ab at 10.0.0.2:8100, 00000000000000cd.",

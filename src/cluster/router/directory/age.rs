@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use xcron_runtime::clock::Clock;
+use xcron_types::cluster::ClusterProblem;
 use xcron_types::id::{NodeHex, NodeId};
 use xcron_types::limits::{DIRECTORY_OUTDATED_MS, DIRECTORY_STALE_MS_MAX};
 
@@ -65,14 +66,16 @@ impl DirectoryAge {
     /// Returns a problem message for the cluster's status if `node`'s copy of the directory (the replicated cluster
     /// settings) is outdated. `age_ms` is the time since the leader last confirmed that copy.
     pub fn problem(node: NodeId, age_ms: u64) -> Option<String> {
-        (age_ms >= DIRECTORY_OUTDATED_MS).then(|| {
-            format!(
-                "The directory on node {} may be stale: its leader has not responded for {} s. The node may miss \
-                 token revocations, pauses and quotas, and after {} s it rejects all tokens except the operator's",
-                NodeHex(node),
-                age_ms / 1_000,
-                DIRECTORY_STALE_MS_MAX / 1_000
-            )
+        Self::finding(node, age_ms).map(|problem| problem.to_string())
+    }
+
+    pub(crate) fn finding(node: NodeId, age_ms: u64) -> Option<ClusterProblem> {
+        if age_ms < DIRECTORY_OUTDATED_MS {
+            return None;
+        }
+        Some(ClusterProblem::StaleDirectory {
+            node: NodeHex(node).to_string(),
+            age_secs: age_ms / 1_000,
         })
     }
 }
