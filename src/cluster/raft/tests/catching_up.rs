@@ -21,6 +21,16 @@ async fn restart_behind(cluster: &mut Cluster, node: NodeId) -> Arc<Failing> {
 
 /// Writes a log that node 3 does not get.
 async fn write_without_node_3(cluster: &Cluster) {
+    // The other two nodes can commit the last change of voters alone. If node 3 missed that change, it would later
+    // apply it at once, whatever its store's backlog, and the rest of the log with it.
+    if let Some(voter) = cluster.groups[&3].get(GROUP) {
+        // The change precedes this entry, so the leader has applied both afterwards.
+        assert!(create(&cluster.copy(1), "first").await);
+        let last = applied_entries(&cluster.copy(1));
+        let has_applied = || (applied_entries(&voter) >= last).then_some(());
+        eventually("node 3 has applied the change of voters", has_applied).await;
+    }
+
     cluster.net.only(|from, to, _| from != 3 && to != 3);
     for number in 0..120 {
         assert!(create(&cluster.copy(1), &format!("task-{number}")).await);
