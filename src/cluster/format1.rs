@@ -57,16 +57,20 @@ pub async fn migrate(data: Arc<DataDirectory>, disk: impl Disk) -> Result<(), Mi
     if !matches!(version, Some(IDENTITY_V1 | IDENTITY_MIGRATED)) {
         return files::remove(&data.path().join(WORK_DIRECTORY));
     }
-    let (path, (done, result)) = (data.path().to_owned(), tokio::sync::oneshot::channel());
+
+    let path = data.path().to_owned();
+    let (done, result) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("xcron-migrate".to_owned());
     let work = move || drop(done.send(migrate_now(&data, &disk)));
     thread.spawn(work).map_err(files::refused(&path))?;
     result.await.expect("the migration has panicked")
 }
 
+/// Migrates the data directory, or finishes a migration that a crash has interrupted.
 fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationError> {
     let work = data.path().join(WORK_DIRECTORY);
     let record = data.identity_record()?.unwrap_or_default();
+
     if record.first() == Some(&IDENTITY_V1) {
         tracing::info!(directory = %data.path().display(), "migrating the data directory from format 1");
         files::remove(&work)?;
@@ -77,8 +81,11 @@ fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationErr
             drop(files::remove(&work));
             return Err(error.before_commit(data.path()));
         }
+
+        // This write commits the migration. From here on, a restart only moves the new files into place.
         data.save_identity_record(&[IDENTITY_MIGRATED])?;
     }
+
     switch(data.path(), &work)?;
     tracing::info!(directory = %data.path().display(), "migration finished");
     Ok(())
@@ -96,17 +103,21 @@ fn prepare(data: &DataDirectory, work: &Path, identity: &Identity, disk: &dyn Di
             free_bytes: room.free_bytes,
         });
     }
+
     let new = DataDirectory::open(work)?;
     // A node acknowledges no writes before it reaches the stage `Settled`, so a node at an earlier stage has no data to
     // migrate.
     if identity.stage == Stage::Settled {
         data.with_its_data(identity.clone())?;
         fjall_kv::verify(&old_state)?;
+
+        // Opening a store changes its files, so read from a copy.
         let copy = work.join("old-state");
         files::copy(&old_state, &copy)?;
         let (old_log, _idle) = open_log(data)?;
         let written = write(&OldState::open(&copy)?, &old_log, &new, identity)?;
         files::remove(&copy)?;
+
         verify(&new, identity, written)?;
     }
     Ok(new.save(identity)?)
@@ -122,7 +133,9 @@ fn write(
 ) -> Result<Fingerprint, MigrationError> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(files::refused(new.path()))?;
-    let (kv, (log, mut writer)) = (open_state(new)?, open_log(new)?);
+    let kv = open_state(new)?;
+    let (log, mut writer) = open_log(new)?;
+
     let mut fingerprint = Fingerprint::default();
     for group in identity.groups.with_directory() {
         let migration = GroupMigration {
@@ -138,9 +151,14 @@ fn write(
         };
         runtime.block_on(migration.run(&mut writer, &mut fingerprint))?;
     }
+
     runtime.block_on(async { kv.persist().await })?;
+    // The writer runs until the log's last handle is gone.
     drop(log);
-    writer.run().map_or(Ok(fingerprint), |error| Err(error.into()))
+    match writer.run() {
+        Some(error) => Err(error.into()),
+        None => Ok(fingerprint),
+    }
 }
 
 /// Checks the migrated files: opens them as a starting node does, replays the logs in memory, and compares the
@@ -160,16 +178,20 @@ fn verify(new: &DataDirectory, identity: &Identity, written: Fingerprint) -> Res
 fn switch(data: &Path, work: &Path) -> Result<(), MigrationError> {
     let identity = DataDirectory::open(work)?.stored()?;
     let identity = identity.ok_or_else(|| MigrationError::Lost(work.to_owned()))?;
+
     files::remove(&data.join(SPOOL_DIRECTORY))?;
     for name in [LOG_DIRECTORY, STATE_DIRECTORY] {
-        let is_new = work.join(name).try_exists().map_err(files::refused(work))?;
-        if is_new || identity.stage != Stage::Settled {
+        // If the migrated directory is gone, an earlier try has moved it, and the one in `data` must stay. Only a node
+        // that had not settled never had one.
+        let awaits_move = work.join(name).try_exists().map_err(files::refused(work))?;
+        if awaits_move || identity.stage != Stage::Settled {
             files::remove(&data.join(name))?;
         }
-        if is_new {
+        if awaits_move {
             files::rename(work, data, name)?;
         }
     }
+
     files::rename(work, data, IDENTITY_FILE)?;
     files::remove(work)
 }
@@ -186,7 +208,8 @@ fn open_log(data: &DataDirectory) -> Result<(Wal, Writer), MigrationError> {
         new_log_id: SystemEntropy::default().next_u64(),
         ..wal::Options::default()
     };
-    let (files, clock) = (Arc::new(data.open_log()?), Arc::new(SystemClock::default()));
+    let files = Arc::new(data.open_log()?);
+    let clock = Arc::new(SystemClock::default());
     Ok(wal::open(files, options, clock, Arc::default(), Arc::default())?)
 }
 

@@ -65,10 +65,14 @@ pub async fn supervise(
     failure: &Failure,
     start: &(dyn Fn(LedGroup) -> LeaderLoop + Sync),
 ) {
-    let (turns, count) = (Arc::new(FairQueue::new(1)), Arc::<AtomicUsize>::default());
-    let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
+    let turns = Arc::new(FairQueue::new(1));
+    let count = Arc::<AtomicUsize>::default();
+    let mut tasks = JoinSet::new();
+    let mut running = BTreeSet::new();
+
     loop {
-        let begun = groups.led_begun();
+        // Subscribe before looking at the groups, so that a leadership that begins meanwhile is not missed.
+        let new_leadership = groups.led_begun();
         for group in groups.with_tasks() {
             if !running.contains(&group.id())
                 && let Some(own) = group.leads()
@@ -83,21 +87,25 @@ pub async fn supervise(
             }
         }
         count.store(running.len(), Ordering::Relaxed);
+
         tokio::select! {
             biased;
             Some(Ok(ended)) = tasks.join_next() => drop(running.remove(&ended)),
-            () = begun => {}
+            () = new_leadership => {}
         }
     }
 }
 
 async fn lead(name: &'static str, group: Group, own: Leadership, work: LeaderLoop, failure: Failure) -> GroupId {
-    let (_guard, mut leadership) = (failure.on_panic(name), group.leadership());
+    let _guard = failure.on_panic(name);
+    let mut leadership = group.leadership();
+
     tokio::select! {
         biased;
         true = async { leadership.wait_for(|now| *now != Some(own)).await.is_ok() } => return group.id(),
         Err(error) = work => failure.report(error.to_string()),
     }
+
     // The node is stopping, so the loop must not start again.
     std::future::pending().await
 }

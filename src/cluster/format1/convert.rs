@@ -23,10 +23,14 @@ pub(super) struct NewRows {
     pub state: Bytes,
 }
 
+/// Converts a task's definition and state, and encodes them.
 pub(super) fn rows(rows: &old::Rows) -> NewRows {
-    let (spec, old) = (rows.spec.as_ref(), &rows.state);
+    let spec = rows.spec.as_ref();
     let task = spec.map(|spec| stored::encode_task(&task(spec)));
-    let (live, outcomes) = (live(old), outcomes(old));
+
+    let old = &rows.state;
+    let live = live_runs(old);
+    let outcomes = outcomes(old);
     let can_be_redriven = |outcome: &&Outcome| outcome.verdict == Verdict::Failed && old.life != Life::Deleted;
     let state = TaskState {
         revision: old.revision,
@@ -43,12 +47,14 @@ pub(super) fn rows(rows: &old::Rows) -> NewRows {
         expire_ms: old.expire_ms,
         ..TaskState::new(0, spec.map_or_else(Target::default, |spec| target_of(&spec.url)))
     };
+
     NewRows {
         task: task.map(Bytes::from),
         state: stored::encode_state(&state).into(),
     }
 }
 
+/// Converts a task's definition. Options that format 1 lacks get the values that keep the task's behaviour.
 fn task(spec: &old::Spec) -> Task {
     let definition = Definition {
         outset: None,
@@ -79,6 +85,7 @@ fn task(spec: &old::Spec) -> Task {
         retry: None,
         retention_ms: None,
     };
+
     Task {
         id: spec.id.clone(),
         definition,
@@ -87,7 +94,8 @@ fn task(spec: &old::Spec) -> Task {
     }
 }
 
-fn live(state: &old::State) -> Vec<LiveFire> {
+/// Merges a task's retrying runs and its claimed run into one list, ordered by due time.
+fn live_runs(state: &old::State) -> Vec<LiveFire> {
     let retries = state.open.iter().map(|open| LiveFire {
         fire: FireKey::scheduled(open.due_ms),
         run: open.run,
@@ -98,6 +106,7 @@ fn live(state: &old::State) -> Vec<LiveFire> {
             is_sent: true,
         },
     });
+
     let claimed = state.claim.map(|claim| LiveFire {
         fire: FireKey::scheduled(claim.due_ms),
         run: claim.run,
@@ -107,6 +116,7 @@ fn live(state: &old::State) -> Vec<LiveFire> {
             at_ms: claim.at_ms,
         },
     });
+
     let mut live: Vec<_> = retries.chain(claimed).collect();
     live.sort_by_key(|live| live.fire);
     live
@@ -116,41 +126,51 @@ fn live(state: &old::State) -> Vec<LiveFire> {
 /// inferred, from the newest outcome backwards. Outcomes with the same timestamp come from one operation. An update of
 /// a finished task leaves no outcome, so it cannot be detected.
 fn outcomes(state: &old::State) -> Vec<Outcome> {
-    let (mut revision, mut outcomes) = (state.revision, Vec::new());
-    for together in state.outcomes.chunk_by(|one, next| one.at_ms == next.at_ms).rev() {
-        let cancelled_by = if together.iter().any(|outcome| outcome.status == GONE) {
+    let mut revision = state.revision;
+    let mut outcomes = Vec::new();
+
+    for simultaneous in state.outcomes.chunk_by(|one, next| one.at_ms == next.at_ms).rev() {
+        let cancelled_by = if simultaneous.iter().any(|outcome| outcome.status == GONE) {
             Reason::Gone
         } else if state.life == Life::Deleted && outcomes.is_empty() {
             Reason::Deleted
         } else {
             Reason::Updated
         };
-        let cancels = together.iter().any(|old| old.verdict == old::Verdict::Cancelled);
+
+        // An update has raised the revision, so these outcomes and all older ones belong to the revision before.
+        let cancels = simultaneous.iter().any(|old| old.verdict == old::Verdict::Cancelled);
         if cancels && cancelled_by == Reason::Updated {
             revision = revision.saturating_sub(1).max(1);
         }
-        outcomes.extend(together.iter().rev().map(|old| Outcome {
+
+        outcomes.extend(simultaneous.iter().rev().map(|old| Outcome {
             fire: FireKey::scheduled(old.due_ms),
             revision,
             count: old.count,
             attempts: old.attempts,
             verdict: old.verdict.today(),
-            reason: match (old.verdict, old.status) {
-                (old::Verdict::Cancelled, _) => cancelled_by,
-                (old::Verdict::SkippedMisfire, _) => Reason::Misfire,
-                (old::Verdict::SkippedUnknown, _) => Reason::Unknown,
-                (_, 0) => NOT_RECORDED,
-                (_, GONE) => Reason::Gone,
-                (_, status) => Reason::Http(status),
-            },
+            reason: reason_of(old, cancelled_by),
             is_sent: old.attempts > 0,
             at_ms: old.at_ms,
             edits: 0,
             has_reported_doubt: false,
         }));
     }
+
     outcomes.reverse();
     outcomes
+}
+
+fn reason_of(outcome: &old::Outcome, cancelled_by: Reason) -> Reason {
+    match (outcome.verdict, outcome.status) {
+        (old::Verdict::Cancelled, _) => cancelled_by,
+        (old::Verdict::SkippedMisfire, _) => Reason::Misfire,
+        (old::Verdict::SkippedUnknown, _) => Reason::Unknown,
+        (_, 0) => NOT_RECORDED,
+        (_, GONE) => Reason::Gone,
+        (_, status) => Reason::Http(status),
+    }
 }
 
 /// Returns the Raft term that the current format uses for a format 1 leader. Format 1 allowed several leaders per term

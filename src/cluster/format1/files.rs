@@ -37,7 +37,9 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<(), MigrationError> {
     fs::create_dir(to).map_err(refused(to))?;
     for entry in fs::read_dir(from).map_err(refused(from))? {
         let name = entry.map_err(refused(from))?.file_name();
-        let (source, target) = (from.join(&name), to.join(&name));
+        let source = from.join(&name);
+        let target = to.join(&name);
+
         if source.is_dir() {
             copy(&source, &target)?;
         } else if !from.ends_with("tables") || fs::hard_link(&source, &target).is_err() {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::Range;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ const SCAN_ROWS: usize = 256;
 pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
+    /// Computes the fingerprint of all tasks in a store.
     pub fn of(kv: &dyn Kv) -> Result<Self, KvError> {
         let mut sum = 0_u64;
         for table in [Table::Task, Table::State] {
@@ -47,7 +49,9 @@ impl Fingerprint {
                 let rows = kv.scan(table, &from, &key::shard(SHARDS), SCAN_ROWS)?;
                 let Some((last, _)) = rows.last() else { break };
                 from = [last, &[0][..]].concat();
+
                 for (row, value) in rows {
+                    // A row with a malformed key must change the sum too.
                     let hash = key::parse_task(&row).map_or(1, |key| digest_of_row(key, &value));
                     sum = sum.wrapping_add(hash);
                 }
@@ -87,47 +91,44 @@ struct ReplayState<'a> {
 }
 
 impl GroupMigration<'_> {
+    /// Migrates the replica, and adds its tasks to `fingerprint`.
     pub async fn run(&self, writer: &mut Writer, fingerprint: &mut Fingerprint) -> Result<(), MigrationError> {
         let stored = self.old_log.group(self.source.0);
         let vote = stored.vote.as_deref().map(|vote| old::read("vote", vote)).transpose()?;
         let vote = vote.map(convert::vote);
         let purged = stored.purged.as_ref().map(|(_, mark)| old::read("purge mark", mark));
         let purged = purged.transpose()?.map(convert::log_id).unwrap_or_default();
-        let last = stored.last_index.map_or(Ok(purged), |index| self.id_at(index))?;
-        let departure = self.old_state.departure(self.source)?;
-        let is_leaving = departure.as_ref().is_some_and(|(_, is_done)| !is_done);
-        // A replica that was being removed or installing a snapshot has incomplete rows, so it is dropped. The leader
-        // sends the rows again if the node is still a member.
-        let is_dropped = is_leaving || self.old_state.is_installing(self.source)?;
-        if departure.is_some() || is_dropped {
-            let promised = departure.map(|(promised, _)| promised).unwrap_or_default();
-            let (own_vote, own_last) = if is_dropped { (vote, last) } else { Default::default() };
-            self.store_last_vote(&promised, own_vote, own_last).await?;
-        }
-        if let Some(vote) = vote.filter(|_| !is_leaving) {
-            self.written(writer, |done| {
-                self.log.save_vote(self.group.0, records::encode(&vote), done);
-            })?;
-        }
-        if is_dropped {
+        let last = match stored.last_index {
+            Some(index) => self.id_at(index)?,
+            None => purged,
+        };
+
+        let keeps_replica = self.migrate_votes(writer, vote, last).await?;
+        if !keeps_replica {
             return Ok(());
         }
+
         let meta = self.old_state.meta(self.source)?;
         let position = meta.as_ref().map(|meta| old::read("position", &meta.position));
         let position = convert::position(&position.transpose()?.unwrap_or_default());
-        let (meta, applied) = (meta.unwrap_or_default(), position.applied);
+        let meta = meta.unwrap_or_default();
+        let applied = position.applied;
+
+        // The log must connect to the state. It may end before the state only if a leader can send the rest.
         let is_alone = position.members.is_only_voter(self.identity.node);
-        if applied.index < purged.index || is_alone && last.index < applied.index {
+        if applied.index < purged.index || (is_alone && last.index < applied.index) {
             return Err(MigrationError::Damaged(format!(
                 "group {}: the state is at entry {}, but the log covers the entries after {} up to {}",
                 self.source, applied.index, purged.index, last.index
             )));
         }
+
         self.write_rows(&meta, &position, fingerprint)?;
         if applied.index > 0 {
             let mark = records::encode(&applied);
-            self.written(writer, |done| self.log.purge(self.group.0, applied.index, mark, done))?;
+            self.write_to_log(writer, |done| self.log.purge(self.group.0, applied.index, mark, done))?;
         }
+
         // Keep the unapplied entries only if the log contains the last applied entry, or starts right after it. After a
         // snapshot is installed, the log may still hold entries that another leader has replaced.
         if applied.index < last.index && (applied == purged || self.id_at(applied.index - 1)? == applied) {
@@ -138,9 +139,37 @@ impl GroupMigration<'_> {
                 tasks: BTreeMap::new(),
                 fingerprint,
             };
-            self.write_entries(writer, (applied.index, last.index), committed, replay)?;
+            self.write_entries(writer, applied.index..last.index, committed, replay)?;
         }
         Ok(())
+    }
+
+    /// Carries over the votes of this replica and of a removed one. Returns whether the replica itself is kept.
+    async fn migrate_votes(
+        &self,
+        writer: &mut Writer,
+        vote: Option<Vote>,
+        last: LogId,
+    ) -> Result<bool, MigrationError> {
+        let departure = self.old_state.departure(self.source)?;
+        let is_leaving = departure.as_ref().is_some_and(|(_, is_done)| !is_done);
+        let promised = departure.map(|(promised, _)| promised);
+
+        // A replica that was being removed or installing a snapshot has incomplete rows, so it is dropped. The leader
+        // sends the rows again if the node is still a member.
+        let is_dropped = is_leaving || self.old_state.is_installing(self.source)?;
+        if is_dropped {
+            self.store_last_vote(&promised.unwrap_or_default(), vote, last).await?;
+        } else if let Some(promised) = promised {
+            self.store_last_vote(&promised, None, LogId::default()).await?;
+        }
+
+        if !is_leaving && let Some(vote) = vote {
+            self.write_to_log(writer, |done| {
+                self.log.save_vote(self.group.0, records::encode(&vote), done);
+            })?;
+        }
+        Ok(!is_dropped)
     }
 
     /// Reads the log entry at a format 1 index, and returns its id in the current format.
@@ -168,7 +197,7 @@ impl GroupMigration<'_> {
     }
 
     /// Submits a write to the new log, and runs the writer until that write has finished.
-    fn written(&self, writer: &mut Writer, submit: impl FnOnce(Done)) -> Result<(), MigrationError> {
+    fn write_to_log(&self, writer: &mut Writer, submit: impl FnOnce(Done)) -> Result<(), MigrationError> {
         let (done, result) = mpsc::channel();
         submit(Box::new(move |result| drop(done.send(result))));
         loop {
@@ -179,6 +208,7 @@ impl GroupMigration<'_> {
         }
     }
 
+    /// Converts the group's tasks, and writes them to the new store in batches.
     fn write_rows(
         &self,
         old: &Meta,
@@ -187,13 +217,17 @@ impl GroupMigration<'_> {
     ) -> Result<(), MigrationError> {
         let (store, mut meta) = GroupStore::open(self.kv.clone(), self.identity.groups, self.group)?;
         meta.applied = records::encode(position).into();
-        (meta.state.generation, meta.state.leader) = (old.generation, old.leader);
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        meta.state.generation = old.generation;
+        meta.state.leader = old.leader;
+
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         if self.source == self.group {
-            let of = (self.identity.groups, self.group);
-            self.old_state.each_task(of, old.digest, |key, rows| {
+            let groups = self.identity.groups;
+            self.old_state.each_task(groups, self.group, old.digest, |key, rows| {
                 let rows = convert::rows(rows);
                 fingerprint.replace(key, None, Some(&rows));
+
                 bytes += rows.state.len() + rows.task.as_ref().map_or(0, Bytes::len);
                 batch.extend(rows.task.map(|task| BackupRow::Task(key, task)));
                 batch.push(BackupRow::State(key, rows.state));
@@ -204,29 +238,37 @@ impl GroupMigration<'_> {
                 Ok(())
             })?;
         }
+
+        // Even an empty last batch is written, because it stores the group's log position.
         if position.applied.index > 0 {
             store.restore(&mut meta, batch)?;
         }
         Ok(())
     }
 
-    /// Translates the log entries with the format 1 indexes `next..end`, and appends them to the new log.
+    /// Translates the log entries with the format 1 `indexes`, and appends them to the new log.
     fn write_entries(
         &self,
         writer: &mut Writer,
-        (mut next, end): (u64, u64),
+        indexes: Range<u64>,
         committed: Option<old::LogId>,
         mut replay: ReplayState<'_>,
     ) -> Result<(), MigrationError> {
-        let (mut commit, mut joint_at) = (next, None);
+        let Range { start: mut next, end } = indexes;
+        let mut commit = next;
+        let mut voter_change_index = None;
+
         while next < end {
-            let (first, mut entries) = (next + 1, Vec::new());
+            // An entry's new index is its old one plus 1.
+            let first = next + 1;
+            let mut entries = Vec::new();
             for bytes in self.old_log.read(self.source.0, next, end, BATCH_BYTES_MAX)? {
                 let (id, payload): (old::LogId, Payload<'_>) = old::read("log entry", &bytes)?;
                 if id.index != next {
                     return Err(self.missing(next));
                 }
                 next += 1;
+
                 let ops;
                 let content = match payload {
                     Payload::Blank => Content::Blank,
@@ -235,23 +277,28 @@ impl GroupMigration<'_> {
                         Content::Operations(&ops)
                     }
                     Payload::Members(members) => {
-                        joint_at = (members.voters.len() > 1).then_some(next);
+                        voter_change_index = (members.voters.len() > 1).then_some(next);
                         Content::Members(convert::members(&members))
                     }
                 };
+
                 let term = convert::log_id(id).term;
                 entries.push(records::encode(&EntryRecord { term, content }));
-                commit = if Some(id) == committed { next } else { commit };
+                if Some(id) == committed {
+                    commit = next;
+                }
             }
+
             if entries.is_empty() {
                 return Err(self.missing(next));
             }
-            self.written(writer, |done| self.log.append(self.group.0, first, entries, done))?;
+            self.write_to_log(writer, |done| self.log.append(self.group.0, first, entries, done))?;
         }
+
         // Refuse to migrate a log with an uncommitted membership change. In format 1 such a change takes effect once it
         // is in the log, but in the current format only once it is committed. After a migration, this replica could
         // therefore elect a leader among the old voters, while the new voters may have continued without them.
-        if joint_at.is_some_and(|index| index > commit) {
+        if voter_change_index.is_some_and(|index| index > commit) {
             return Err(MigrationError::ChangingVoters(self.source));
         }
         self.log.save_committed(self.group.0, records::encode(&commit));
@@ -266,19 +313,29 @@ impl GroupMigration<'_> {
                 replay.generation += 1;
                 ops.push(EncodedOps::one(&Op::Lead { node }));
             }
-            let Some(key) = machine::task_of(&op, replay.generation).filter(|_| self.source == self.group) else {
+
+            // The directory takes only the leaders from its source, and none of the tasks.
+            if self.source != self.group {
+                continue;
+            }
+            let Some(key) = machine::task_of(&op, replay.generation) else {
                 continue;
             };
             let rows = match replay.tasks.entry(key) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(unknown) => unknown.insert(self.old_state.task(key)?),
             };
+
             let before = rows.as_ref().map(convert::rows);
             let has_new_spec = machine::apply(&op, rows)?;
             let after = rows.as_ref().map(convert::rows);
             replay.fingerprint.replace(key, before.as_ref(), after.as_ref());
-            let (task, state) = after.map(|rows| (rows.task, rows.state)).unzip();
-            let task = task.flatten().filter(|_| has_new_spec);
+
+            let (task, state) = match after {
+                Some(rows) if has_new_spec => (rows.task, Some(rows.state)),
+                Some(rows) => (None, Some(rows.state)),
+                None => (None, None),
+            };
             ops.push(EncodedOps::one(&Op::Migrated { key, task, state }));
         }
         Ok(op::join(ops.iter()))

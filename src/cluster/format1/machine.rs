@@ -17,7 +17,7 @@ pub(super) fn task_of(op: &Op<'_>, generation: u64) -> Option<TaskKey> {
     match op {
         Op::Lead(_) => None,
         Op::Create { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } | Op::Update { key, .. } => Some(*key),
-        Op::Settle(of, _) | Op::Claim { of, .. } => (of.generation == generation).then_some(of.key),
+        Op::Settle(fire, _) | Op::Claim { of: fire, .. } => (fire.generation == generation).then_some(fire.key),
     }
 }
 
@@ -32,7 +32,9 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
         }
         return Ok(task.is_some());
     };
-    let is_firing = |of: &FireRef| state.life == Life::Pending && state.revision == of.revision;
+
+    // An operation whose guard fails is outdated, and changes nothing.
+    let is_current = |fire: &FireRef| state.life == Life::Pending && state.revision == fire.revision;
     match *op {
         Op::Update {
             spec,
@@ -42,26 +44,30 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
             ..
         } if state.life != Life::Deleted && state.revision.checked_add(1) == Some(revision) => {
             cancel_all(state, at_ms);
-            (state.revision, state.life) = (revision, Life::Pending);
-            (state.next_due_ms, state.expire_ms) = (Some(due_ms), None);
+            state.revision = revision;
+            state.life = Life::Pending;
+            state.next_due_ms = Some(due_ms);
+            state.expire_ms = None;
             *stored = Some(Spec::decode(spec)?);
             return Ok(true);
         }
         Op::Delete { at_ms, expire_ms, .. } if state.life != Life::Deleted => {
             cancel_all(state, at_ms);
-            (state.life, state.expire_ms, *stored) = (Life::Deleted, Some(expire_ms), None);
+            state.life = Life::Deleted;
+            state.expire_ms = Some(expire_ms);
+            *stored = None;
         }
         Op::Expire { at_ms, .. } if state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms) => *task = None,
-        Op::Settle(ref of, ref report) if is_firing(of) => settle(state, of, report),
+        Op::Settle(ref fire, ref report) if is_current(fire) => settle(state, fire, report),
         Op::Claim {
-            ref of,
+            of: ref fire,
             at_ms,
             next_due_ms,
-        } if is_firing(of) && state.claim.is_none() => {
-            state.claim = take(state, of, 1, at_ms, next_due_ms).map(|run| Claim {
-                due_ms: of.due_ms,
+        } if is_current(fire) && state.claim.is_none() => {
+            state.claim = take_run(state, fire, 1, at_ms, next_due_ms).map(|run| Claim {
+                due_ms: fire.due_ms,
                 run,
-                generation: of.generation,
+                generation: fire.generation,
                 at_ms,
             });
         }
@@ -70,12 +76,14 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
     Ok(false)
 }
 
-fn settle(state: &mut State, of: &FireRef, report: &Settle) {
-    let is_claimed = state.claim.is_some_and(|claim| claim.due_ms == of.due_ms);
-    let Some(run) = take(state, of, report.attempt, report.at_ms, report.next_due_ms) else {
+/// Records the result of an attempt: schedules a retry or ends the run, and finishes a task that has nothing left to do.
+fn settle(state: &mut State, fire: &FireRef, report: &Settle) {
+    let is_claimed = state.claim.is_some_and(|claim| claim.due_ms == fire.due_ms);
+    let Some(run) = take_run(state, fire, report.attempt, report.at_ms, report.next_due_ms) else {
         state.repeated += 1;
         return;
     };
+
     let outcome = |due_ms, attempts, verdict| Outcome {
         due_ms,
         count: 1,
@@ -85,18 +93,19 @@ fn settle(state: &mut State, of: &FireRef, report: &Settle) {
         at_ms: report.at_ms,
     };
     match report.result {
+        // A claimed run is delivered at most once, so it is never retried.
         AttemptResult::Retry { at_ms } if !is_claimed => {
-            let fire = OpenFire {
-                due_ms: of.due_ms,
+            let retrying = OpenFire {
+                due_ms: fire.due_ms,
                 run,
                 attempts: report.attempt,
                 retry_ms: at_ms,
             };
             let at = state.open.partition_point(|open| open.due_ms < fire.due_ms);
-            state.open.insert(at, fire);
+            state.open.insert(at, retrying);
             if state.open.len() > OPEN_FIRES_MAX {
                 let oldest = state.open.remove(0);
-                conclude(state, outcome(oldest.due_ms, oldest.attempts, Verdict::Failed));
+                record_outcome(state, outcome(oldest.due_ms, oldest.attempts, Verdict::Failed));
             }
         }
         result => {
@@ -105,46 +114,55 @@ fn settle(state: &mut State, of: &FireRef, report: &Settle) {
                 AttemptResult::Unknown => Verdict::SkippedUnknown,
                 AttemptResult::Retry { .. } | AttemptResult::Failed | AttemptResult::Stop => Verdict::Failed,
             };
-            conclude(state, outcome(of.due_ms, report.attempt, verdict));
+            record_outcome(state, outcome(fire.due_ms, report.attempt, verdict));
         }
     }
+
     if report.result == AttemptResult::Stop {
         cancel_all(state, report.at_ms);
     }
     if state.next_due_ms.is_none() && state.open.is_empty() && state.claim.is_none() {
-        (state.life, state.expire_ms) = (Life::Finished, Some(report.expire_ms));
+        state.life = Life::Finished;
+        state.expire_ms = Some(report.expire_ms);
     }
 }
 
 /// Removes a run from the task's claimed, retrying or next-due runs, and returns its run number. Returns `None` if this
 /// attempt or a later one was already reported.
-fn take(state: &mut State, of: &FireRef, attempt: u16, at_ms: u64, next_due_ms: Option<u64>) -> Option<u64> {
-    if let Some(claim) = state.claim.take_if(|claim| claim.due_ms == of.due_ms) {
+fn take_run(state: &mut State, fire: &FireRef, attempt: u16, at_ms: u64, next_due_ms: Option<u64>) -> Option<u64> {
+    if let Some(claim) = state.claim.take_if(|claim| claim.due_ms == fire.due_ms) {
         return Some(claim.run);
     }
-    if let Some(at) = state.open.iter().position(|open| open.due_ms == of.due_ms) {
-        return (attempt > state.open[at].attempts).then(|| state.open.remove(at).run);
+
+    if let Some(at) = state.open.iter().position(|open| open.due_ms == fire.due_ms) {
+        if attempt <= state.open[at].attempts {
+            return None;
+        }
+        return Some(state.open.remove(at).run);
     }
-    if state.next_due_ms != Some(of.expected_ms) {
+
+    // Otherwise this is the first attempt of the task's next due time.
+    if state.next_due_ms != Some(fire.expected_ms) {
         return None;
     }
-    if of.skipped > 0 {
+    if fire.skipped > 0 {
         let skipped = Outcome {
-            due_ms: of.expected_ms,
-            count: of.skipped,
+            due_ms: fire.expected_ms,
+            count: fire.skipped,
             attempts: 0,
             verdict: Verdict::SkippedMisfire,
             status: 0,
             at_ms,
         };
-        conclude(state, skipped);
+        record_outcome(state, skipped);
     }
-    state.dues_past += of.skipped + 1;
+
+    state.dues_past += fire.skipped + 1;
     state.next_due_ms = next_due_ms;
     Some(state.dues_past)
 }
 
-fn conclude(state: &mut State, outcome: Outcome) {
+fn record_outcome(state: &mut State, outcome: Outcome) {
     *state.counts.of(outcome.verdict.today()) += outcome.count;
     state.outcomes.push(outcome);
     if state.outcomes.len() > OUTCOMES_KEPT {
@@ -152,12 +170,14 @@ fn conclude(state: &mut State, outcome: Outcome) {
     }
 }
 
+/// Records the task's retrying runs, its claimed run and its next due time as cancelled.
 fn cancel_all(state: &mut State, at_ms: u64) {
     let open = std::mem::take(&mut state.open).into_iter();
     let open = open.map(|open| (open.due_ms, open.attempts));
     let claim = state.claim.take().map(|claim| (claim.due_ms, 1));
     let next = state.next_due_ms.take().map(|due_ms| (due_ms, 0));
     state.dues_past += u64::from(next.is_some());
+
     for (due_ms, attempts) in open.chain(claim).chain(next) {
         let cancelled = Outcome {
             due_ms,
@@ -167,6 +187,6 @@ fn cancel_all(state: &mut State, at_ms: u64) {
             status: 0,
             at_ms,
         };
-        conclude(state, cancelled);
+        record_outcome(state, cancelled);
     }
 }

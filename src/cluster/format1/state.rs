@@ -36,6 +36,7 @@ impl OldState {
         check_journals(path).map_err(damaged)?;
         let builder = Database::builder(path).worker_threads(1);
         let builder = builder.max_cached_files(Some(FILES_OPEN_MAX));
+
         // Open on a separate thread, because fjall panics on some kinds of corruption.
         let thread = std::thread::Builder::new().name(OPENING_THREAD.to_owned());
         let opening = thread.spawn(move || builder.open()).map_err(files::refused(path))?;
@@ -44,6 +45,7 @@ impl OldState {
             fjall::Error::Io(error) if error.kind() == std::io::ErrorKind::StorageFull => files::refused(path)(error),
             error => damaged(error),
         })?;
+
         let table = |name| {
             if !database.keyspace_exists(name) {
                 return Err(damaged(format!("the table `{name}` is missing")));
@@ -65,8 +67,9 @@ impl OldState {
     pub fn meta(&self, group: GroupId) -> Result<Option<Meta>, MigrationError> {
         let row = self.fact(Fact::Applied, group)?;
         let meta: Option<Meta> = row.map(|row| records::read("group", &row)).transpose()?;
-        let of_specs = self.specs.get(key::fact(Fact::Applied, group)).map_err(damaged)?;
-        if of_specs.as_deref() != meta.as_ref().map(|meta| &meta.position[..]) {
+
+        let specs_position = self.specs.get(key::fact(Fact::Applied, group)).map_err(damaged)?;
+        if specs_position.as_deref() != meta.as_ref().map(|meta| &meta.position[..]) {
             return Err(damaged(format!(
                 "the tables of group {group} are at different positions"
             )));
@@ -94,21 +97,24 @@ impl OldState {
         state.map(|state| self.with_spec(key, &state)).transpose()
     }
 
-    /// Calls `take` with each task of the group. Afterwards, fails if the task states do not match `digest`.
+    /// Calls `visit` with each task of the group. Afterwards, fails if the task states do not match `digest`.
     pub fn each_task(
         &self,
-        (groups, group): (GroupCount, GroupId),
+        groups: GroupCount,
+        group: GroupId,
         digest: u64,
-        mut take: impl FnMut(TaskKey, &Rows) -> Result<(), MigrationError>,
+        mut visit: impl FnMut(TaskKey, &Rows) -> Result<(), MigrationError>,
     ) -> Result<(), MigrationError> {
-        let (shards, mut found) = (groups.shards_of(group), 0_u64);
+        let shards = groups.shards_of(group);
+        let mut actual_digest = 0_u64;
         for row in self.states.range(key::shard(shards.start)..key::shard(shards.end)) {
             let (row, state) = row.into_inner().map_err(damaged)?;
             let key = key::parse_task(&row).ok_or_else(|| damaged("a row has an unexpected layout"))?;
-            found = found.wrapping_add(digest_of_row(key, &state));
-            take(key, &self.with_spec(key, &state)?)?;
+            actual_digest = actual_digest.wrapping_add(digest_of_row(key, &state));
+            visit(key, &self.with_spec(key, &state)?)?;
         }
-        if found != digest {
+
+        if actual_digest != digest {
             return Err(damaged(format!("the tasks of group {group} do not match their digest")));
         }
         Ok(())
@@ -118,7 +124,9 @@ impl OldState {
     /// the definition has the expected key and the same revision as the state.
     fn with_spec(&self, key: TaskKey, state: &[u8]) -> Result<Rows, MigrationError> {
         let spec = self.specs.get(key::task(key)).map_err(damaged)?;
-        let (spec, state) = (spec.as_deref().map(Spec::decode).transpose()?, State::decode(state)?);
+        let spec = spec.as_deref().map(Spec::decode).transpose()?;
+        let state = State::decode(state)?;
+
         let wanted = (state.life != Life::Deleted).then_some((key, state.revision));
         if spec.as_ref().map(|spec| (spec.id.key(), spec.revision)) != wanted {
             return Err(damaged(format!("task {key:?} has no definition for its revision")));

@@ -19,20 +19,28 @@ impl ClusterView {
         if self.live().any(|member| member.facts.name.is_none()) {
             return BTreeMap::new();
         }
-        let members = || self.members.values().filter(|member| member.facts.cluster.is_some());
-        let succession = |dead: &Member| {
-            let name = dead.facts.given_name()?;
-            let is_later = |new: &&Member| {
-                new.incarnation > dead.incarnation && new.known_since_ms.saturating_add(OVERLAP_MS_MAX) >= dead.since_ms
-            };
-            let namesakes = members().filter(|member| member.facts.given_name() == Some(name));
-            let newest = namesakes.filter(is_later).max_by_key(|new| new.incarnation)?;
-            Some((dead.facts.node, newest.facts.node))
-        };
-        members()
-            .filter(|member| !member.is_alive)
-            .filter_map(succession)
-            .collect()
+
+        let mut successions = BTreeMap::new();
+        for member in self.members.values() {
+            if !member.is_alive
+                && member.facts.cluster.is_some()
+                && let Some(replacement) = self.replacement_of(member)
+            {
+                successions.insert(member.facts.node, replacement.facts.node);
+            }
+        }
+        successions
+    }
+
+    /// Returns the newest member that has the name of `dead`, started later, and did not run alongside it.
+    fn replacement_of(&self, dead: &Member) -> Option<&Member> {
+        let name = dead.facts.given_name()?;
+        self.members
+            .values()
+            .filter(|member| member.facts.cluster.is_some() && member.facts.given_name() == Some(name))
+            .filter(|member| member.incarnation > dead.incarnation)
+            .filter(|member| member.known_since_ms.saturating_add(OVERLAP_MS_MAX) >= dead.since_ms)
+            .max_by_key(|member| member.incarnation)
     }
 }
 

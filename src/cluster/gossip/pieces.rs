@@ -30,7 +30,11 @@ const INCOMPLETE_MAX: usize = 32;
 /// chitchat should produce.
 pub(super) fn split(message: &[u8]) -> Option<Vec<Vec<u8>>> {
     let chunks = message.chunks(PIECE_BYTES);
-    let count = u8::try_from(chunks.len()).ok().filter(|_| chunks.len() <= PIECES_MAX)?;
+    if chunks.len() > PIECES_MAX {
+        return None;
+    }
+    let count = u8::try_from(chunks.len()).ok()?;
+
     // The message id is a hash rather than a counter. A counter would reset on a restart, and pieces of different
     // messages could then be joined.
     let id = Sha256::digest(message);
@@ -74,16 +78,18 @@ impl Reassembly {
     /// Stores a piece, and returns the complete message if this was the last one missing.
     pub fn add(&mut self, from: SocketAddr, piece: &Piece<'_>) -> Option<Vec<u8>> {
         let key = (from, piece.id, piece.count);
-        let begun = self
-            .0
-            .iter()
-            .position(|message| message.key == key)
-            .and_then(|at| self.0.remove(at));
-        let mut pieces = begun.map_or_else(|| vec![Vec::new(); piece.count], |message| message.pieces);
+        let index = self.0.iter().position(|message| message.key == key);
+        let mut pieces = match index.and_then(|index| self.0.remove(index)) {
+            Some(message) => message.pieces,
+            None => vec![Vec::new(); piece.count],
+        };
+
         pieces[piece.index] = piece.bytes.to_vec();
         if !pieces.iter().any(Vec::is_empty) {
             return Some(pieces.concat());
         }
+
+        // The message moves to the front, so that the one that has waited longest for a piece is evicted.
         self.0.push_front(Incomplete { key, pieces });
         self.0.truncate(INCOMPLETE_MAX);
         None

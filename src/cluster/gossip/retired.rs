@@ -34,6 +34,7 @@ impl Retired {
             let generation = newest.entry(&id.node_id).or_insert(0);
             *generation = id.generation_id.max(*generation);
         }
+
         let is_replaced = |id: &&ChitchatId| newest.get(&id.node_id) > Some(&id.generation_id);
         Self(chitchat.dead_nodes().filter(is_replaced).cloned().collect())
     }
@@ -42,16 +43,21 @@ impl Retired {
     /// outgoing gossip message. Returns `None` if the message should be sent unchanged.
     pub fn remove_from(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (header, count, mut rest) = self.digest_of(message)?;
-        let (mut entries, mut kept) = (Vec::new(), 0_u16);
+
+        let mut entries = Vec::new();
+        let mut kept = 0_u16;
         for _ in 0..count {
+            // Entries vary in length, so an entry's end is known only after its id is decoded.
             let entry = rest;
             let id = ChitchatId::deserialize(&mut rest).ok()?;
             rest = rest.get(NUMBERS_BYTES..)?;
+
             if !self.0.contains(&id) {
                 entries.extend_from_slice(&entry[..entry.len() - rest.len()]);
                 kept += 1;
             }
         }
+
         Some([header, &kept.to_le_bytes(), &entries, rest].concat())
     }
 

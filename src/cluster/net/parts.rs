@@ -52,6 +52,7 @@ impl Outgoing {
         if !self.is_older_peer {
             return Vec::new();
         }
+
         self.marks.clear();
         let refused = self.messages.drain(..);
         refused
@@ -67,6 +68,7 @@ impl Outgoing {
         if bytes + self.messages.iter().map(|(_, bytes)| bytes).sum::<usize>() > PEER_PARTS_BYTES_MAX {
             return Err(MultipartError::Full(bytes));
         }
+
         self.marks.push(frame.id);
         self.messages.push_back((frame, bytes));
         Ok(())
@@ -92,6 +94,7 @@ impl Outgoing {
     pub(super) fn take(&mut self, stamp: Stamp, frames: &mut Vec<PeerFrame>) -> Option<Kind> {
         let marks = self.marks.drain(..);
         frames.extend(marks.map(|id| PeerFrame::bare(Kind::Part, id).stamped(stamp)));
+
         let (first, _) = self.messages.front_mut()?;
         let frame = if first.body.len() > PART_BYTES {
             PeerFrame {
@@ -99,8 +102,11 @@ impl Outgoing {
                 ..PeerFrame::bare(Kind::Part, first.id)
             }
         } else {
-            self.messages.pop_front()?.0
+            // The last bytes travel in the message's own frame.
+            let (last_frame, _) = self.messages.pop_front()?;
+            last_frame
         };
+
         let kind = frame.kind;
         frames.push(frame.stamped(stamp));
         Some(kind)
@@ -119,6 +125,7 @@ impl Incoming {
     pub(super) fn take(&mut self, frame: PeerFrame) -> Result<Option<PeerFrame>, Breach> {
         let is_begun = frame.id == self.id && !self.body.is_empty();
         match frame.kind {
+            // An empty part announces a message, or withdraws the one that has begun.
             Kind::Part if frame.body.is_empty() => {
                 if is_begun {
                     self.body = Vec::new();
@@ -127,9 +134,12 @@ impl Incoming {
             }
             Kind::Part if is_begun || self.body.is_empty() => {
                 self.id = frame.id;
-                self.add(&frame.body).map(|()| None)
+                self.add(&frame.body)?;
+                Ok(None)
             }
+            // The parts of two messages must not interleave.
             Kind::Part => Err(Breach::Garbage),
+            // The message's ordinary frame carries its last bytes.
             Kind::Request | Kind::Response if is_begun => {
                 self.add(&frame.body)?;
                 let body = std::mem::take(&mut self.body).into();

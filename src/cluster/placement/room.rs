@@ -29,11 +29,15 @@ impl RoomCheck {
     /// needed them.
     pub async fn refresh(&mut self, now: Duration) {
         let is_needed = std::mem::take(&mut self.is_needed);
-        if let Some(ask) = self.ask.as_ref().filter(|_| now >= self.asked + ANSWER_KEPT) {
-            self.has_room.clear();
-            if is_needed {
-                (self.has_room, self.asked) = (ask().await, now);
-            }
+        let Some(ask) = &self.ask else { return };
+        if now < self.asked + ANSWER_KEPT {
+            return;
+        }
+
+        self.has_room.clear();
+        if is_needed {
+            self.has_room = ask().await;
+            self.asked = now;
         }
     }
 
@@ -53,25 +57,32 @@ impl RoomCheck {
         let has_room = |node: &NodeId| self.has_room.get(node).copied();
         let zone = |node: &NodeId| view.members.get(node).map(|member| &member.facts.zone);
         self.is_needed |= places.iter().any(is_new);
+
         for index in 0..places.len() {
-            let full = places[index];
-            if is_new(&full) && has_room(&full) == Some(false) {
-                let usable = standing.alive.difference(&standing.draining);
-                let usable =
-                    usable.filter(|node| !places.contains(node) && (!is_new(node) || has_room(node) == Some(true)));
-                // Rotating the id's bits breaks ties differently for each group, which spreads the groups over the
-                // nodes.
-                let best = usable.min_by_key(|node| {
-                    (
-                        is_new(node),
-                        zone(node) != zone(&full),
-                        node.rotate_left(group.0.into()),
-                    )
-                });
-                places[index] = best.copied().unwrap_or(full);
+            let planned = places[index];
+            let lacks_room = is_new(&planned) && has_room(&planned) == Some(false);
+            if !lacks_room {
+                continue;
+            }
+
+            let candidates = standing
+                .alive
+                .difference(&standing.draining)
+                .filter(|node| !places.contains(node))
+                .filter(|node| !is_new(node) || has_room(node) == Some(true));
+            let substitute = candidates.min_by_key(|node| {
+                let changes_zone = zone(node) != zone(&planned);
+                // Rotating the id's bits breaks ties differently for each group, which spreads the groups over the nodes.
+                let tie_breaker = node.rotate_left(group.0.into());
+                (is_new(node), changes_zone, tie_breaker)
+            });
+            if let Some(&substitute) = substitute {
+                places[index] = substitute;
             }
         }
-        self.ask.is_none() || places.iter().find(|node| is_new(node)).and_then(has_room) == Some(true)
+
+        let next_new_node = places.iter().find(|node| is_new(node));
+        self.ask.is_none() || next_new_node.and_then(has_room) == Some(true)
     }
 }
 

@@ -29,7 +29,10 @@ impl HandOver {
 pub(super) fn fitness(view: &ClusterView, node: NodeId) -> Option<Health> {
     let facts = &view.members.get(&node)?.facts;
     let is_cut = facts.unreachable.contains(&view.me) || view.own().facts.unreachable.contains(&node);
-    Some(facts.health).filter(|health| !is_cut && *health != Health::Stalled)
+    if is_cut || facts.health == Health::Stalled {
+        return None;
+    }
+    Some(facts.health)
 }
 
 /// Sorts the candidates for a leadership that must move. Nodes that accept leaderships come first, in their original

@@ -50,11 +50,13 @@ impl Default for Phase {
 }
 
 impl Phase {
+    /// Returns the phase after one more heartbeat interval. `is_busy` says whether many runs began in that interval.
     fn next(self, is_busy: bool) -> Self {
         match self {
             Self::Calm { .. } if !is_busy => Self::default(),
             Self::Calm { busy } if busy + 1 < START_BEATS => Self::Calm { busy: busy + 1 },
             Self::Calm { .. } => Self::Burst { age: 1, idle: 0 },
+
             Self::Burst { age, idle } if idle >= END_BEATS || age >= BURST_BEATS_MAX => Self::Recovery {
                 age: 0,
                 length: age.max(WAVES.into()),
@@ -63,6 +65,8 @@ impl Phase {
                 age: age + 1,
                 idle: if is_busy { 0 } else { idle + 1 },
             },
+
+            // A recovery lasts at least as long as its burst, so that deferred work gets half of the time.
             Self::Recovery { age, length } if age >= length && !is_busy => Self::default(),
             Self::Recovery { age, length } => Self::Recovery {
                 age: age.saturating_add(1),
@@ -84,6 +88,7 @@ impl Phase {
         if !defers || group == GroupId::DIRECTORY {
             return 0;
         }
+
         // The groups' logs grow equally fast, so with equal limits all groups would reach theirs and start applying at
         // the same time. Give each wave of groups a different limit instead.
         DEFERRED_BYTES_MAX / usize::from(count.get()) / usize::from(2 * WAVES) * usize::from(WAVES + wave)

@@ -13,8 +13,10 @@ use xcron_runtime::clock::Clock;
 use xcron_types::limits::CALENDAR_DELAY_MS;
 
 impl Group {
+    /// Commits a new version of a calendar. Until then the change is listed as proposed, so that runs can wait for it.
     pub async fn set_calendar(&self, update: CalendarUpdate, clock: &dyn Clock) -> Result<(), ProposeError> {
         let generation = self.leads().ok_or(ProposeError::NotLeader)?.generation;
+
         let change = {
             // Read the clock while holding the lock. A caller of `proposed_calendar` that did not see this change must
             // then have read an earlier time, at which the change was not yet in effect.
@@ -25,23 +27,29 @@ impl Group {
                 version: update.version,
                 at_ms: clock.wall_ms() + CALENDAR_DELAY_MS,
             };
+
             changes.retain(|other| other.generation == generation);
             // Deleting a calendar reschedules no run, so runs need not wait for it.
-            changes.extend(update.days.is_some().then_some(change));
+            if update.days.is_some() {
+                changes.push(change);
+            }
             change
         };
+
         let op = Op::Calendar(Box::new(CalendarOp::Set {
             update,
             at_ms: change.at_ms,
         }));
         let result = self.propose(&op).await;
+
         let mut changes = self.0.calendar_changes.lock();
         match result {
             Ok(_) => changes.retain(|other| other.id != change.id || other.version > change.version),
+            // The change may still be committed, so runs must keep waiting for it.
             Err(ProposeError::Unknown) => {}
             Err(ProposeError::NotLeader | ProposeError::Overloaded) => {
-                if let Some(own) = changes.iter().position(|other| *other == change) {
-                    changes.swap_remove(own);
+                if let Some(index) = changes.iter().position(|other| *other == change) {
+                    changes.swap_remove(index);
                 }
             }
         }

@@ -46,6 +46,7 @@ impl Groups {
         if let Integrity::Damaged(cause) = group.integrity() {
             return RaftAnswer::Damaged(cause);
         }
+
         let (publish, progress) = watch::channel(Progress::Steps(0));
         let view = group.machine().view_at_blank(after.index);
         let task = tokio::spawn(check(group.clone(), view, pace, publish)).abort_handle();
@@ -57,14 +58,16 @@ impl Groups {
     /// Returns the result of the check that was started with `after`, or its progress if it does not finish within
     /// `REPORT_EVERY`.
     pub(super) async fn check_result(&self, group: GroupId, after: LogId) -> Result<RaftAnswer, String> {
-        let progress = (self.0.checks.lock().get(&group))
-            .filter(|check| check.after == after)
-            .map(|check| check.progress.clone());
-        let mut progress = progress.ok_or("unknown check on this replica")?;
+        let mut progress = match self.0.checks.lock().get(&group) {
+            Some(check) if check.after == after => check.progress.clone(),
+            _ => return Err("unknown check on this replica".into()),
+        };
+
         let done = progress.wait_for(|progress| matches!(progress, Progress::Done(_)));
         if timeout(REPORT_EVERY, done).await.is_ok_and(|done| done.is_err()) {
             return Err("the check ended without a result".into());
         }
+
         Ok(match &*progress.borrow() {
             Progress::Steps(steps) => RaftAnswer::Checking(*steps),
             Progress::Done(checked) => RaftAnswer::Checked(checked.clone()),
@@ -72,6 +75,7 @@ impl Groups {
     }
 }
 
+/// Waits for the snapshot in `view`, reads it chunk by chunk at the given pace, and publishes its digest.
 async fn check(
     group: Group,
     view: oneshot::Receiver<(Snapshot, LogId)>,
@@ -81,18 +85,25 @@ async fn check(
     let Ok(Ok((snapshot, position))) = timeout(POSITION_TIMEOUT, view).await else {
         return;
     };
-    let (shared, mut chunks) = (&group.0.shared, snapshot.chunks());
+    let shared = &group.0.shared;
+    let mut chunks = snapshot.chunks();
+
     for steps in 1.. {
         // Hold the lock during the sleep too, so that all checks with the same pace share one CPU and I/O budget.
         let _turn = shared.check_turns[pace as usize].lock().await;
+
+        // The reader moves to a blocking thread for each chunk, and comes back with the result.
         let clock = shared.parts.clock.clone();
         let step = move || {
             let began = clock.monotonic();
-            (chunks.skip_chunk(), clock.monotonic().saturating_sub(began), chunks)
+            let read = chunks.skip_chunk();
+            let worked = clock.monotonic().saturating_sub(began);
+            (read, worked, chunks)
         };
         let (read, worked, rest) = shared.parts.blocking.run(step).await;
         chunks = rest;
         shared.parts.metrics.check_step.observe(worked);
+
         match read {
             Ok(Some(bytes)) => sleep(pace.pause(worked, bytes)).await,
             Ok(None) => break,
@@ -100,6 +111,7 @@ async fn check(
         }
         publish.send_replace(Progress::Steps(steps));
     }
+
     shared.parts.metrics.replica_checks.inc();
     publish.send_replace(Progress::Done(Checked {
         index: position.index,
@@ -118,10 +130,13 @@ impl Group {
 
     /// Records and logs the result of a verification, and takes the replica out of service if it is damaged.
     pub(super) fn set_integrity(&self, integrity: Integrity) {
-        if !self.with(|replica| replica.set_integrity(integrity.clone())) {
+        let has_changed = self.with(|replica| replica.set_integrity(integrity.clone()));
+        if !has_changed {
             return;
         }
-        let (group, parts) = (self.id().0, self.parts());
+
+        let group = self.id().0;
+        let parts = self.parts();
         match integrity {
             Integrity::Intact => tracing::info!(group, "the replicas of this group are consistent again"),
             Integrity::Disputed(cause) => {
@@ -150,8 +165,10 @@ impl Group {
     /// Stops applying log entries to a damaged replica, and marks it as damaged on disk so that this survives a
     /// restart. Only then may the repair begin.
     async fn take_out_of_service(self, cause: String) {
-        let (parts, store) = (self.parts(), self.store().clone());
+        let parts = self.parts();
+        let store = self.store().clone();
         self.machine().close(&parts.blocking).await;
+
         let marked = async {
             parts.blocking.run(move || store.mark_damaged(&cause)).await?;
             Ok::<_, StoreError>(parts.kv.persist().await?)

@@ -1,5 +1,6 @@
 //! The queue of on-demand verifications on this node, and their results. `verifier.rs` runs them.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use parking_lot::Mutex;
@@ -38,17 +39,21 @@ impl VerifyQueue {
     /// number of groups still pending.
     pub fn poll(&self, run: u64, led: Vec<GroupId>) -> (Vec<Verified>, usize) {
         let VerifyQueueState { runs, queue } = &mut *self.state.lock();
-        let known = runs.iter().position(|(id, _)| *id == run);
-        let mut groups = known.and_then(|at| runs.remove(at)).unwrap_or_default().1;
+        let index = runs.iter().position(|(id, _)| *id == run);
+        let (_, mut groups) = index.and_then(|index| runs.remove(index)).unwrap_or_default();
+
         for group in led {
-            groups.entry(group).or_insert_with(|| {
+            if let Entry::Vacant(entry) = groups.entry(group) {
+                entry.insert(None);
                 queue.insert(group);
                 self.wake.notify_one();
-                None
-            });
+            }
         }
+
         let results: Vec<Verified> = groups.values().flatten().cloned().collect();
         let waiting = groups.len() - results.len();
+
+        // The verification moves to the back, so that the least recently polled one is evicted.
         runs.push_back((run, groups));
         if runs.len() > RUNS_MAX {
             runs.pop_front();

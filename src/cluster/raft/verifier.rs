@@ -40,9 +40,12 @@ impl Groups {
     /// `interval`, plus the time of the checks themselves. Runs until the future is dropped.
     pub async fn keep_verified(self, interval: Duration) {
         let verify = async {
-            let (mut last, mut pause_max) = (self.any_group(), FIRST_PAUSE_MAX);
+            // Start at a random group, so that a node that restarts often does not always verify the same ones.
+            let mut last = self.random_group();
+            let mut pause_max = FIRST_PAUSE_MAX;
+
             loop {
-                let pause = self.share_of(interval).min(pause_max);
+                let pause = self.pause_between_groups(interval).min(pause_max);
                 tokio::select! {
                     biased;
                     () = self.0.shared.demand.wake.notified() => self.serve_demand().await,
@@ -50,6 +53,7 @@ impl Groups {
                 }
             }
         };
+
         join(verify, self.ask_for_repairs()).await;
     }
 
@@ -57,14 +61,14 @@ impl Groups {
         self.iter().filter(|group| group.leads().is_some())
     }
 
-    fn any_group(&self) -> GroupId {
+    fn random_group(&self) -> GroupId {
         let number = self.parts().entropy.next_u64() % u64::from(self.count().get());
         GroupId(u16::try_from(number).expect("below a u16"))
     }
 
     /// Returns the pause between two groups' verifications: `interval` divided by the number of groups that this node
     /// leads. A node that leads none divides by all groups, because it may soon lead them.
-    fn share_of(&self, interval: Duration) -> Duration {
+    fn pause_between_groups(&self, interval: Duration) -> Duration {
         let led = u32::try_from(self.led().count()).ok().filter(|led| *led > 0);
         interval / led.unwrap_or(u32::from(self.count().get()) + 1)
     }
@@ -94,6 +98,7 @@ impl Groups {
             sleep(REPAIR_INTERVAL).await;
             let faults = self.faults();
             self.metrics().replicas_damaged.set(faults.len());
+
             let ask = async |id| {
                 let group = self.get(id)?;
                 let leader = group.with(|replica| replica.repairer())?;

@@ -31,18 +31,25 @@ impl Groups {
     pub(super) async fn verify(&self, group: &Group, pace: CheckPace) -> Option<Verified> {
         let (after, members) = group.with(|replica| Some((replica.verifies_after()?, replica.members())))?;
         let nodes = || members.members.keys().copied();
-        let is_near = |node: &NodeId| members.members[node].lag.is_some_and(|lag| lag <= LAG_MAX);
+
+        // Ask the replicas to check their rows at the next blank entry, and then append that entry.
+        let is_caught_up = |node: &NodeId| members.members[node].lag.is_some_and(|lag| lag <= LAG_MAX);
         let begin = async |node| (node, self.ask(group, node, RaftRequest::Check { after, pace }).await);
-        let begun = join_all(nodes().filter(is_near).map(begin)).await;
+        let first_answers = join_all(nodes().filter(is_caught_up).map(begin)).await;
         group.with(Replica::append_blank)?;
-        let checking = begun
+
+        let checking = first_answers
             .iter()
             .filter(|(_, answer)| matches!(answer, Some(RaftAnswer::Checking(_))));
-        let result = async |node| Some((node, self.result(group, node, after).await?));
-        let checks = join_all(checking.map(|(node, _)| result(*node))).await;
-        let mut verdicts = judge(&checks.into_iter().flatten().collect(), &members.voters());
+        let await_result = async |node| Some((node, self.await_check(group, node, after).await?));
+        let results = join_all(checking.map(|(node, _)| await_result(*node))).await;
+        let results_by_node = results.into_iter().flatten().collect();
+
+        let mut verdicts = judge(&results_by_node, &members.voters());
         self.send_verdicts(group, &verdicts).await;
-        for (node, answer) in begun {
+
+        // A replica that already knew of its damage has run no check, but belongs in the result.
+        for (node, answer) in first_answers {
             if let Some(RaftAnswer::Damaged(cause)) = answer {
                 verdicts.insert(node, Integrity::Damaged(cause));
             }
@@ -53,12 +60,18 @@ impl Groups {
         })
     }
 
-    async fn result(&self, group: &Group, node: NodeId, after: LogId) -> Option<Checked> {
-        let (mut done, mut without_progress) = (0, 0);
+    /// Polls a replica until its check is done. Returns `None` if it stops responding or makes no progress.
+    async fn await_check(&self, group: &Group, node: NodeId, after: LogId) -> Option<Checked> {
+        let mut steps_done = 0;
+        let mut without_progress = 0;
+
         while without_progress < REPORTS_WITHOUT_PROGRESS_MAX {
             match self.ask(group, node, RaftRequest::CheckResult { after }).await? {
                 RaftAnswer::Checked(checked) => return Some(checked),
-                RaftAnswer::Checking(steps) if steps != done => (done, without_progress) = (steps, 0),
+                RaftAnswer::Checking(steps) if steps != steps_done => {
+                    steps_done = steps;
+                    without_progress = 0;
+                }
                 RaftAnswer::Checking(_) => without_progress += 1,
                 _ => break,
             }
@@ -80,8 +93,10 @@ impl Groups {
                     drop(group.transfer_leadership(to, DRAIN_TIMEOUT, TransferMode::Forced).await);
                 }
             }
+
             self.ask(group, *node, RaftRequest::Verdict(integrity.clone())).await;
         };
+
         join_all(verdicts.iter().map(send)).await;
     }
 

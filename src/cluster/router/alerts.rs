@@ -57,13 +57,19 @@ pub trait AlertCalls: Send + Sync + 'static {
 /// Reads all auxiliary rows (replicated state outside any task) of type `R` whose keys begin with `prefix`. There is no
 /// limit, so use this only for types with a few rows per rule or namespace.
 pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<Vec<(AuxKey, R)>, StoreError> {
-    let (mut rows, mut from) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut from = Vec::new();
+
     loop {
-        let part = store.rows_bounded::<R>(prefix, &from, ROWS_AT_ONCE)?;
-        let last = part.found.last().filter(|_| part.found.len() == ROWS_AT_ONCE);
-        let next = last.map(|(key, _)| [&key.order[..], &key.home.0, &[0]].concat());
-        rows.extend(part.found);
-        match next.or(part.stopped_at) {
+        let page = store.rows_bounded::<R>(prefix, &from, ROWS_AT_ONCE)?;
+        let next = match page.found.get(ROWS_AT_ONCE - 1) {
+            // The page is full. Appending a zero byte gives the first position after its last key.
+            Some((last, _)) => Some([&last.order[..], &last.home.0, &[0]].concat()),
+            None => page.stopped_at,
+        };
+        rows.extend(page.found);
+
+        match next {
             Some(next) => from = next,
             None => return Ok(rows),
         }
@@ -111,8 +117,8 @@ impl Router {
 
 impl AlertCalls for Router {
     fn spread_rules<'a>(&'a self, directory: &'a Directory) -> BoxFuture<'a, Vec<GroupId>> {
-        let (rules, replaces) = (RuleSet::of(directory), None);
-        let op = AlertOp::SetRules { rules, replaces };
+        let rules = RuleSet::of(directory);
+        let op = AlertOp::SetRules { rules, replaces: None };
         // A group rejects the rules only if its own are at least as new, so a rejection counts as a confirmation.
         Box::pin(self.tell_all(move |group| ProposeAlert(group, op.clone())))
     }
@@ -157,12 +163,14 @@ async fn deliveries(store: &GroupStore, namespace: &str) -> Result<Vec<Delivery>
 
 fn messages(store: &GroupStore, namespace: &str, rule: &str) -> Result<Vec<KeptMessage>, StoreError> {
     let RuleSet { rules, .. } = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
-    let Some(rule) = rules
+    let rule = rules
         .iter()
-        .find(|own| own.namespace == *namespace && own.name == *rule)
-    else {
+        .find(|stored| stored.namespace == *namespace && stored.name == *rule);
+    let Some(rule) = rule else {
         return Ok(Vec::new());
     };
+
+    // The unsent messages wait in one mailbox per channel.
     let mut messages = Vec::new();
     for channel in &rule.channels {
         let id = MailboxId {
@@ -173,6 +181,7 @@ fn messages(store: &GroupStore, namespace: &str, rule: &str) -> Result<Vec<KeptM
         let mailbox: Option<Mailbox> = store.row(&id.row())?;
         messages.extend(mailbox.and_then(|mailbox| KeptMessage::of(&mailbox, None)));
     }
+
     let SentMessages(sent) = store.row(&SentMessages::row(namespace, rule.id))?.unwrap_or_default();
     messages.extend(sent);
     Ok(messages)
@@ -182,23 +191,25 @@ impl Replicas {
     /// Proposes an alert operation, and returns whether it took effect. A new rule set is logged as a diff against the
     /// rules that the Raft group already stores, because most rules belong to other namespaces and are unchanged.
     async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
-        let propose = async |op| Ok::<_, Refusal>(self.propose(group, &Op::Alert(Box::new(op))).await? == Reply::Done);
+        let store = group.store();
         if let AlertOp::SetRules { rules, replaces: None } = op
-            && group.store().has_started_tracking()
+            && store.has_started_tracking()
         {
             // Retry on a conflict: the leader's background loop often proposes the same rules at the same moment.
             for _ in 0..EDIT_RACES_MAX {
-                let copy: RuleSet = group
-                    .store()
-                    .row(&RuleSet::row(group.store().home()))?
-                    .unwrap_or_default();
-                if copy.version >= rules.version {
+                let stored: RuleSet = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
+                if stored.version >= rules.version {
                     return Ok(false);
-                } else if propose(AlertOp::edit(&copy, rules)).await? {
+                }
+
+                let diff = Op::Alert(Box::new(AlertOp::edit(&stored, rules)));
+                if self.propose(group, &diff).await? == Reply::Done {
                     return Ok(true);
                 }
             }
         }
-        propose(op.clone()).await
+
+        let reply = self.propose(group, &Op::Alert(Box::new(op.clone()))).await?;
+        Ok(reply == Reply::Done)
     }
 }

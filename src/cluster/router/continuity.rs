@@ -69,19 +69,20 @@ requests! { |replicas, group|
 
 impl Replicas {
     async fn freeze(&self, group: &Group, epoch: u64, is_frozen: bool) -> Result<FreezeStage, Refusal> {
-        let op = |stage| Op::Tracking(Box::new(TrackingOp::Freeze(Freeze { epoch, stage })));
-        self.propose(
-            group,
-            &op(if is_frozen {
-                FreezeStage::Draining
-            } else {
-                FreezeStage::Ended
-            }),
-        )
-        .await?;
+        let enter = |stage| Op::Tracking(Box::new(TrackingOp::Freeze(Freeze { epoch, stage })));
+
+        let stage = if is_frozen {
+            FreezeStage::Draining
+        } else {
+            FreezeStage::Ended
+        };
+        self.propose(group, &enter(stage)).await?;
+
+        // If callbacks are still in flight after a short wait, the group stays `Draining` until the caller asks again.
         if is_frozen && tokio::time::timeout(DRAIN_WAIT, group.fires_settled()).await.is_ok() {
-            self.propose(group, &op(FreezeStage::Settled)).await?;
+            self.propose(group, &enter(FreezeStage::Settled)).await?;
         }
+
         if group.is_frozen() != is_frozen {
             return Err(Refusal::Failed(
                 "a later freeze or unfreeze has overtaken this one".to_owned(),
@@ -91,39 +92,38 @@ impl Replicas {
     }
 }
 
-fn overdue(
-    group: &Group,
-    (id, from_ms, key): OverdueCursor,
-    restored: &Restored,
-    now_ms: u64,
-) -> Result<OverdueRuns, Refusal> {
-    let (store, first) = (group.store(), TaskKey([0; 16]));
-    let mut rows = store.dues_bounded(
-        (from_ms, key).max((store.low_water_ms(), first)),
-        now_ms + 1,
-        OVERDUE_ROWS_MAX + 1,
-    )?;
-    let next = rows
-        .found
-        .get(OVERDUE_ROWS_MAX)
-        .map(|(at_ms, key, _)| (*at_ms, *key))
-        .or(rows.stopped_at);
+/// Reads one page of a group's overdue runs. After the group's last page, the cursor points to the next group.
+fn overdue(group: &Group, cursor: OverdueCursor, restored: &Restored, now_ms: u64) -> Result<OverdueRuns, Refusal> {
+    const FIRST_KEY: TaskKey = TaskKey([0; 16]);
+    let (id, from_ms, from_key) = cursor;
+    let store = group.store();
+
+    // Read one extra row, which is where the next page begins.
+    let start = (from_ms, from_key).max((store.low_water_ms(), FIRST_KEY));
+    let mut rows = store.dues_bounded(start, now_ms + 1, OVERDUE_ROWS_MAX + 1)?;
+    let next_row = match rows.found.get(OVERDUE_ROWS_MAX) {
+        Some((at_ms, key, _)) => Some((*at_ms, *key)),
+        None => rows.stopped_at,
+    };
     rows.found.truncate(OVERDUE_ROWS_MAX);
+
     let mut runs = Vec::new();
     for (at_ms, key, entry) in rows.found {
         if matches!(entry.kind, TimerKind::Fire | TimerKind::Retry)
             && let Some(task) = store.task_without_calendar(key)?
         {
-            let needs_person = task.definition.delivery == Delivery::AtMostOnce || task.definition.period.is_some();
-            runs.push((
-                task.id,
-                at_ms,
-                needs_person && restored.marks(task.created_ms, false, at_ms).is_some(),
-            ));
+            let must_not_repeat = task.definition.delivery == Delivery::AtMostOnce || task.definition.period.is_some();
+            let is_withheld = must_not_repeat && restored.marks(task.created_ms, false, at_ms).is_some();
+            runs.push((task.id, at_ms, is_withheld));
         }
     }
-    let next_group = (id.0 + 1 < store.groups().get()).then(|| (GroupId(id.0 + 1), 0, first));
-    Ok((runs, next.map(|(at_ms, key)| (id, at_ms, key)).or(next_group)))
+
+    let next = match next_row {
+        Some((at_ms, key)) => Some((id, at_ms, key)),
+        None if id.0 + 1 < store.groups().get() => Some((GroupId(id.0 + 1), 0, FIRST_KEY)),
+        None => None,
+    };
+    Ok((runs, next))
 }
 
 impl ContinuityCalls for Router {
@@ -131,27 +131,32 @@ impl ContinuityCalls for Router {
         Box::pin(async move {
             self.require(Feature::Continuity)?;
             let count = self.groups().count();
-            let asked: Vec<_> = count
-                .with_directory()
-                .zip(positions.iter().copied().chain(std::iter::repeat(u64::MAX)))
-                .collect();
-            let mut slices: Vec<_> = asked
-                .iter()
-                .map(|&(_, after)| LogSlice {
+            let bytes_per_group = READ_BYTES_MAX / count.with_directory().count();
+
+            // Each group starts with an empty slice, which stays if the group does not respond.
+            let mut slices = Vec::new();
+            let mut requests = Vec::new();
+            for (index, group) in count.with_directory().enumerate() {
+                let after = positions.get(index).copied().unwrap_or(u64::MAX);
+                slices.push(LogSlice {
                     after,
                     ..LogSlice::default()
-                })
-                .collect();
-            let (share, mut bytes) = (READ_BYTES_MAX / asked.len(), 0);
-            let requests = asked.into_iter().map(|(group, after)| ReadLog(group, after, share));
+                });
+                requests.push(ReadLog(group, after, bytes_per_group));
+            }
+
             // Check the total too, because a single entry can exceed its group's share of the byte limit.
+            let mut total_bytes = 0;
             let gather = |group, slice: LogSlice| {
-                if let Some(place) = count.position(group).filter(|_| bytes < READ_BYTES_MAX) {
-                    bytes += slice.entries.iter().map(bytes::Bytes::len).sum::<usize>();
-                    slices[place] = slice;
+                if total_bytes < READ_BYTES_MAX
+                    && let Some(index) = count.position(group)
+                {
+                    total_bytes += slice.entries.iter().map(bytes::Bytes::len).sum::<usize>();
+                    slices[index] = slice;
                 }
             };
-            self.scatter(requests, GROUPS_AT_ONCE, gather).await;
+            self.scatter(requests.into_iter(), GROUPS_AT_ONCE, gather).await;
+
             Ok(LogRead {
                 slices,
                 release: self.0.hints.release(),
@@ -162,7 +167,9 @@ impl ContinuityCalls for Router {
 
     fn freeze(&self, is_frozen: bool) -> BoxFuture<'_, CallResult<u32>> {
         Box::pin(async move {
-            let (epoch, mut draining) = (self.newest_directory().await.ok_or(Failed::Unknown)?.revision, 0);
+            let epoch = self.newest_directory().await.ok_or(Failed::Unknown)?.revision;
+
+            let mut draining = 0;
             self.ask_all(
                 |group| SetFrozen(group, epoch, is_frozen),
                 |_, stage| draining += u32::from(stage == FreezeStage::Draining),

@@ -88,6 +88,9 @@ impl History {
             taken: Vec::new(),
         };
         matcher.add_heartbeats();
+
+        // Only the first page shows the runs in progress. They take their details on every page, so that no finished
+        // run with the same due time gets them.
         let mut open = open_fires(state);
         for fire in &mut open {
             matcher.take(fire.live.fire, &mut fire.attempts);
@@ -96,11 +99,12 @@ impl History {
             open.clear();
             matcher.taken.clear();
         }
-        let total = u64::from(state.pages.end) * HISTORY_PAGE_OUTCOMES as u64 + state.outcomes.len() as u64;
+
+        let total_outcomes = u64::from(state.pages.end) * HISTORY_PAGE_OUTCOMES as u64 + state.outcomes.len() as u64;
         let mut kept = 0;
         for fire in &mut ended.fires {
             if kept > 0 && matcher.bytes() >= HISTORY_DETAIL_BYTES_MAX {
-                ended.next = Some(before.min(total).saturating_sub(kept as u64));
+                ended.next = Some(before.min(total_outcomes).saturating_sub(kept as u64));
                 break;
             }
             if fire.outcome.attempts > 0 {
@@ -109,6 +113,7 @@ impl History {
             kept += 1;
         }
         ended.fires.truncate(kept);
+
         Self {
             ended,
             open,
@@ -124,21 +129,29 @@ fn key_of(attempt: &AttemptRecord) -> AttemptKey {
     }
 }
 
+/// Returns the task's runs that have started and have no outcome yet, newest first.
 fn open_fires(state: &TaskState) -> Vec<OpenFire> {
-    let open = |live: &LiveFire| {
+    let mut open = Vec::new();
+    for live in state.live.iter().rev() {
+        if live.attempts == 0 && !live.is_running() {
+            continue;
+        }
+
         // If this due time already has an outcome, the attempts up to that outcome belong to an earlier revision's run.
         let earlier = state.outcomes.iter().rfind(|outcome| outcome.fire == live.fire);
-        let is_own = |attempt: &&AttemptRecord| {
-            attempt.fire == live.fire && earlier.is_none_or(|outcome| attempt.at_ms > outcome.at_ms)
-        };
-        OpenFire {
+        let attempts = state
+            .attempts
+            .iter()
+            .filter(|attempt| attempt.fire == live.fire)
+            .filter(|attempt| earlier.is_none_or(|outcome| attempt.at_ms > outcome.at_ms));
+
+        open.push(OpenFire {
             live: *live,
             revision: state.id_revision(live.fire),
-            attempts: state.attempts.iter().filter(is_own).copied().collect(),
-        }
-    };
-    let started = state.live.iter().filter(|live| live.attempts > 0 || live.is_running());
-    started.rev().map(open).collect()
+            attempts: attempts.copied().collect(),
+        });
+    }
+    open
 }
 
 /// Matches a task's stored responses and job reports to its attempts. Runs are processed newest first.
@@ -156,15 +169,13 @@ impl DetailMatcher<'_> {
                 fire: live.fire,
                 number: live.attempts,
             };
-            let place = self.stored.iter().position(|(other, _)| *other == key);
-            let detail = place.map(|place| self.stored.remove(place).1).unwrap_or_default();
-            self.stored.push((
-                key,
-                AttemptDetail {
-                    report: heartbeat(job),
-                    ..detail
-                },
-            ));
+            let mut detail = match self.stored.iter().position(|(stored_key, _)| *stored_key == key) {
+                Some(index) => self.stored.remove(index).1,
+                None => AttemptDetail::default(),
+            };
+
+            detail.report = heartbeat(job);
+            self.stored.push((key, detail));
         }
     }
 
@@ -172,20 +183,23 @@ impl DetailMatcher<'_> {
     /// added to `attempts`; this happens when the leader died before it could record the response.
     fn take(&mut self, fire: FireKey, attempts: &mut Vec<AttemptRecord>) {
         for (key, detail) in self.stored.extract_if(.., |(key, _)| key.fire == fire) {
-            let own = attempts.iter().rfind(|attempt| attempt.number == key.number).copied();
+            let recorded = attempts.iter().rfind(|attempt| attempt.number == key.number);
+            let recorded_ms = recorded.map(|attempt| attempt.at_ms);
+
+            // Runs of two revisions can share a due time. The detail belongs to the newest attempt with its key.
             let newest = self.state.attempts.iter().rfind(|attempt| key_of(attempt) == key);
-            if newest.is_some_and(|newest| own.is_none_or(|own| own.at_ms != newest.at_ms)) {
-                // This detail belongs to another run with the same due time.
+            if newest.is_some_and(|newest| recorded_ms != Some(newest.at_ms)) {
                 continue;
             }
-            let report = detail.report.as_ref().or(detail.late_report.as_ref());
-            let Some(attempt) = own.or_else(|| report.map(|report| unrecorded(key, report.at_ms))) else {
-                continue;
-            };
-            if own.is_none() {
-                attempts.insert(attempts.partition_point(|other| other.number < key.number), attempt);
+
+            if let Some(at_ms) = recorded_ms {
+                self.taken.push((key, at_ms, detail));
+            } else if let Some(report) = detail.report.as_ref().or(detail.late_report.as_ref()) {
+                let at_ms = report.at_ms;
+                let index = attempts.partition_point(|attempt| attempt.number < key.number);
+                attempts.insert(index, unrecorded(key, at_ms));
+                self.taken.push((key, at_ms, detail));
             }
-            self.taken.push((key, attempt.at_ms, detail));
         }
     }
 

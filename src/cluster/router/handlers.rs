@@ -37,17 +37,26 @@ impl Replicas {
     /// crates do not compile it again.
     pub(super) fn serve<'a>(&'a self, message: &'a [u8]) -> BoxFuture<'a, Result<Bytes, Refusal>> {
         Box::pin(async move {
+            // These four requests are not declared with `requests!`, because they do their own routing.
             if let Some(request) = wire::WRITE.decode(message) {
-                Ok(WithVerdicts.encode(&self.write(&request).await?))
-            } else if let Some(all) = Codec::<Vec<Request>>::decode(&wire::BATCH, message) {
-                Ok(WithVerdicts.encode(&self.write_all(&Vec::from_iter(&all)).await))
-            } else if let Some(names) = Codec::<Vec<String>>::decode(&wire::USAGE, message) {
-                Ok(wire::USAGES.encode(&self.quotas().own(self.groups(), &names)))
-            } else if let Some(cursor) = wire::BACKUP_NEXT.decode(message) {
-                Ok(wire::BACKUP_PAGE.encode(&self.0.backups.next(self.groups(), &cursor).await?))
-            } else {
-                handler(message).ok_or_else(undecodable)?.1(self, message).await
+                let written = self.write(&request).await?;
+                return Ok(WithVerdicts.encode(&written));
             }
+            if let Some(batch) = Codec::<Vec<Request>>::decode(&wire::BATCH, message) {
+                let results = self.write_all(&Vec::from_iter(&batch)).await;
+                return Ok(WithVerdicts.encode(&results));
+            }
+            if let Some(namespaces) = Codec::<Vec<String>>::decode(&wire::USAGE, message) {
+                let usages = self.quotas().own(self.groups(), &namespaces);
+                return Ok(wire::USAGES.encode(&usages));
+            }
+            if let Some(cursor) = wire::BACKUP_NEXT.decode(message) {
+                let page = self.0.backups.next(self.groups(), &cursor).await?;
+                return Ok(wire::BACKUP_PAGE.encode(&page));
+            }
+
+            let (_tag, handle) = handler(message).ok_or_else(undecodable)?;
+            handle(self, message).await
         })
     }
 }

@@ -95,7 +95,8 @@ impl Router {
             let namespace = finding.namespace.as_deref().map(Namespace::parse);
             if let (Ok(id), Some(Ok(namespace))) = (TaskId::parse(&parent), namespace) {
                 let id = id.within(&namespace);
-                by_parent.entry(id.key()).or_insert((id, Vec::new())).1.push(finding);
+                let (_, findings) = by_parent.entry(id.key()).or_insert((id, Vec::new()));
+                findings.push(finding);
             }
         }
 
@@ -112,30 +113,38 @@ impl Router {
 impl HealthCalls for Router {
     fn work<'a>(&'a self, only: Option<&'a str>) -> BoxFuture<'a, WorkReport> {
         Box::pin(async move {
-            let (count, mut summary) = (self.groups().count(), WorkSummary::default());
-            let mut all = WorkReport {
-                unknown_groups: count.get().into(),
+            // Every group counts as unknown until it has sent a complete report.
+            let groups = self.groups().count();
+            let mut report = WorkReport {
+                unknown_groups: groups.get().into(),
                 ..WorkReport::default()
             };
-            let requests = count.iter().map(|group| ReadWork(group, only.map(str::to_owned)));
-            let asking = self.scatter(requests, count.get().into(), |_, json: String| {
+            let mut summary = WorkSummary::default();
+
+            let requests = groups.iter().map(|group| ReadWork(group, only.map(str::to_owned)));
+            let gathering = self.scatter(requests, groups.get().into(), |_, json: String| {
                 let Ok(part) = serde_json::from_str::<WorkReport>(&json) else {
                     return;
                 };
-                all.unknown_groups -= usize::from(part.unknown_groups == 0);
-                all.namespaces.extend(part.namespaces);
-                all.parents.extend(part.parents);
-                part.findings.into_iter().for_each(|finding| summary.add(finding));
+                if part.unknown_groups == 0 {
+                    report.unknown_groups -= 1;
+                }
+                report.namespaces.extend(part.namespaces);
+                report.parents.extend(part.parents);
+                for finding in part.findings {
+                    summary.add(finding);
+                }
             });
-            drop(tokio::time::timeout(DEADLINE, asking).await);
+            drop(tokio::time::timeout(DEADLINE, gathering).await);
+            report.findings = summary.findings(only);
 
-            all.findings = summary.findings(only);
-            let parents = std::mem::take(&mut all.parents);
+            // A task's parent may be in another group, so no group could check its parents by itself.
+            let parents = std::mem::take(&mut report.parents);
             match tokio::time::timeout(DEADLINE, self.find_gone_parents(parents)).await {
-                Ok(Ok(gone)) => all.findings.extend(gone),
-                _ => all.unknown_groups = all.unknown_groups.max(1),
+                Ok(Ok(findings)) => report.findings.extend(findings),
+                _ => report.unknown_groups = report.unknown_groups.max(1),
             }
-            all
+            report
         })
     }
 
@@ -156,75 +165,113 @@ impl HealthCalls for Router {
     }
 }
 
+/// The findings about one group, while they are gathered from its indexes and from the background scans.
+#[derive(Default)]
+struct GroupWork<'a> {
+    /// The only namespace to report, if any.
+    only: Option<&'a str>,
+    /// The findings from the indexes that were short enough to read now.
+    summary: WorkSummary,
+    /// The findings from the last finished scans of the longer indexes.
+    scanned: Vec<HealthFinding>,
+    /// Findings that `summary` or `scanned` may already count.
+    sighted: Vec<HealthFinding>,
+    parents: Vec<(String, HealthFinding)>,
+    /// Whether a long index has no finished scan yet, so that the totals are unknown.
+    awaits_first_scan: bool,
+}
+
+impl GroupWork<'_> {
+    fn add_background_scans(&mut self, surveys: &Surveys, group: GroupId, index: WorkIndex) {
+        match surveys.findings(group, self.only, |survey| survey.complete.get(&index)) {
+            Some(findings) => self.scanned.extend(findings),
+            None => self.awaits_first_scan = true,
+        }
+
+        if let Some(findings) = surveys.findings(group, self.only, |survey| survey.partial.get(&index)) {
+            self.sighted.extend(findings);
+        }
+    }
+
+    /// Adds the findings of a task from `index`. `counts` is false if another index entry or a scan counts the task.
+    fn add_task(&mut self, task: &SurveyedTask, index: WorkIndex, context: &OverdueContext, counts: bool) {
+        if self.only.is_some() && task.namespace() != self.only {
+            return;
+        }
+
+        let assessment = task.assess(context);
+        if index == WorkIndex::Facet(Facet::Label(WITH_PERIOD)) {
+            self.parents.extend(assessment.findings_if_parents_are_gone());
+        }
+
+        for finding in assessment.findings() {
+            if counts {
+                self.summary.add(finding);
+            } else {
+                self.sighted.push(finding);
+            }
+        }
+    }
+
+    /// Puts the tasks that the leader has noticed in this minute and the last before all other sightings.
+    fn add_recent_sightings(&mut self, surveys: &Surveys, group: GroupId) {
+        for minute in 0..2 {
+            if let Some(mut findings) = surveys.findings(group, self.only, |survey| survey.sighted.get(minute)) {
+                findings.retain(|finding| finding.task.is_some());
+                self.sighted.splice(0..0, findings);
+            }
+        }
+    }
+}
+
 impl Replicas {
+    /// Reports the unfinished work in one group, of the namespace `only` or of all.
     async fn work(&self, group: &Group, only: Option<&str>) -> Result<WorkReport, Refusal> {
-        let (surveys, store, limit) = (&self.2, group.store(), FRESH_TASKS.div_ceil(self.count()));
-        let _reading = surveys.readers.acquire(only.unwrap_or_default(), 1).await;
+        let surveys = &self.2;
+        let store = group.store();
+        let limit = FRESH_TASKS.div_ceil(self.count());
+        let _permit = surveys.readers.acquire(only.unwrap_or_default(), 1).await;
         let context = surveys
             .overdue_context(self.0.clock.wall_ms())
             .ok_or(Refusal::Unknown)?;
-        let (mut summary, mut is_counting) = (WorkSummary::default(), false);
-        let (mut counted, mut sighted) = (Vec::new(), Vec::new());
-        let mut parents = Vec::new();
+
+        let mut work = GroupWork {
+            only,
+            ..GroupWork::default()
+        };
         for index in WorkIndex::ALL {
             // Read up to and including `now_ms`. While a failed run is being retried, its task may be found only
             // through the retry's entry in the due index, and that entry can be due right now.
             let (candidates, next) = index.read(store, &IndexPosition::default(), context.now_ms + 1, limit)?;
-            if next.is_some() {
-                let complete = surveys.findings(group.id(), only, |survey| survey.complete.get(&index));
-                is_counting |= complete.is_none();
-                counted.extend(complete.into_iter().flatten());
-                sighted.extend(
-                    surveys
-                        .findings(group.id(), only, |survey| survey.partial.get(&index))
-                        .into_iter()
-                        .flatten(),
-                );
+            let is_whole_index = next.is_none();
+            if !is_whole_index {
+                work.add_background_scans(surveys, group.id(), index);
             }
-            for candidate in candidates {
-                let Some(task) = SurveyedTask::read(store, candidate.key, context.now_ms).await? else {
-                    continue;
-                };
-                if only.is_some() && task.namespace() != only {
-                    continue;
-                }
-                let assessment = task.assess(&context);
-                if index == WorkIndex::Facet(Facet::Label(WITH_PERIOD)) {
-                    parents.extend(assessment.findings_if_parents_are_gone());
-                }
 
-                let findings = assessment.findings();
-                if next.is_none() && index.counts(candidate, &task) {
-                    for finding in findings {
-                        summary.add(finding);
-                    }
-                } else {
-                    sighted.extend(findings);
+            for candidate in candidates {
+                if let Some(task) = SurveyedTask::read(store, candidate.key, context.now_ms).await? {
+                    let counts = is_whole_index && index.counts(candidate, &task);
+                    work.add_task(&task, index, &context, counts);
                 }
             }
         }
-        for minute in 0..2 {
-            let found = surveys.findings(group.id(), only, |survey| survey.sighted.get(minute));
-            sighted.splice(
-                0..0,
-                found.into_iter().flatten().filter(|finding| finding.task.is_some()),
-            );
+        work.add_recent_sightings(surveys, group.id());
+
+        let mut summary = work.summary;
+        for finding in refresh(store, &context, work.scanned, limit).await? {
+            summary.add(finding);
         }
-        refresh(store, &context, counted, limit)
-            .await?
-            .into_iter()
-            .for_each(|finding| summary.add(finding));
-        refresh(store, &context, sighted, limit)
-            .await?
-            .into_iter()
-            .for_each(|finding| summary.add_sighting(finding));
+        for finding in refresh(store, &context, work.sighted, limit).await? {
+            summary.add_sighting(finding);
+        }
         add_expired_failures(store, only, &mut summary).await?;
+
         tokio::task::yield_now().await;
         Ok(WorkReport {
             findings: summary.findings(only),
             namespaces: namespaces(store, only)?,
-            unknown_groups: is_counting.into(),
-            parents,
+            unknown_groups: work.awaits_first_scan.into(),
+            parents: work.parents,
         })
     }
 
@@ -263,37 +310,47 @@ async fn add_expired_failures(
 async fn refresh(
     store: &GroupStore,
     context: &OverdueContext,
-    mut old: Vec<HealthFinding>,
+    mut findings: Vec<HealthFinding>,
     limit: usize,
 ) -> Result<Vec<HealthFinding>, StoreError> {
-    let key_of = |finding: &HealthFinding| {
-        let namespace = Namespace::parse(finding.namespace.as_deref()?).ok()?;
-        Some(TaskId::parse(finding.task.as_deref()?).ok()?.within(&namespace).key())
-    };
-    old.sort_by_key(|finding| !finding.recurring);
-    let keys: BTreeSet<_> = old.iter().filter_map(key_of).take(limit).collect();
-    old.retain(|finding| key_of(finding).is_none_or(|key| !keys.contains(&key)));
-    for key in keys {
-        let task = SurveyedTask::read(store, key, context.now_ms).await?;
-        old.extend(task.iter().flat_map(|task| task.assess(context).findings()));
+    // If not all tasks can be reread, prefer the recurring ones, which the report lists first.
+    findings.sort_by_key(|finding| !finding.recurring);
+    let reread: BTreeSet<TaskKey> = findings.iter().filter_map(task_key_of).take(limit).collect();
+
+    // Replace the findings of those tasks with current ones.
+    findings.retain(|finding| task_key_of(finding).is_none_or(|key| !reread.contains(&key)));
+    for key in reread {
+        if let Some(task) = SurveyedTask::read(store, key, context.now_ms).await? {
+            findings.extend(task.assess(context).findings());
+        }
     }
-    Ok(old)
+    Ok(findings)
+}
+
+fn task_key_of(finding: &HealthFinding) -> Option<TaskKey> {
+    let namespace = Namespace::parse(finding.namespace.as_deref()?).ok()?;
+    let id = TaskId::parse(finding.task.as_deref()?).ok()?;
+    Some(id.within(&namespace).key())
 }
 
 /// The namespaces with pending tasks. The index of ids is sorted by namespace, so the search reads only one row per
 /// namespace.
 fn namespaces(store: &GroupStore, only: Option<&str>) -> Result<BTreeSet<String>, StoreError> {
     let mut names = vec![only.unwrap_or(DEFAULT).to_owned()];
-    let mut next = only.is_none().then(Vec::new);
-    while let Some(from) = next.take().filter(|_| names.len() < NAMESPACES_MAX) {
+    let mut from = Vec::new();
+    while only.is_none() && names.len() < NAMESPACES_MAX {
         let rows = store.with_ids_bounded("", &from, 1)?;
-        if let Some(id) = rows.found.into_iter().next().map(|(id, _)| id).or(rows.stopped_at) {
-            let name = id.split(|byte| *byte == b'/').next().unwrap_or_default();
-            // Skip to the next namespace: in ASCII, "0" comes right after the "/" that ends a namespace's name.
-            next = Some([name, b"0"].concat());
-            names.push(String::from_utf8_lossy(name).into_owned());
-        }
+        let first_id = rows.found.into_iter().next().map(|(id, _)| id);
+        let Some(id) = first_id.or(rows.stopped_at) else {
+            break;
+        };
+
+        let name = id.split(|byte| *byte == b'/').next().unwrap_or_default();
+        names.push(String::from_utf8_lossy(name).into_owned());
+        // Skip to the next namespace: in ASCII, "0" comes right after the "/" that ends a namespace's name.
+        from = [name, b"0"].concat();
     }
+
     let mut with_tasks = BTreeSet::new();
     for name in names {
         if store.facet_count(Facet::pending(&name))?.tasks > 0 {

@@ -38,7 +38,7 @@ requests! { |replicas, group|
     ListPeriods(id: TaskId, query: String) -> String {
         wire: ([30, 0], [22, 0], Feature::Periods),
         to: (Route::Linearizable, id.key()),
-        serve: page(group, id, query, replicas.0.clock.wall_ms())?,
+        serve: read_periods(group, id, query, replicas.0.clock.wall_ms())?,
     }
     AskParent(question: Question) -> Option<Unmet> {
         wire: ([30, 1], [22, 1], Feature::Periods),
@@ -56,7 +56,7 @@ requests! { |replicas, group|
     ListRetired(id: GroupId, label: u64, from: Vec<u8>, limit: usize) -> (String, Option<Vec<u8>>) {
         wire: ([30, 3], [22, 3], Feature::Ledgers),
         to: (Route::Linearizable, id),
-        serve: retired(group.store(), *label, from, LEDGERS_AT_ONCE.min(*limit))?,
+        serve: read_retired(group.store(), *label, from, LEDGERS_AT_ONCE.min(*limit))?,
     }
 }
 
@@ -64,41 +64,55 @@ fn has_left_ledger(state: &TaskState) -> bool {
     state.life == Life::Deleted && state.any_ledger().is_some()
 }
 
-fn retired(store: &GroupStore, label: u64, from: &[u8], limit: usize) -> Result<(String, Option<Vec<u8>>), Refusal> {
-    let (mut ledgers, mut next) = (Vec::new(), None);
+/// Reads up to `limit` of a group's retired ledgers. Returns them as JSON, with the cursor of the next page.
+fn read_retired(
+    store: &GroupStore,
+    label: u64,
+    from: &[u8],
+    limit: usize,
+) -> Result<(String, Option<Vec<u8>>), Refusal> {
+    let mut ledgers = Vec::new();
+    let mut next = None;
+
+    // Read one extra row, which is where the next page begins.
     if let Some(rows) = store.with_facet_bounded(Facet::Label(label), from, limit + 1)? {
         for (_, key) in rows.found.iter().take(limit) {
             let Some(state) = store.state(*key)? else { continue };
-            let copy = retired_calendar_key(&state)
-                .map_or(Ok(None), |key| CalendarCopy::read(store, CalendarId::of_key(&key)))?;
-            ledgers.extend(show_retired(&state, copy.as_ref().map(|copy| &copy.calendar)));
+            let copy = match retired_calendar_key(&state) {
+                Some(calendar_key) => CalendarCopy::read(store, CalendarId::of_key(&calendar_key))?,
+                None => None,
+            };
+            let calendar = copy.as_ref().map(|copy| &copy.calendar);
+            ledgers.extend(show_retired(&state, calendar));
         }
         next = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
     }
-    Ok((
-        serde_json::to_string(&ledgers).expect("plain structs always encode"),
-        next,
-    ))
+
+    let json = serde_json::to_string(&ledgers).expect("plain structs always encode");
+    Ok((json, next))
 }
 
-fn page(group: &Group, id: &TaskId, query: &str, now_ms: u64) -> Result<String, Refusal> {
+/// Lists a page of a task's periods. `query` and the result are JSON.
+fn read_periods(group: &Group, id: &TaskId, query: &str, now_ms: u64) -> Result<String, Refusal> {
     let query = serde_json::from_str(query).map_err(|_| rpc::undecodable())?;
     let detail = |row: &_| group.store().row(row).ok()?;
-    let page = match look_up(group, id)?.filter(|view| view.state.retired_ledger.is_none()) {
-        Some(view) => list_periods(&view, &query, now_ms, &detail),
-        None => group
-            .store()
-            .state(id.key())?
-            .map_or(Err(Rejection::NotFound), |state| {
-                list_retired((id.key(), &state), &query, &detail)
-            }),
+
+    let page = match look_up(group, id)? {
+        Some(view) if view.state.retired_ledger.is_none() => list_periods(&view, &query, now_ms, &detail),
+        // A task that was deleted, or has lost its `period`, may have left its ledger behind.
+        _ => match group.store().state(id.key())? {
+            Some(state) => list_retired((id.key(), &state), &query, &detail),
+            None => Err(Rejection::NotFound),
+        },
     };
+
     let page = page.map_err(Refusal::Rejected)?;
     Ok(serde_json::to_string(&page).expect("plain structs always encode"))
 }
 
 pub fn answer_as_parent(store: &GroupStore, question: &Question) -> Result<Option<Unmet>, StoreError> {
-    let (task, state) = (store.task(question.parent)?, store.state(question.parent)?);
+    let task = store.task(question.parent)?;
+    let state = store.state(question.parent)?;
     Ok(question.answer(task.as_ref().zip(state.as_ref())))
 }
 
@@ -109,10 +123,9 @@ fn parents_in(request: &Request) -> Option<Vec<String>> {
         Intent::Create(new) | Intent::Put(new, _) | Intent::Arm(new, ..) => Some(new.period.as_ref()?.needs.clone()),
         Intent::Patch(patch, _) => {
             let patch = JsonMembers::parse(patch.as_bytes()).ok()?;
-            xcron_core::features::periods::form::parents(
-                serde_json::from_str(patch.object("needs").ok()?.get("tasks")?.get()).ok()?,
-            )
-            .ok()
+            let needs = patch.object("needs").ok()?;
+            let tasks = serde_json::from_str(needs.get("tasks")?.get()).ok()?;
+            xcron_core::features::periods::form::parents(tasks).ok()
         }
         _ => None,
     }
@@ -121,8 +134,13 @@ fn parents_in(request: &Request) -> Option<Vec<String>> {
 /// Whether a write names parent tasks that must be validated. Imports are exempt, because an export may list a child
 /// before its parent.
 pub(super) fn has_needs(request: &Request) -> bool {
-    let is_imported = matches!(request.intent.bare(), Intent::Create(new) | Intent::Put(new, _) if new.period.as_ref().is_some_and(|rule| rule.is_imported()));
-    !is_imported && parents_in(request).is_some_and(|parents| !parents.is_empty())
+    if let Intent::Create(new) | Intent::Put(new, _) = request.intent.bare()
+        && let Some(rule) = &new.period
+        && rule.is_imported()
+    {
+        return false;
+    }
+    parents_in(request).is_some_and(|parents| !parents.is_empty())
 }
 
 impl Router {
@@ -151,23 +169,34 @@ impl Router {
         mut from: Cursor,
         limit: usize,
     ) -> CallResult<(Vec<RetiredLedger>, Option<Cursor>)> {
-        let (label, mut all) = (retired_ledgers(namespace.as_ref().map(Namespace::as_str)), Vec::new());
         let may_have_any = self.supports(Feature::Ledgers)
             || self
                 .groups()
                 .with_tasks()
                 .any(|group| group.store().has_started_ledgers());
-        while may_have_any && from.group.0 < self.groups().count().get() {
-            if all.len() >= limit.min(4 * LEDGERS_AT_ONCE) {
-                return Ok((all, Some(from)));
-            }
-            let (json, next) = self
-                .call(ListRetired(from.group, label, from.row.clone(), limit - all.len()))
-                .await?;
-            all.append(&mut serde_json::from_str(&json).map_err(|_| Failed::Unknown)?);
-            from = next.map_or(from.next_group(), |row| Cursor { group: from.group, row });
+        if !may_have_any {
+            return Ok((Vec::new(), None));
         }
-        Ok((all, None))
+
+        let label = retired_ledgers(namespace.as_ref().map(Namespace::as_str));
+        let page_size = limit.min(4 * LEDGERS_AT_ONCE);
+        let mut ledgers = Vec::new();
+        while from.group.0 < self.groups().count().get() {
+            if ledgers.len() >= page_size {
+                return Ok((ledgers, Some(from)));
+            }
+
+            let request = ListRetired(from.group, label, from.row.clone(), limit - ledgers.len());
+            let (json, next_row) = self.call(request).await?;
+            let received: Vec<RetiredLedger> = serde_json::from_str(&json).map_err(|_| Failed::Unknown)?;
+            ledgers.extend(received);
+
+            from = match next_row {
+                Some(row) => Cursor { group: from.group, row },
+                None => from.next_group(),
+            };
+        }
+        Ok((ledgers, None))
     }
 
     pub(super) async fn periods(&self, id: TaskId, query: PeriodQuery) -> CallResult<PeriodList> {
@@ -185,41 +214,50 @@ impl Router {
     /// Validates the parent tasks of each write, and returns one result per write. A parent may be another write of the
     /// same batch. Each ancestor is read only once.
     pub(super) async fn check_all_needs(&self, requests: &[Request]) -> Vec<CallResult<()>> {
-        let written = requests
-            .iter()
-            .filter_map(|request| Some((request.id.key(), Some(parents_in(request)?))));
-        let (mut known, mut results) = (written.collect(), Vec::new());
+        // The definitions in the batch take the place of the stored ones.
+        let mut parents_by_task = BTreeMap::new();
         for request in requests {
-            results.push(if has_needs(request) {
-                self.check_parents(request, &mut known).await
+            if let Some(parents) = parents_in(request) {
+                parents_by_task.insert(request.id.key(), Some(parents));
+            }
+        }
+
+        let mut results = Vec::new();
+        for request in requests {
+            let result = if has_needs(request) {
+                self.check_parents(request, &mut parents_by_task).await
             } else {
                 Ok(())
-            });
+            };
+            results.push(result);
         }
         results
     }
 
+    /// Walks through the ancestors of a written task, and rejects the write if they are invalid, for example missing or
+    /// circular. `parents_by_task` caches the reads; its `None` stands for a task that is missing or has no `period`.
     async fn check_parents(
         &self,
         request: &Request,
-        known: &mut BTreeMap<TaskKey, Option<Vec<String>>>,
+        parents_by_task: &mut BTreeMap<TaskKey, Option<Vec<String>>>,
     ) -> CallResult<()> {
         // Check only newly added parents, so that a task whose parent was deleted can still be edited.
-        let old = if matches!(request.intent, Intent::Create(_)) {
-            None
-        } else {
-            self.parents_of(request.id.clone()).await?
-        };
-        let mut new = parents_in(request).unwrap_or_default();
-        new.retain(|parent| old.as_ref().is_none_or(|old| !old.contains(parent)));
-        let mut walk = Ancestors::new(request.id.id(), new.into_iter());
-        while let Some(id) = walk.wanted().and_then(|name| sibling(&request.id, name)) {
-            let parents = match known.entry(id.key()) {
-                btree_map::Entry::Occupied(known) => known.into_mut(),
-                btree_map::Entry::Vacant(place) => place.insert(self.parents_of(id).await?),
+        let mut added = parents_in(request).unwrap_or_default();
+        if !matches!(request.intent, Intent::Create(_))
+            && let Some(existing) = self.parents_of(request.id.clone()).await?
+        {
+            added.retain(|parent| !existing.contains(parent));
+        }
+
+        let mut ancestors = Ancestors::new(request.id.id(), added.into_iter());
+        while let Some(id) = ancestors.wanted().and_then(|name| sibling(&request.id, name)) {
+            let parents = match parents_by_task.entry(id.key()) {
+                btree_map::Entry::Occupied(entry) => entry.into_mut(),
+                btree_map::Entry::Vacant(entry) => entry.insert(self.parents_of(id).await?),
             };
-            walk.found(parents.clone())
-                .map_err(|why| Failed::Rejected(Rejection::BadNeeds(why)))?;
+            if let Err(reason) = ancestors.found(parents.clone()) {
+                return Err(Failed::Rejected(Rejection::BadNeeds(reason)));
+            }
         }
         Ok(())
     }

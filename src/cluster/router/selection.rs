@@ -64,9 +64,10 @@ pub(super) enum Timeline {
 /// Chooses the index to scan when a node of an older release cannot filter by namespace. `None` means scanning all
 /// tasks, which a linearizable read always does.
 pub(super) fn shared_index(namespace: &str, facet: Option<Facet>, consistency: Consistency) -> Option<Facet> {
-    facet
-        .or(facet_of(namespace))
-        .filter(|_| consistency == Consistency::Stale)
+    match consistency {
+        Consistency::Stale => facet.or(facet_of(namespace)),
+        Consistency::Linearizable => None,
+    }
 }
 
 /// Returns the secondary index entry that all tasks of a namespace have. Returns `None` for the `default` namespace,
@@ -80,10 +81,11 @@ fn is_in(state: &TaskState, namespace: &str) -> bool {
 }
 
 /// The keys of all tasks of the namespace in the group. `None` if there are more than `tasks_max`.
-fn own_keys(store: &GroupStore, namespace: &str, tasks_max: usize) -> Result<Option<Vec<TaskKey>>, StoreError> {
+fn namespace_keys(store: &GroupStore, namespace: &str, tasks_max: usize) -> Result<Option<Vec<TaskKey>>, StoreError> {
     if store.facet_count(Facet::pending(namespace))?.tasks > tasks_max as u64 {
         return Ok(None);
     }
+
     let start = id_text(Some(namespace).filter(|name| *name != DEFAULT), "");
     let Scanned { found, stopped_at } = store.with_ids_bounded(&start, &[], tasks_max + 1)?;
     let is_all = found.len() <= tasks_max && stopped_at.is_none();
@@ -100,30 +102,36 @@ async fn state_of(store: &GroupStore, number: usize, key: TaskKey) -> Result<Opt
 }
 
 fn has_few_tasks(store: &GroupStore, namespace: &str) -> Result<bool, StoreError> {
-    Ok(own_keys(store, namespace, FEW_ROWS)?.is_some())
+    Ok(namespace_keys(store, namespace, FEW_ROWS)?.is_some())
 }
 
 /// The matching rows, and the cursor at which the scan continues (`None` at the end).
-type Found = (Vec<TaskRow>, Option<Vec<u8>>);
+type MatchingRows = (Vec<TaskRow>, Option<Vec<u8>>);
 
 impl PageOf {
+    /// Reads the page from whichever index is cheapest. An empty page with a cursor means that the scan has reached its
+    /// limit without a match.
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Rows, Refusal> {
-        let mut from = self.from.clone();
         if let Some(keys) = self.few_keys(store)? {
-            return Rows::of_states(store, self.among(store, keys, None).await?.0, None);
+            let (matches, _) = self.read_matching(store, keys, None).await?;
+            return Rows::of_states(store, matches, None);
         }
-        for rows in ROUNDS {
-            let (wanted, next) = match own_keys(store, &self.namespace, rows)? {
+
+        let mut from = self.from.clone();
+        for rows_max in ROUNDS {
+            let (matches, next) = match namespace_keys(store, &self.namespace, rows_max)? {
+                // The namespace is small. Put its tasks into storage order, which the cursor refers to.
                 Some(mut keys) => {
                     keys.retain(|key| key::task(*key)[..] >= from[..]);
                     keys.sort_by_cached_key(|key| key::task(*key));
-                    self.among(store, keys, None).await?
+                    self.read_matching(store, keys, None).await?
                 }
-                None => self.shared(store, &from, rows).await?,
+                None => self.scan_shared_index(store, &from, rows_max).await?,
             };
+
             match next {
-                Some(next) if wanted.is_empty() => from = next,
-                next => return Rows::of_states(store, wanted, next),
+                Some(next) if matches.is_empty() => from = next,
+                next => return Rows::of_states(store, matches, next),
             }
         }
         Rows::of_states(store, Vec::new(), Some(from))
@@ -136,6 +144,7 @@ impl PageOf {
         if has_few_tasks(store, &self.namespace)? {
             return Ok(None);
         }
+
         let indexed = store.with_facet_bounded(facet, &self.from, FEW_ROWS + 1)?;
         let all = indexed.filter(|indexed| indexed.found.len() <= FEW_ROWS && indexed.stopped_at.is_none());
         Ok(all.map(|all| all.found.into_iter().map(|(_, key)| key).collect()))
@@ -147,14 +156,20 @@ impl PageOf {
 
     /// Scans up to `rows` rows for matching tasks. Uses the requested facet's index if there is one, else the
     /// namespace's, else the table of all task states.
-    async fn shared(&self, store: &GroupStore, from: &[u8], rows: usize) -> Result<Found, StoreError> {
+    async fn scan_shared_index(
+        &self,
+        store: &GroupStore,
+        from: &[u8],
+        rows: usize,
+    ) -> Result<MatchingRows, StoreError> {
         for facet in [self.facet, facet_of(&self.namespace)].into_iter().flatten() {
             if let Some(Scanned { mut found, stopped_at }) = store.with_facet_bounded(facet, from, rows + 1)? {
                 let next = found.split_off(found.len().min(rows)).pop().map(|(row, _)| row);
                 let keys = found.into_iter().map(|(_, key)| key).collect();
-                return self.among(store, keys, next.or(stopped_at)).await;
+                return self.read_matching(store, keys, next.or(stopped_at)).await;
             }
         }
+
         let (mut states, next) = store.states_bounded(from, rows)?;
         states.retain(|(_, _, state)| self.wants(state));
         Ok((states, next))
@@ -162,7 +177,12 @@ impl PageOf {
 
     /// Reads the tasks in `keys`, and returns those that match, up to a full page. `next` is the cursor to return if
     /// all keys were read.
-    async fn among(&self, store: &GroupStore, keys: Vec<TaskKey>, next: Option<Vec<u8>>) -> Result<Found, StoreError> {
+    async fn read_matching(
+        &self,
+        store: &GroupStore,
+        keys: Vec<TaskKey>,
+        next: Option<Vec<u8>>,
+    ) -> Result<MatchingRows, StoreError> {
         let mut wanted = Vec::new();
         for (number, key) in keys.into_iter().enumerate() {
             if wanted.len() == PAGE_ROWS_MAX {
@@ -176,94 +196,120 @@ impl PageOf {
 }
 
 impl PlacesOf {
+    /// Reads the page from whichever index is cheapest. The result is complete up to its `known_to`.
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Dues, Refusal> {
-        let (limit, mut dues, mut from) = (self.limit.min(LIST_TASKS_MAX), Vec::new(), self.from);
+        let limit = self.limit.min(LIST_TASKS_MAX);
+        let mut from = self.from;
+
         // Return early if the failure index is empty, as it is in most groups.
         if self.timeline == Timeline::Failures
             && !has_few_tasks(store, &self.namespace)?
-            && self.shared(store, from, 1)? == (Vec::new(), None)
+            && self.scan_shared_index(store, from, 1)? == (Vec::new(), None)
         {
             return Ok(Dues::default());
         }
+
         // Start with a small scan: if the namespace owns nearly all tasks, the first rows of the index fill the page.
-        for rows in [ROUNDS[0].min(limit + 1), ROUNDS[0], ROUNDS[1]] {
-            if let Some(keys) = own_keys(store, &self.namespace, rows)? {
-                dues.extend(self.own(store, keys, from).await?);
+        let scan_sizes = [ROUNDS[0].min(limit + 1), ROUNDS[0], ROUNDS[1]];
+        let mut dues = Vec::new();
+        for rows in scan_sizes {
+            // If the namespace has no more tasks than the scan would read, read those tasks instead.
+            if let Some(keys) = namespace_keys(store, &self.namespace, rows)? {
+                dues.extend(self.positions_of(store, keys, from).await?);
                 let known_to = dues.get(limit).copied();
                 dues.truncate(limit);
                 return Ok(Dues { dues, known_to });
             }
-            let (places, known_to) = self.shared(store, from, rows)?;
-            for (number, place) in places.into_iter().enumerate() {
-                let state = state_of(store, number, place.key).await?;
+
+            let (positions, known_to) = self.scan_shared_index(store, from, rows)?;
+            for (number, position) in positions.into_iter().enumerate() {
+                let state = state_of(store, number, position.key).await?;
                 if !state.is_some_and(|state| is_in(&state, &self.namespace)) {
                     continue;
                 }
                 if dues.len() == limit {
-                    let known_to = Some(place);
+                    let known_to = Some(position);
                     return Ok(Dues { dues, known_to });
                 }
-                dues.push(place);
+                dues.push(position);
             }
+
             match known_to {
                 Some(next) => from = next,
                 None => return Ok(Dues { dues, known_to }),
             }
         }
+
         let known_to = Some(from);
         Ok(Dues { dues, known_to })
     }
 
     /// Reads the given tasks, and returns their next due times or failure times (as `self.timeline` selects) as sorted
     /// cursors, starting at `from`.
-    async fn own(&self, store: &GroupStore, keys: Vec<TaskKey>, from: DueCursor) -> Result<Vec<DueCursor>, StoreError> {
-        let mut places = Vec::new();
+    async fn positions_of(
+        &self,
+        store: &GroupStore,
+        keys: Vec<TaskKey>,
+        from: DueCursor,
+    ) -> Result<Vec<DueCursor>, StoreError> {
+        let mut positions = Vec::new();
         for (number, key) in keys.into_iter().enumerate() {
             let state = state_of(store, number, key).await?;
             let Some(state) = state.filter(|state| is_in(state, &self.namespace)) else {
                 continue;
             };
-            let place = |at_ms| DueCursor { at_ms, key };
+
+            let position = |at_ms| DueCursor { at_ms, key };
             match self.timeline {
                 Timeline::Dues => {
                     let timers = timers_of(&state).into_iter();
                     let fires = timers.filter(|(_, entry)| entry.kind == TimerKind::Fire);
-                    places.extend(fires.map(|(at_ms, _)| place(at_ms)));
+                    positions.extend(fires.map(|(at_ms, _)| position(at_ms)));
                 }
-                Timeline::Failures => places.extend(state.listed_failures().map(|outcome| place(outcome.at_ms))),
+                Timeline::Failures => positions.extend(state.listed_failures().map(|outcome| position(outcome.at_ms))),
             }
         }
-        places.retain(|place| *place >= from && place.at_ms < self.before_ms);
-        places.sort_unstable();
-        places.dedup();
-        Ok(places)
+
+        positions.retain(|position| *position >= from && position.at_ms < self.before_ms);
+        positions.sort_unstable();
+        positions.dedup();
+        Ok(positions)
     }
 
     /// Scans up to `rows` rows of the due index or the failure index (as `self.timeline` selects), which cover all
     /// namespaces. Returns their positions, and the cursor to continue from.
-    fn shared(
+    fn scan_shared_index(
         &self,
         store: &GroupStore,
         from: DueCursor,
         rows: usize,
     ) -> Result<(Vec<DueCursor>, Option<DueCursor>), StoreError> {
-        let place = |(at_ms, key)| DueCursor { at_ms, key };
-        let (found, stopped_at): (Vec<(DueCursor, bool)>, _) = match self.timeline {
+        // Each scan reads one extra row, which is where the next scan begins.
+        let cursor = |(at_ms, key)| DueCursor { at_ms, key };
+        match self.timeline {
             Timeline::Dues => {
                 let from = from.max(DueCursor::at(store.low_water_ms()));
                 let scanned = store.dues_bounded((from.at_ms, from.key), self.before_ms, rows + 1)?;
-                let entries = scanned.found.into_iter();
-                let found = entries.map(|(at_ms, key, entry)| (place((at_ms, key)), entry.kind == TimerKind::Fire));
-                (found.collect(), scanned.stopped_at)
+                let extra_row = scanned.found.get(rows).map(|&(at_ms, key, _)| (at_ms, key));
+                let next = extra_row.or(scanned.stopped_at).map(cursor);
+
+                // The index also has other timers, such as those of retries.
+                let mut positions = Vec::new();
+                for (at_ms, key, entry) in scanned.found.into_iter().take(rows) {
+                    if entry.kind == TimerKind::Fire {
+                        positions.push(DueCursor { at_ms, key });
+                    }
+                }
+                Ok((positions, next))
             }
             Timeline::Failures => {
                 let scanned = store.failed_fires_bounded((from.at_ms, from.key), self.before_ms, rows + 1)?;
-                let found = scanned.found.into_iter().map(|at| (place(at), true));
-                (found.collect(), scanned.stopped_at)
+                let extra_row = scanned.found.get(rows).copied();
+                let next = extra_row.or(scanned.stopped_at).map(cursor);
+
+                let positions = scanned.found.into_iter().take(rows).map(cursor).collect();
+                Ok((positions, next))
             }
-        };
-        let next = found.get(rows).map(|(next, _)| *next).or(stopped_at.map(place));
-        let listed = found.into_iter().take(rows).filter(|(_, is_listed)| *is_listed);
-        Ok((listed.map(|(place, _)| place).collect(), next))
+        }
     }
 }

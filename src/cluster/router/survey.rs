@@ -69,55 +69,84 @@ impl WorkIndex {
         before_ms: u64,
         limit: usize,
     ) -> Result<(Vec<WorkCandidate>, Option<IndexPosition>), StoreError> {
-        if let Self::Facet(facet) = self {
-            let Some(rows) = store.with_facet_bounded(facet, &from.facet, limit + 1)? else {
-                return Ok(Default::default());
-            };
-            let next = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
-            let found = rows
-                .found
-                .iter()
-                .take(limit)
-                .map(|&(_, key)| WorkCandidate { key, timer: None });
-            return Ok((found.collect(), next.map(|facet| IndexPosition { facet, due: None })));
+        match self {
+            Self::Facet(facet) => read_facet_index(store, facet, from, limit),
+            Self::Due => read_due_index(store, from, before_ms, limit),
         }
-        let lowest = (store.low_water_ms(), TaskKey([0; 16]));
-        let from = from.due.map_or(lowest, |from| from.max(lowest));
-        if from.0 >= before_ms {
-            return Ok(Default::default());
-        }
-        let rows = store.dues_bounded(from, before_ms, limit + 1)?;
-        let due = rows
-            .found
-            .get(limit)
-            .map(|&(at_ms, key, _)| (at_ms, key))
-            .or(rows.stopped_at);
-        let runs = rows
-            .found
-            .iter()
-            .take(limit)
-            .filter(|(.., entry)| starts_run(entry.kind));
-        let found = runs.map(|&(at_ms, key, entry)| WorkCandidate {
-            key,
-            timer: Some((at_ms, entry.target)),
-        });
-        Ok((found.collect(), due.map(|_| IndexPosition { facet: Vec::new(), due })))
     }
 
     /// Whether the task should be counted at this index entry. A task can have several entries, and only its first
     /// counts, so that it is not counted twice.
     pub fn counts(self, candidate: WorkCandidate, task: &SurveyedTask) -> bool {
-        let has = |index: &Self| facets_of(&task.state).any(|facet| Self::Facet(facet) == *index);
-        let first_timer = || {
-            timers_of(&task.state)
-                .into_iter()
-                .find(|(_, entry)| starts_run(entry.kind))
+        let lists_task = |index: &Self| facets_of(&task.state).any(|facet| Self::Facet(facet) == *index);
+        let first_index = Self::ALL.into_iter().find(lists_task).unwrap_or(Self::Due);
+        if first_index != self {
+            return false;
+        }
+
+        // Only the due index can list a task more than once.
+        let Some((at_ms, _)) = candidate.timer else {
+            return true;
         };
-        Self::ALL.into_iter().find(has).unwrap_or(Self::Due) == self
-            && candidate
-                .timer
-                .is_none_or(|(at_ms, _)| first_timer().is_some_and(|(first_ms, _)| first_ms == at_ms))
+        let first_timer = timers_of(&task.state)
+            .into_iter()
+            .find(|(_, entry)| starts_run(entry.kind));
+        first_timer.is_some_and(|(first_ms, _)| first_ms == at_ms)
     }
+}
+
+/// Candidates from one index, and the position of the next page, if there is one.
+type CandidatePage = (Vec<WorkCandidate>, Option<IndexPosition>);
+
+/// Reads up to `limit` tasks from a secondary index.
+fn read_facet_index(
+    store: &GroupStore,
+    facet: Facet,
+    from: &IndexPosition,
+    limit: usize,
+) -> Result<CandidatePage, StoreError> {
+    // Read one extra row, which is where the next page begins.
+    let Some(rows) = store.with_facet_bounded(facet, &from.facet, limit + 1)? else {
+        return Ok((Vec::new(), None));
+    };
+    let next_row = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
+    let next = next_row.map(|row| IndexPosition { facet: row, due: None });
+
+    let page = rows.found.iter().take(limit);
+    let candidates = page.map(|&(_, key)| WorkCandidate { key, timer: None }).collect();
+    Ok((candidates, next))
+}
+
+/// Reads up to `limit` timers before `before_ms`, and returns the tasks of those that start a run or a retry.
+fn read_due_index(
+    store: &GroupStore,
+    from: &IndexPosition,
+    before_ms: u64,
+    limit: usize,
+) -> Result<CandidatePage, StoreError> {
+    // The index has no timer below its low-water mark.
+    let lowest = (store.low_water_ms(), TaskKey([0; 16]));
+    let (from_ms, from_key) = from.due.unwrap_or(lowest).max(lowest);
+    if from_ms >= before_ms {
+        return Ok((Vec::new(), None));
+    }
+
+    // Read one extra row, which is where the next page begins.
+    let rows = store.dues_bounded((from_ms, from_key), before_ms, limit + 1)?;
+    let extra_row = rows.found.get(limit).map(|&(at_ms, key, _)| (at_ms, key));
+    let next = extra_row.or(rows.stopped_at).map(|row| IndexPosition {
+        facet: Vec::new(),
+        due: Some(row),
+    });
+
+    let mut candidates = Vec::new();
+    for (at_ms, key, entry) in rows.found.into_iter().take(limit) {
+        if starts_run(entry.kind) {
+            let timer = Some((at_ms, entry.target));
+            candidates.push(WorkCandidate { key, timer });
+        }
+    }
+    Ok((candidates, next))
 }
 
 fn starts_run(kind: TimerKind) -> bool {
@@ -136,19 +165,21 @@ impl SurveyedTask {
         // Store reads are synchronous, so yield now and then. Otherwise a long scan would delay the runs on this
         // thread.
         tokio::task::coop::consume_budget().await;
-        let state = store.state(key)?;
+        let Some(state) = store.state(key)? else {
+            return Ok(None);
+        };
+
         // Always yield for a task with a ledger (its record of periods), because assessing one can take as long as
         // assessing hundreds of one-shot tasks.
-        if state.as_ref().is_some_and(|state| state.any_ledger().is_some()) {
+        if state.any_ledger().is_some() {
             tokio::task::yield_now().await;
         }
-        match state {
-            Some(state) if may_owe(&state, now_ms) || !state.failed.is_empty() => Ok(Some(Self {
-                task: store.task(key)?,
-                state,
-            })),
-            _ => Ok(None),
+
+        if !may_owe(&state, now_ms) && state.failed.is_empty() {
+            return Ok(None);
         }
+        let task = store.task(key)?;
+        Ok(Some(Self { task, state }))
     }
 
     pub(super) fn namespace(&self) -> Option<&str> {

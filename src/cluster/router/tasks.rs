@@ -47,6 +47,7 @@ impl Tasks for Router {
             if has_needs(&request) {
                 self.check_needs(&request).await?;
             }
+
             let mut result = self.write(&request).await;
             if calendars::lacks_calendar(&result) {
                 Box::pin(self.check_unknown_calendars(&[request], std::slice::from_mut(&mut result))).await;
@@ -62,6 +63,7 @@ impl Tasks for Router {
             } else {
                 Vec::new()
             };
+
             let mut results = self.write_all(requests, &checked).await;
             if results.iter().any(calendars::lacks_calendar) {
                 Box::pin(self.check_unknown_calendars(requests, &mut results)).await;
@@ -72,11 +74,11 @@ impl Tasks for Router {
 
     fn read(&self, id: TaskId, consistency: Consistency) -> BoxFuture<'_, CallResult<TaskView>> {
         Box::pin(async move {
-            let found = match consistency {
+            let task = match consistency {
                 Consistency::Linearizable => self.call(reads::ReadTask(id)).await?,
                 Consistency::Stale => self.call(reads::ReadStaleTask(id)).await?,
             };
-            Ok(found.ok_or(NOT_FOUND)?.0)
+            Ok(task.ok_or(NOT_FOUND)?.0)
         })
     }
 
@@ -117,20 +119,22 @@ impl Tasks for Router {
         from: Cursor,
         consistency: Consistency,
     ) -> BoxFuture<'r, CallResult<Page>> {
+        // An older release cannot filter by namespace, so its page may have tasks of other namespaces too.
         if !self.supports(Feature::NamespaceLists) {
             return match shared_index(namespace.as_str(), facet, consistency) {
                 Some(facet) => self.find(FoundBy::Facet(facet), from),
                 None => self.page(from, consistency),
             };
         }
-        let asked = PageOf {
+
+        let request = PageOf {
             group: from.group,
             namespace: namespace.to_string(),
             facet,
             from: from.row,
             is_linearizable: consistency == Consistency::Linearizable,
         };
-        Box::pin(self.rows(from.group, ReadPageOf(asked)))
+        Box::pin(self.rows(from.group, ReadPageOf(request)))
     }
 
     fn failures_of<'r>(
@@ -235,8 +239,11 @@ impl Router {
         if group.0 >= groups.get() {
             return Ok(Page::default());
         }
+
         match self.call(request).await {
-            Err(Failed::NotDone(NotDone::Unavailable(why))) => Err(unavailable(&format!("group {}: {why}", group.0))),
+            Err(Failed::NotDone(NotDone::Unavailable(reason))) => {
+                Err(unavailable(&format!("group {}: {reason}", group.0)))
+            }
             rows => Ok(rows?.page(group, groups)),
         }
     }

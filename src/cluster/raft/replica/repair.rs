@@ -38,8 +38,10 @@ impl Replica {
     /// Returns the leader to ask for a repair snapshot. Returns `None` if no leader is known, no repair is needed, or a
     /// snapshot is already being installed.
     pub fn repairer(&self) -> Option<NodeId> {
+        if !self.awaits_repair || self.is_installing {
+            return None;
+        }
         self.known_leader()
-            .filter(|_| self.awaits_repair && !self.is_installing)
     }
 
     /// On the leader, schedules a snapshot for the damaged follower `node`, which has asked for one.

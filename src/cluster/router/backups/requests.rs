@@ -27,13 +27,17 @@ impl Router {
         group: GroupId,
         cursor: Option<BackupCursor>,
     ) -> CallResult<Option<BackupPage>> {
-        Ok(match cursor {
-            Some(cursor) => {
-                let sent = self.send(Some(cursor.node), wire::BACKUP_NEXT.encode(&cursor), PART_DEADLINE);
-                sent.await.ok().and_then(|page| wire::BACKUP_PAGE.decode(&page))
-            }
-            None if self.groups().count().position(group).is_none() => None,
-            None => Some(self.call(StartBackup(group)).await?),
-        })
+        // Only the node that took the snapshot has its further parts.
+        if let Some(cursor) = cursor {
+            let request = wire::BACKUP_NEXT.encode(&cursor);
+            let response = self.send(Some(cursor.node), request, PART_DEADLINE).await;
+            return Ok(response.ok().and_then(|page| wire::BACKUP_PAGE.decode(&page)));
+        }
+
+        if self.groups().count().position(group).is_none() {
+            return Ok(None);
+        }
+        let first_page = self.call(StartBackup(group)).await?;
+        Ok(Some(first_page))
     }
 }

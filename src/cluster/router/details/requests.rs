@@ -55,13 +55,12 @@ fn open_failure(group: &Group, id: &TaskId, run: FireId) -> Result<Option<Histor
         return Ok(Some(History::default()));
     };
 
-    let cause = match state.last_detail_of(failed.fire) {
-        Some(attempt) => group
-            .store()
-            .row(&attempt.row(id.key()))?
-            .map(|detail| (attempt, detail)),
-        None => None,
-    };
+    let mut cause = None;
+    if let Some(attempt) = state.last_detail_of(failed.fire)
+        && let Some(detail) = group.store().row(&attempt.row(id.key()))?
+    {
+        cause = Some((attempt, detail));
+    }
     Ok(Some(History::of_open_failure(failed, cause)))
 }
 
@@ -78,12 +77,14 @@ fn history(group: &Group, id: &TaskId, before: u64, limit: usize) -> Result<Opti
     let Some(TaskView { state, .. }) = look_up(group, id)? else {
         return Ok(None);
     };
+
     let mut stored = Vec::new();
     for attempt in &state.details {
         // The detail row may have been removed since the state was read.
         let detail = group.store().row(&attempt.row(id.key()))?;
         stored.extend(detail.map(|detail| (*attempt, detail)));
     }
+
     let ended = fires_of(group, id, state.clone(), before, limit)?;
     Ok(Some(History::new(ended, &state, before, stored)))
 }
@@ -93,15 +94,17 @@ impl Router {
         if self.supports(Feature::Responses) {
             return self.call(ReadHistory(id, before, limit)).await?.ok_or(NOT_FOUND);
         }
+
+        // An older release has no request for the whole history, so combine two of its reads.
         let mut state = self.read(id.clone(), Consistency::Linearizable).await?.state;
         let ended = self.fires(id, before, limit).await?;
+
         // A run may have ended between the two reads. Do not list it as both finished and in progress.
-        let new = ended
-            .fires
-            .iter()
-            .filter(|fire| !state.outcomes.contains(&fire.outcome));
-        let new: Vec<_> = new.map(|fire| fire.outcome.fire).collect();
-        state.live.retain(|live| !new.contains(&live.fire));
+        for run in &ended.fires {
+            if !state.outcomes.contains(&run.outcome) {
+                state.live.retain(|live| live.fire != run.outcome.fire);
+            }
+        }
         Ok(History::new(ended, &state, before, Vec::new()))
     }
 }

@@ -54,10 +54,20 @@ impl Router {
 }
 
 impl Replicas {
+    /// Commits an edit, and returns `None`. If its entry has changed since revision `seen`, returns the current directory
+    /// instead.
     async fn edit(&self, edit: &Edit, seen: Option<u64>) -> Result<Option<Directory>, Refusal> {
-        let turn = async { (self.1.turns.take(edit.namespace(), edit).await, self.1.log.lock().await) };
-        let turn = tokio::time::timeout(self.0.deadline, turn).await;
-        let (_turn, mut log) = turn.map_err(|_| Refusal::Failed("too many pending changes".to_owned()))?;
+        // Edits run one at a time. Each waits behind those of its own namespace first, and then competes with the others.
+        let queueing = async {
+            let turn = self.1.turns.take(edit.namespace(), edit).await;
+            let log = self.1.log.lock().await;
+            (turn, log)
+        };
+        let Ok((_turn, mut log)) = tokio::time::timeout(self.0.deadline, queueing).await else {
+            return Err(Refusal::Failed("too many pending changes".to_owned()));
+        };
+
+        // The revision is current only if this node has led without interruption since before the barrier.
         let group = self.led(GroupId::DIRECTORY)?;
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
         self.barrier(&group).await?;
@@ -65,12 +75,14 @@ impl Replicas {
         if group.leads().is_none_or(|now| now.generation != lead.generation) {
             return Err(Refusal::NotLeader(None));
         }
+
         if !edit.passes_freeze() && group.store().directory()?.is_frozen() {
             return Err(Refusal::Frozen);
         }
         if !log.admit(edit, seen.unwrap_or(revision), lead.generation, revision) {
             return Ok(Some(group.store().directory()?));
         }
+
         match self.propose(&group, &Op::Edit(edit.clone())).await? {
             Reply::Done => Ok(None),
             _ => Err(Refusal::Rejected(Rejection::Taken)),

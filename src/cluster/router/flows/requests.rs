@@ -55,24 +55,29 @@ impl Replicas {
     ) -> Result<Grant, Refusal> {
         let request = SlotRequest { asked, oldest_due_ms };
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
-        let (home, clock, store) = ((group.id(), lead.generation), self.0.clock.as_ref(), group.store());
+        let home = (group.id(), lead.generation);
+        let clock = self.0.clock.as_ref();
         if !FlowLedger::needs_record(asked.pace) || !self.0.hints.supports(Feature::FlowTurns) {
             return Ok(self.0.flows.grant(home, flow, request, None, clock));
         }
-        let turns: RateLimitSlots = store.row(&RateLimitSlots::row(store.home()))?.unwrap_or_default();
-        let ago_ms = turns
+
+        let store = group.store();
+        let used_slots: RateLimitSlots = store.row(&RateLimitSlots::row(store.home()))?.unwrap_or_default();
+        let since_last_ms = used_slots
             .last_ms(flow)
             .map(|last_ms| clock.wall_ms().saturating_sub(last_ms));
-        let grant = self.0.flows.grant(home, flow, request, ago_ms, clock);
-        if grant.count > 0 {
-            let at_ms = clock.wall_ms() + grant.after_us.div_ceil(1_000);
-            let until_ms = at_ms + grant.interval_us / 1_000;
-            let recorded = self
-                .propose(group, &Op::Turn(RateLimitSlot { flow, at_ms, until_ms }))
-                .await;
-            // If the commit fails, release the slot, so that the flow does not wait a whole interval for a slot that
-            // was never granted.
-            recorded.inspect_err(|_| self.0.flows.forget(flow))?;
+        let grant = self.0.flows.grant(home, flow, request, since_last_ms, clock);
+        if grant.count == 0 {
+            return Ok(grant);
+        }
+
+        let at_ms = clock.wall_ms() + grant.after_us.div_ceil(1_000);
+        let until_ms = at_ms + grant.interval_us / 1_000;
+        let slot = RateLimitSlot { flow, at_ms, until_ms };
+        if let Err(refusal) = self.propose(group, &Op::Turn(slot)).await {
+            // Release the slot, so that the flow does not wait a whole interval for one that was never granted.
+            self.0.flows.forget(flow);
+            return Err(refusal);
         }
         Ok(grant)
     }

@@ -38,6 +38,7 @@ impl Sample {
         }
     }
 
+    /// Reads the tasks of `keys` in order, until `tasks_max` pending tasks of the namespace are found.
     async fn of(store: &GroupStore, namespace: &str, keys: Vec<TaskKey>, tasks_max: u64) -> Result<Self, Refusal> {
         let mut sample = Self::default();
         for (read, key) in keys.into_iter().enumerate() {
@@ -47,6 +48,7 @@ impl Sample {
             if read % SCAN_ROWS == 0 {
                 tokio::task::yield_now().await;
             }
+
             if let Some(state) = store.state(key)? {
                 sample.add(namespace, key, &state);
             }
@@ -65,37 +67,57 @@ pub(in crate::router) async fn count_of(
     if pending == 0 {
         return Ok(Forecast::default());
     }
+
+    // A sample could miss the few recurring tasks that make most of the runs, so they are counted exactly.
     if pending > FORECAST_TASKS_MAX
-        && let Some(recurring) = recurring(store)?
+        && let Some(recurring_keys) = recurring(store)?
     {
-        let own = Sample::of(store, namespace, recurring.iter().copied().collect(), u64::MAX).await?;
-        let timers = timers(store, namespace, &recurring).await?;
-        let mut day = DayCount::new(from_ms);
-        let dues = timers
-            .dues
-            .range(day.next()..)
-            .take_while(|((at_ms, _), _)| *at_ms < day.end_ms());
-        let dues: Vec<_> = dues.map(|((at_ms, key), entry)| (*at_ms, *key, *entry)).collect();
-        day.take(&dues);
-        day.add_later_dues(|_| Ok::<_, Refusal>(None))?;
-        let mut forecast = day.finish();
-        forecast.scale(timers.tasks, pending.saturating_sub(own.tasks));
-        forecast.add(count_listed(store, from_ms, &own.dues).await?);
+        let recurring = Sample::of(store, namespace, recurring_keys.iter().copied().collect(), u64::MAX).await?;
+        let one_shots = sample_one_shots(store, namespace, &recurring_keys).await?;
+
+        let mut forecast = count_one_shots(&one_shots, from_ms)?;
+        forecast.scale(one_shots.tasks, pending.saturating_sub(recurring.tasks));
+        forecast.add(count_listed(store, from_ms, &recurring.dues).await?);
         return Ok(forecast);
     }
-    let (keys, is_whole) = shuffled(keys(store, namespace).await?);
+
+    let (mut keys, has_all_keys) = task_keys(store, namespace).await?;
+    shuffle(&mut keys);
     let sample = Sample::of(store, namespace, keys, FORECAST_TASKS_MAX).await?;
+
     let mut forecast = count_listed(store, from_ms, &sample.dues).await?;
-    if (!is_whole || sample.tasks == FORECAST_TASKS_MAX) && sample.tasks < pending {
+    let is_partial = !has_all_keys || sample.tasks == FORECAST_TASKS_MAX;
+    if is_partial && sample.tasks < pending {
         forecast.scale(sample.tasks, pending);
     }
     Ok(forecast)
 }
 
+/// Counts the sampled one-shot tasks that are due in the day that begins at `from_ms`.
+fn count_one_shots(sample: &Sample, from_ms: u64) -> Result<Forecast, Refusal> {
+    let mut day = DayCount::new(from_ms);
+    let dues: Vec<_> = sample
+        .dues
+        .range(day.next()..)
+        .take_while(|((at_ms, _), _)| *at_ms < day.end_ms())
+        .map(|((at_ms, key), entry)| (*at_ms, *key, *entry))
+        .collect();
+    day.take(&dues);
+
+    // A one-shot task has no later due times, so no schedule needs to be read.
+    day.add_later_dues(|_| Ok::<_, Refusal>(None))?;
+    Ok(day.finish())
+}
+
 /// Samples the namespace's one-shot tasks. States are stored in hash order, so consecutive rows are an unbiased sample,
 /// and are cheap to read in a store of any size.
-async fn timers(store: &GroupStore, namespace: &str, recurring: &BTreeSet<TaskKey>) -> Result<Sample, Refusal> {
-    let (mut sample, mut from) = (Sample::default(), Vec::new());
+async fn sample_one_shots(
+    store: &GroupStore,
+    namespace: &str,
+    recurring: &BTreeSet<TaskKey>,
+) -> Result<Sample, Refusal> {
+    let mut sample = Sample::default();
+    let mut from = Vec::new();
     for _ in 0..STATE_ROWS_MAX / INDEX_ROWS {
         let (rows, next) = store.states_bounded(&from, INDEX_ROWS)?;
         for (_, key, state) in rows.iter().filter(|(_, key, _)| !recurring.contains(key)) {
@@ -104,39 +126,50 @@ async fn timers(store: &GroupStore, namespace: &str, recurring: &BTreeSet<TaskKe
                 return Ok(sample);
             }
         }
+
         let Some(next) = next else { return Ok(sample) };
         from = next;
         tokio::task::yield_now().await;
     }
+
     // The scan found too few tasks for a sample, because the namespace has only a small part of the group's tasks.
     // Sample from the namespace's index instead.
-    let (mut keys, _) = shuffled(keys(store, namespace).await?);
+    let (mut keys, _) = task_keys(store, namespace).await?;
+    shuffle(&mut keys);
     keys.retain(|key| !recurring.contains(key));
     Sample::of(store, namespace, keys, TIMERS_SAMPLED).await
 }
 
 /// Sorts task keys by their last bytes. Keys are hashes, so any prefix of the result is an unbiased sample whose first
-/// bytes are still evenly distributed, as `DayCount` requires. `is_whole` is passed through.
-fn shuffled((mut keys, is_whole): (Vec<TaskKey>, bool)) -> (Vec<TaskKey>, bool) {
+/// bytes are still evenly distributed, as `DayCount` requires.
+fn shuffle(keys: &mut [TaskKey]) {
     keys.sort_unstable_by_key(|key| u128::from_le_bytes(key.0));
-    (keys, is_whole)
 }
 
 /// Returns up to `FORECAST_KEYS_MAX` keys of the namespace's tasks, and whether the list is complete.
-async fn keys(store: &GroupStore, namespace: &str) -> Result<(Vec<TaskKey>, bool), Refusal> {
-    let (mut keys, mut from) = (Vec::new(), Vec::new());
-    let other = Some(namespace).filter(|name| *name != DEFAULT);
+async fn task_keys(store: &GroupStore, namespace: &str) -> Result<(Vec<TaskKey>, bool), Refusal> {
+    let named_namespace = (namespace != DEFAULT).then_some(namespace);
+    let mut keys = Vec::new();
+    let mut from = Vec::new();
+
     for _ in 0..FORECAST_KEYS_MAX / INDEX_ROWS {
         // Prefer the namespace's secondary index: its hash order gives a less biased sample than id order. The
         // `default` namespace has no such index.
-        let by_facet = other
-            .map(|name| store.with_facet_bounded(Facet::Label(secondary_index::namespace(name)), &from, INDEX_ROWS));
-        let rows = match by_facet.transpose()?.flatten() {
+        let indexed = match named_namespace {
+            Some(name) => {
+                let facet = Facet::Label(secondary_index::namespace(name));
+                store.with_facet_bounded(facet, &from, INDEX_ROWS)?
+            }
+            None => None,
+        };
+        let rows = match indexed {
             Some(rows) => rows,
-            None => store.with_ids_bounded(&id_text(other, ""), &from, INDEX_ROWS)?,
+            None => store.with_ids_bounded(&id_text(named_namespace, ""), &from, INDEX_ROWS)?,
         };
         keys.extend(rows.found.iter().map(|(_, key)| *key));
+
         from = match (rows.found.get(INDEX_ROWS - 1), rows.stopped_at) {
+            // The page is full. Appending a zero byte gives the first position after its last row.
             (Some((last, _)), _) => [last, &[0][..]].concat(),
             (None, Some(stopped_at)) => stopped_at,
             (None, None) => return Ok((keys, true)),

@@ -50,33 +50,41 @@ pub(super) fn recurring(store: &GroupStore) -> Result<Option<BTreeSet<TaskKey>>,
     Ok(all.map(|rows| rows.found.into_iter().map(|(_, key)| key).collect()))
 }
 
+/// Counts all of a group's runs in a day if they are few, and otherwise only those of recurring tasks. Also returns
+/// whether uncounted runs remain.
 async fn count_cheaply(store: &GroupStore, from_ms: u64) -> Result<(Forecast, bool), Refusal> {
     let day = DayCount::new(from_ms);
-    let first = store.dues_bounded(day.next(), day.end_ms(), SMALL_DAY_ROWS)?;
-    let (mut dues, has_rest) = (
-        BTreeMap::new(),
-        first.found.len() == SMALL_DAY_ROWS || first.stopped_at.is_some(),
-    );
+    let first_page = store.dues_bounded(day.next(), day.end_ms(), SMALL_DAY_ROWS)?;
+    let has_rest = first_page.found.len() == SMALL_DAY_ROWS || first_page.stopped_at.is_some();
+
+    let mut dues = BTreeMap::new();
     if has_rest {
         for key in recurring(store)?.unwrap_or_default() {
-            dues.extend(
-                store
-                    .state(key)?
-                    .iter()
-                    .flat_map(timers_of)
-                    .map(|(at_ms, entry)| ((at_ms, key), entry)),
-            );
+            if let Some(state) = store.state(key)? {
+                for (at_ms, entry) in timers_of(&state) {
+                    dues.insert((at_ms, key), entry);
+                }
+            }
             tokio::task::consume_budget().await;
         }
     } else {
-        dues.extend(first.found.into_iter().map(|(at_ms, key, entry)| ((at_ms, key), entry)));
+        for (at_ms, key, entry) in first_page.found {
+            dues.insert((at_ms, key), entry);
+        }
     }
-    Ok((count_listed(store, from_ms, &dues).await?, has_rest))
+
+    let forecast = count_listed(store, from_ms, &dues).await?;
+    Ok((forecast, has_rest))
 }
 
+/// Counts the runs that [`count_cheaply`] has left out. Also returns the number of rows read.
 async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize), Refusal> {
-    let counted = recurring(store)?;
-    let (may_recur, counted, mut rows) = (counted.is_none(), counted.unwrap_or_default(), 0);
+    // The recurring tasks are already counted, unless there were too many to list.
+    let recurring_keys = recurring(store)?;
+    let may_recur = recurring_keys.is_none();
+    let counted = recurring_keys.unwrap_or_default();
+
+    let mut rows = 0;
     let forecast = count_dues(store, from_ms, may_recur, |from, end_ms| {
         let mut dues = store.dues_bounded(from, end_ms, SCAN_ROWS)?;
         rows += if dues.stopped_at.is_some() {
@@ -84,6 +92,7 @@ async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize
         } else {
             dues.found.len()
         };
+
         // Avoid counting a task twice: relabel the entries of already counted tasks as retries, which the forecast
         // ignores.
         for (.., entry) in dues.found.iter_mut().filter(|(_, key, _)| counted.contains(key)) {
@@ -96,30 +105,39 @@ async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize
 }
 
 impl Router {
+    /// Forecasts the cluster's runs in the day that begins at `from_ms`. Also returns the groups that did not respond.
     pub(in crate::router) async fn sample_day(&self, from_ms: u64) -> (Forecast, Vec<Missing>) {
-        let (mut forecast, mut large) = (Forecast::default(), BTreeSet::new());
+        let mut forecast = Forecast::default();
+        let mut large_groups = BTreeSet::new();
         let requests = self.groups().count().iter().map(|group| CountCheaply(group, from_ms));
-        let mut missing = self
-            .scatter(requests, COUNTS_AT_ONCE, |group, (own, has_rest)| {
-                forecast.add(own);
-                large.extend(has_rest.then_some(group));
-            })
-            .await;
-        let (mut rest, mut sampled, mut rows) = (Forecast::default(), 0, 0);
-        for &group in &large {
-            if rows >= SAMPLE_ROWS {
+        let gather = |group, (counted, has_rest)| {
+            forecast.add(counted);
+            if has_rest {
+                large_groups.insert(group);
+            }
+        };
+        let mut missing = self.scatter(requests, COUNTS_AT_ONCE, gather).await;
+
+        // Count the remaining runs in as many large groups as the budget of rows allows.
+        let mut rest = Forecast::default();
+        let mut sampled_groups = 0;
+        let mut rows_read = 0;
+        for &group in &large_groups {
+            if rows_read >= SAMPLE_ROWS {
                 break;
             }
-            let gather = |_, (own, read)| {
-                rest.add(own);
-                (sampled, rows) = (sampled + 1, rows + read);
+
+            let request = std::iter::once(CountRest(group, from_ms));
+            let gather = |_, (counted, rows): (Forecast, usize)| {
+                rest.add(counted);
+                sampled_groups += 1;
+                rows_read += rows;
             };
-            missing.extend(
-                self.scatter(std::iter::once(CountRest(group, from_ms)), 1, gather)
-                    .await,
-            );
+            missing.extend(self.scatter(request, 1, gather).await);
         }
-        rest.scale(sampled, large.len() as u64);
+
+        // Tasks are spread over the groups by hash, so the sampled groups stand for the others.
+        rest.scale(sampled_groups, large_groups.len() as u64);
         forecast.add(rest);
         (forecast, missing)
     }

@@ -74,14 +74,15 @@ impl JobCalls for Router {
             // Check the local groups too, because a node that has just started may not know its peers' releases. If a
             // local group already supports claims, the receiver must get a retryable error. `Ok(None)` would tell it to
             // start the job without a claim.
-            if !self.supports(Feature::Tracking)
-                && !self
+            let supports_claims = self.supports(Feature::Tracking)
+                || self
                     .groups()
                     .with_tasks()
-                    .any(|group| group.store().has_started_tracking())
-            {
+                    .any(|group| group.store().has_started_tracking());
+            if !supports_claims {
                 return Ok(None);
             }
+
             let (cancel, late, fence) = match self.call(ReportJobBy(sender, ticket, report)).await? {
                 JobsReply::Reported { cancel, late } => (cancel, late, None),
                 JobsReply::Fenced { late, fence } => (false, late, Some(fence)),

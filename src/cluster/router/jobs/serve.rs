@@ -29,24 +29,29 @@ const DRAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 const TOO_MANY_RACES: &str = "too many concurrent updates; retry";
 
 impl Replicas {
+    /// Makes the group's generation (its leader's fencing token) at least `least`.
     pub(super) async fn raise_generation(&self, group: &Group, least: u64) -> Result<JobsReply, Refusal> {
+        if group.generation() >= least {
+            return Ok(JobsReply::Raised);
+        }
+        if !group.store().has_started_tracking() && !self.0.hints.must_start_tracking(group) {
+            return Err(Refusal::Failed(OLDER_RELEASE.into()));
+        }
+
+        let raise = Op::Tracking(Box::new(TrackingOp::RaiseGeneration(least)));
+        self.propose(group, &raise).await?;
+
+        // The new minimum takes effect with the next leadership, so begin one.
+        if let Err(error) = group.lead_anew(DRAIN_TIMEOUT).await {
+            return Err(Refusal::Failed(error.to_string()));
+        }
         if group.generation() < least {
-            if !group.store().has_started_tracking() && !self.0.hints.must_start_tracking(group) {
-                return Err(Refusal::Failed(OLDER_RELEASE.into()));
-            }
-            self.propose(group, &Op::Tracking(Box::new(TrackingOp::RaiseGeneration(least))))
-                .await?;
-            group
-                .lead_anew(DRAIN_TIMEOUT)
-                .await
-                .map_err(|error| Refusal::Failed(error.to_string()))?;
-            if group.generation() < least {
-                return Err(Refusal::Unknown);
-            }
+            return Err(Refusal::Unknown);
         }
         Ok(JobsReply::Raised)
     }
 
+    /// Records a job's claim, heartbeat or result, and returns the reply for its worker.
     pub(super) async fn report(
         &self,
         group: &Group,
@@ -58,59 +63,84 @@ impl Replicas {
         if !is_tracked && sender != ReportSender::default() {
             return Ok(JobsReply::Untracked);
         }
-        let mut is_settled = false;
-        // Allow two iterations beyond the retries for conflicts: taking over a job from before a restore needs one, and
+
+        // Allow two rounds beyond the retries for conflicts: taking over a job from before a restore needs one, and
         // recording the worker's claim needs another.
-        for _ in 0..READS_MAX + 2 {
-            if let Some(has_succeeded) = report
-                .has_succeeded
-                .filter(|has_succeeded| *has_succeeded || !sender.is_in_doubt)
-                && ticket.fire.trigger.period().is_some()
-                && let Some(op) = group
-                    .store()
-                    .state(ticket.key)?
-                    .and_then(|state| decide_result(&state, ticket, has_succeeded, self.0.clock.wall_ms()))
-            {
+        for round in 0..READS_MAX + 2 {
+            if let Some(op) = self.retired_period_op(group, sender, ticket, report)? {
                 self.propose(group, &op).await?;
             }
-            let (op, response) = self.report_op(group, (*ticket, sender), report)?;
-            let holds = match op {
-                Some(op) if is_tracked => {
-                    let job = op.job.clone();
-                    let tracked = Op::Tracking(Box::new(TrackingOp::Report(Box::new(op))));
-                    let is_done = self.propose(group, &tracked).await? == Reply::Done;
-                    if let Some(job) = job.filter(|_| is_done) {
-                        self.0.jobs.recorded(group, &job);
-                    }
-                    is_done
-                }
+
+            let (op, response) = self.report_op(group, *ticket, sender, report)?;
+            let is_confirmed = match op {
+                Some(op) if is_tracked => self.propose_report(group, op).await?,
                 Some(RuledReport { job: Some(job), .. }) => self.propose_job(group, job).await?,
-                _ if is_settled => true,
-                _ => self.barrier(group).await.map(|()| false)?,
+                // With nothing to commit, the first decision may rest on stale state. Catch up, and decide again.
+                _ if round == 0 => {
+                    self.barrier(group).await?;
+                    false
+                }
+                _ => true,
             };
-            if let Some(ClaimResponse {
-                cancel, late, fence, ..
-            }) = response.filter(|_| holds)
-            {
-                return Ok(
-                    fence.map_or(JobsReply::Reported { cancel, late }, |fence| JobsReply::Fenced {
-                        late,
-                        fence,
-                    }),
-                );
+
+            if is_confirmed && let Some(response) = response {
+                let ClaimResponse { cancel, late, .. } = response;
+                return Ok(match response.fence {
+                    Some(fence) => JobsReply::Fenced { late, fence },
+                    None => JobsReply::Reported { cancel, late },
+                });
             }
-            is_settled = true;
         }
         Err(Refusal::Failed(TOO_MANY_RACES.into()))
     }
 
+    /// Returns the operation that records a job's result in a retired ledger (the period records that are kept after a
+    /// task was deleted or lost its `period`), if the report calls for one.
+    fn retired_period_op(
+        &self,
+        group: &Group,
+        sender: ReportSender,
+        ticket: &JobTicket,
+        report: &StoredReport,
+    ) -> Result<Option<Op<'static>>, Refusal> {
+        let Some(has_succeeded) = report.has_succeeded else {
+            return Ok(None);
+        };
+        let is_certain = has_succeeded || !sender.is_in_doubt;
+        if !is_certain || ticket.fire.trigger.period().is_none() {
+            return Ok(None);
+        }
+
+        let Some(state) = group.store().state(ticket.key)? else {
+            return Ok(None);
+        };
+        Ok(decide_result(&state, ticket, has_succeeded, self.0.clock.wall_ms()))
+    }
+
+    /// Proposes a decided report, and returns whether it took effect.
+    async fn propose_report(&self, group: &Group, report: RuledReport) -> Result<bool, Refusal> {
+        let job = report.job.clone();
+        let op = Op::Tracking(Box::new(TrackingOp::Report(Box::new(report))));
+
+        let is_done = self.propose(group, &op).await? == Reply::Done;
+        if is_done && let Some(job) = job {
+            self.0.jobs.recorded(group, &job);
+        }
+        Ok(is_done)
+    }
+
+    /// Decides a report from the task's current state. Returns the operation to propose, if any, and the response that
+    /// holds once it is applied. Without a response, the caller must decide again.
     fn report_op(
         &self,
         group: &Group,
-        (ticket, sender): (JobTicket, ReportSender),
+        ticket: JobTicket,
+        sender: ReportSender,
         given: &StoredReport,
     ) -> Result<(Option<RuledReport>, Option<ClaimResponse>), Refusal> {
-        let (host, store) = (&self.0.jobs, group.store());
+        let host = &self.0.jobs;
+        let store = group.store();
+
         let (state, task) = match (store.state(ticket.key)?, store.task(ticket.key)?) {
             (Some(state), Some(task)) => (state, task),
             // The job's task was created after the restored backup was taken. Do not cancel the job, because its work
@@ -122,10 +152,8 @@ impl Replicas {
                 return Ok((None, Some(ClaimResponse::default())));
             }
             (state, _) => {
-                return Ok((
-                    None,
-                    Some(ClaimResponse::new(response(state.as_ref(), &ticket, given), None)),
-                ));
+                let response = response(state.as_ref(), &ticket, given);
+                return Ok((None, Some(ClaimResponse::new(response, None))));
             }
         };
         let view = TaskView { task, state };
@@ -148,23 +176,28 @@ impl Replicas {
             output: host.redact(&view.task, output, JOB_OUTPUT_BYTES_MAX),
             ..*given
         };
-        let kept = |attempt: AttemptKey| {
-            Ok(store
-                .row::<AttemptDetail>(&attempt.row(ticket.key))?
-                .and_then(|kept| kept.late_report))
+
+        let late_report_of = |attempt: AttemptKey| {
+            let detail = store.row::<AttemptDetail>(&attempt.row(ticket.key))?;
+            Ok(detail.and_then(|detail| detail.late_report))
         };
-        decide_claimed(&view, (ticket, sender), &report, host.defaults(group), kept)
+        decide_claimed(&view, (ticket, sender), &report, host.defaults(group), late_report_of)
             .map(|decided| (decided.op, decided.response))
     }
 
+    /// Cancels runs of a task. Returns the task's revision, or `None` if there is no such run.
     pub(super) async fn cancel_runs(&self, group: &Group, request: &CancelRuns) -> Result<Option<u32>, Refusal> {
         unless_frozen(group)?;
         self.barrier(group).await?;
+
+        // A concurrent change of the task voids the operation. The task is then read again.
         for _ in 0..READS_MAX {
             let view = look_up(group, &request.id)?.ok_or(Refusal::Rejected(Rejection::NotFound))?;
             if let Some(answered) = view.state.answer_to(request.key) {
+                // The request is a retry of one that has already taken effect.
                 return Ok(Some(answered.revision));
             }
+
             let stamp = Stamp {
                 request: request.key,
                 at_ms: self.0.clock.wall_ms(),
@@ -172,6 +205,7 @@ impl Replicas {
             let Some(op) = decide_cancel(&view, request.fire, stamp, self.0.jobs.defaults(group)) else {
                 return Ok(None);
             };
+
             if let JobOp::Cancel { fires, .. } = &op {
                 self.save_output(group, &view, fires).await?;
             }
@@ -186,7 +220,7 @@ impl Replicas {
     async fn propose_job(&self, group: &Group, op: JobOp) -> Result<bool, Refusal> {
         let op = Op::Job(Box::new(op));
         let is_done = self.propose(group, &op).await? == Reply::Done;
-        if let (true, Op::Job(op)) = (is_done, &op) {
+        if is_done && let Op::Job(op) = &op {
             self.0.jobs.recorded(group, op);
         }
         Ok(is_done)

@@ -27,8 +27,8 @@ impl SendFences {
     /// For the write at index `place`, returns which of its task's runs may have been sent without being recorded yet.
     /// Returns `None` while the cluster must stay compatible with release 0.1.0.
     pub(super) fn sends(&self, place: usize) -> Option<Sends> {
-        let bar = self.fences.get(place).and_then(Option::as_ref);
-        bar.map(SendFence::sends).or(self.generation.map(Sends::unknown))
+        let fence = self.fences.get(place).and_then(Option::as_ref);
+        fence.map(SendFence::sends).or(self.generation.map(Sends::unknown))
     }
 
     /// Takes the fence of the write at index `place`, so that the write's proposal can hold it. Fences that are not
@@ -36,6 +36,13 @@ impl SendFences {
     pub(super) fn take(&mut self, place: usize) -> Option<SendFence> {
         self.fences.get_mut(place)?.take()
     }
+}
+
+fn needs_fence(request: &Request) -> bool {
+    matches!(
+        request.intent,
+        Intent::Delete(_) | Intent::DeleteIfUnsent(_) | Intent::Resolve(..) | Intent::ResolvePeriod(..)
+    )
 }
 
 impl Replicas {
@@ -50,47 +57,52 @@ impl Replicas {
         is_open: impl Fn(usize) -> bool,
         waits_until: &mut Option<Duration>,
     ) -> SendFences {
-        let needs_fence = |place: &usize| {
-            matches!(
-                writes[*place].1.intent,
-                Intent::Delete(_) | Intent::DeleteIfUnsent(_) | Intent::Resolve(..) | Intent::ResolvePeriod(..)
-            ) && is_open(*place)
-        };
-        let mut open: Vec<usize> = (0..writes.len()).filter(needs_fence).collect();
-        // The leader's generation is needed only if some write must block its task's callbacks. If this node no longer
-        // leads, 0 is safe, because no operation with generation 0 is applied.
-        let generation = || {
-            open.first()
-                .and_then(|_| group.leads())
-                .map_or(0, |lead| lead.generation)
-        };
-        let is_upgraded = if open.is_empty() {
-            self.0.hints.supports(Feature::Lifecycle)
-        } else {
-            self.0.hints.may_record(group)
-        };
-        let generation = is_upgraded.then(generation);
-        let (mut fences, mut is_last) = (Vec::new(), false);
-        while let Some(generation) = generation.filter(|_| !open.is_empty()) {
-            fences.resize_with(writes.len(), || None);
-            open.retain(|&place| {
+        let mut fences = Vec::new();
+        let mut waiting: Vec<usize> = (0..writes.len())
+            .filter(|&index| needs_fence(writes[index].1) && is_open(index))
+            .collect();
+        if waiting.is_empty() {
+            // Without a fence, it matters only whether there is a generation, and not which.
+            let generation = self.0.hints.supports(Feature::Lifecycle).then_some(0);
+            return SendFences { generation, fences };
+        }
+        if !self.0.hints.may_record(group) {
+            return SendFences {
+                generation: None,
+                fences,
+            };
+        }
+
+        // If this node no longer leads, 0 is safe, because no operation with generation 0 is applied.
+        let generation = group.leads().map_or(0, |lead| lead.generation);
+        fences.resize_with(writes.len(), || None);
+
+        let mut is_last_check = false;
+        loop {
+            waiting.retain(|&index| {
                 // The assignment sets the new fence before it drops the old one, so no attempt can start in between.
-                fences[place] = group.bar(generation, writes[place].0);
-                fences[place].as_ref().is_none_or(SendFence::is_in_flight)
+                fences[index] = group.bar(generation, writes[index].0);
+                fences[index].as_ref().is_none_or(SendFence::is_in_flight)
             });
-            if open.is_empty() || is_last || group.leads().is_none_or(|lead| lead.generation != generation) {
+            if waiting.is_empty() || is_last_check || group.leads().is_none_or(|lead| lead.generation != generation) {
                 break;
             }
+
             let now = self.0.clock.monotonic();
-            let end = *waits_until.get_or_insert(now + Duration::from_millis(DELETE_WAIT_MS));
-            is_last = now >= end;
+            let deadline = *waits_until.get_or_insert(now + Duration::from_millis(DELETE_WAIT_MS));
+            is_last_check = now >= deadline;
+
             // Before the last check, wait for pending proposals: on a slow disk the attempt's result may be among them.
             // The delete would be committed after them anyway.
-            if is_last && self.barrier(group).await.is_err() {
+            if is_last_check && self.barrier(group).await.is_err() {
                 break;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        SendFences { generation, fences }
+
+        SendFences {
+            generation: Some(generation),
+            fences,
+        }
     }
 }

@@ -38,8 +38,8 @@ impl SearchBudget {
         } else {
             QUICK_STEPS_MAX
         };
-        let (done, taken) = steps::counted(|| steps::within(budget, work));
-        self.steps += taken;
+        let (done, steps_taken) = steps::counted(|| steps::within(budget, work));
+        self.steps += steps_taken;
         done
     }
 
@@ -84,19 +84,23 @@ impl Replicas {
     ) -> Result<Decided, Refusal> {
         let now = self.0.clock.monotonic();
         let waited = now.saturating_sub(*spent.waits_since.get_or_insert(now));
-        let turn = match WAIT_MAX.checked_sub(waited).filter(|_| !spent.is_over()) {
-            Some(wait) => self.0.searches.turn_within(request.id.namespace(), wait).await,
-            None => None,
+        let turn = match WAIT_MAX.checked_sub(waited) {
+            Some(wait) if !spent.is_over() => self.0.searches.turn_within(request.id.namespace(), wait).await,
+            _ => None,
         };
         let Some(turn) = turn else {
             // Mark the budget as used up, so that the batch's remaining expensive writes fail quickly too.
             spent.steps = spent.steps.max(BATCH_STEPS_MAX);
             return Err(self.too_many_searches());
         };
-        let (request, store, moment) = (request.clone(), group.store().clone(), self.moment());
+
+        let request = request.clone();
+        let store = group.store().clone();
+        let moment = self.moment();
         let search = move || steps::counted(|| decide_with(&request, store.as_ref(), moment, sends));
-        let (decided, taken) = turn.run(search).await;
-        spent.steps += taken;
+
+        let (decided, steps_taken) = turn.run(search).await;
+        spent.steps += steps_taken;
         Ok(decided)
     }
 

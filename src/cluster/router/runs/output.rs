@@ -13,8 +13,10 @@ use xcron_core::auxiliary::AuxKey;
 use xcron_core::features::runs::output::{KeptOutput, OutputUsage};
 use xcron_core::op::Op;
 use xcron_core::op::runs::RunsOp;
+use xcron_core::task::AttemptKey;
 use xcron_runtime::failure::Failure;
-use xcron_storage::store::{StoreError, key};
+use xcron_storage::store::{GroupStore, StoreError, key};
+use xcron_types::id::TaskKey;
 use xcron_types::limits::RUNS_REMOVED_AT_ONCE;
 
 /// Minimum bytes of output that a namespace may keep in one group, so that the newest output always fits.
@@ -47,40 +49,27 @@ async fn keep(group: LedGroup, share: u64) -> Result<Infallible, StoreError> {
     }
 }
 
+/// Drops the oldest output of each namespace that has more than `share` bytes in the group.
 async fn prune(group: &LedGroup, share: u64) -> Result<(), StoreError> {
-    for (usage, OutputUsage(bytes)) in alert_rows(group.store(), &[]).await? {
-        let (mut surplus, mut next) = (bytes.saturating_sub(share), Some(Vec::new()));
-        let mut spared = Spared::default();
+    let store = group.store();
+    for (namespace_key, OutputUsage(bytes)) in alert_rows(store, &[]).await? {
+        let mut surplus = bytes.saturating_sub(share);
+        let mut spared = SparedCauses::default();
+        let mut next = Some(Vec::new());
+
         for _ in 0..SCANS_MAX {
-            let Some(from) = next.filter(|_| surplus > 0) else {
-                break;
+            let from = match next {
+                Some(from) if surplus > 0 => from,
+                _ => break,
             };
-            let rows = group
-                .store()
-                .rows_bounded::<KeptOutput>(&usage.order, &from, RUNS_REMOVED_AT_ONCE)?;
-            next = rows
-                .stopped_at
-                .or_else(|| Some(key::auxiliary_position(&rows.found.last()?.0)));
-            let mut oldest = Vec::new();
-            for (row, kept) in rows.found {
-                // A scan begins with the last row of the previous scan, if that row was spared.
-                if surplus == 0 || spared.rows.back().is_some_and(|(last, _)| *last == row) {
-                    continue;
-                }
+            let rows = store.rows_bounded::<KeptOutput>(&namespace_key.order, &from, RUNS_REMOVED_AT_ONCE)?;
+            next = match (rows.stopped_at, rows.found.last()) {
+                (None, Some((last, _))) => Some(key::auxiliary_position(last)),
+                (stopped_at, _) => stopped_at,
+            };
 
-                let state = group.store().state(row.home)?;
-                let dropped = if state.is_some_and(|state| state.explains_open_failure(kept.attempt)) {
-                    spared.add(row, kept, share / 2)
-                } else {
-                    vec![(row, kept)]
-                };
-
-                for (row, kept) in dropped {
-                    oldest.push((row.home, kept.attempt));
-                    surplus = surplus.saturating_sub(kept.bytes);
-                }
-            }
-            if !oldest.is_empty() && !group.commit(Op::Runs(RunsOp::DropOutput(oldest))).await {
+            let dropped = choose_dropped(store, rows.found, &mut surplus, &mut spared, share / 2)?;
+            if !dropped.is_empty() && !group.commit(Op::Runs(RunsOp::DropOutput(dropped))).await {
                 return Ok(());
             }
             tokio::task::yield_now().await;
@@ -89,14 +78,48 @@ async fn prune(group: &LedGroup, share: u64) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// Chooses the attempts among `rows` that lose their output, until `surplus` bytes are freed. Output that explains an
+/// open failure goes to `spared` instead, where it may displace older output.
+fn choose_dropped(
+    store: &GroupStore,
+    rows: Vec<(AuxKey, KeptOutput)>,
+    surplus: &mut u64,
+    spared: &mut SparedCauses,
+    spared_bytes_max: u64,
+) -> Result<Vec<(TaskKey, AttemptKey)>, StoreError> {
+    let mut dropped = Vec::new();
+    for (row, output) in rows {
+        if *surplus == 0 {
+            break;
+        }
+        // A scan begins with the last row of the previous scan, if that row was spared.
+        if spared.rows.back().is_some_and(|(last, _)| *last == row) {
+            continue;
+        }
+
+        let state = store.state(row.home)?;
+        let evicted = if state.is_some_and(|state| state.explains_open_failure(output.attempt)) {
+            spared.add(row, output, spared_bytes_max)
+        } else {
+            vec![(row, output)]
+        };
+
+        for (row, output) in evicted {
+            dropped.push((row.home, output.attempt));
+            *surplus = surplus.saturating_sub(output.bytes);
+        }
+    }
+    Ok(dropped)
+}
+
 /// The causes of a namespace's open failures that one round of pruning has passed over.
 #[derive(Default)]
-struct Spared {
+struct SparedCauses {
     rows: VecDeque<(AuxKey, KeptOutput)>,
     bytes: u64,
 }
 
-impl Spared {
+impl SparedCauses {
     /// Spares one more cause. Returns the oldest causes, if they must make room for it.
     fn add(&mut self, row: AuxKey, kept: KeptOutput, bytes_max: u64) -> Vec<(AuxKey, KeptOutput)> {
         self.rows.push_back((row, kept));

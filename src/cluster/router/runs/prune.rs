@@ -97,33 +97,45 @@ impl Replicas {
     /// Turns on the list of finished runs in each Raft group that this node leads, and keeps removing the runs that
     /// exceed the retention limits. The future never completes; drop it to stop.
     pub async fn keep_runs(self, failure: Failure) {
-        let start = |group| -> LeaderLoop { Box::pin(keep(self.clone(), group)) };
+        let start = |group| -> LeaderLoop { Box::pin(keep_pruned(self.clone(), group)) };
         supervise("pruning runs", self.groups(), &failure, &start).await;
     }
 }
 
-async fn keep(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
+/// Keeps one group's lists of runs turned on and within their limits, for as long as this node leads the group.
+async fn keep_pruned(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
     // Poll faster under a test clock, so that a test need not wait a second before its first run.
-    let poll_interval = POLL_INTERVAL / parts.clock.frozen().map_or(1, |_| 500);
-    let mut next_look = Duration::ZERO;
+    let has_test_clock = parts.clock.frozen().is_some();
+    let poll_interval = if has_test_clock {
+        POLL_INTERVAL / 500
+    } else {
+        POLL_INTERVAL
+    };
+    let mut next_pass = Duration::ZERO;
+
     loop {
         tokio::time::sleep(poll_interval).await;
-        if let Some(start) = parts.hints.start_op(&group).filter(|_| group.may_act()) {
+        if let Some(start) = parts.hints.start_op(&group)
+            && group.may_act()
+        {
             group.commit(start).await;
         }
+        if parts.clock.monotonic() < next_pass || !group.may_act() || !parts.hints.may_record(&group) {
+            continue;
+        }
+
         // Turn on the list of runs explicitly with `RunsOp::Start`. Otherwise, runs that are skipped or cancelled
         // before the group's first attempt would not be listed.
-        if next_look <= parts.clock.monotonic()
-            && group.may_act()
-            && parts.hints.may_record(&group)
-            && (group.store().is_recording() || group.commit(Op::Runs(RunsOp::Start)).await)
-        {
-            let bound = Bound::of_group(parts.groups.count(), parts.clock.wall_ms());
-            prune(&group, |_| bound).await?;
-            next_look = parts.clock.monotonic() + PRUNE_INTERVAL;
-            if group.store().has_started_ledgers() {
-                tokio::time::sleep(PRUNE_INTERVAL).await;
-            }
+        if !group.store().is_recording() && !group.commit(Op::Runs(RunsOp::Start)).await {
+            continue;
+        }
+
+        let bound = Bound::of_group(parts.groups.count(), parts.clock.wall_ms());
+        prune(&group, |_| bound).await?;
+
+        next_pass = parts.clock.monotonic() + PRUNE_INTERVAL;
+        if group.store().has_started_ledgers() {
+            tokio::time::sleep(PRUNE_INTERVAL).await;
         }
     }
 }
@@ -147,14 +159,21 @@ pub(super) async fn prune(
 ) -> Result<(), StoreError> {
     let mut next = Some(Vec::new());
     while let Some(from) = next {
-        let mut rows = (group.store()).rows_bounded::<RunUsage>(&[], &from, NAMESPACES_AT_ONCE + 1)?;
-        let unread = rows.found.split_off(rows.found.len().min(NAMESPACES_AT_ONCE));
-        next = (unread.first().map(|(key, _)| key::auxiliary_position(key))).or(rows.stopped_at);
+        let store = group.store();
+        let mut rows = store.rows_bounded::<RunUsage>(&[], &from, NAMESPACES_AT_ONCE + 1)?;
+        next = match rows.found.get(NAMESPACES_AT_ONCE) {
+            Some((first_unread, _)) => Some(key::auxiliary_position(first_unread)),
+            None => rows.stopped_at,
+        };
+        rows.found.truncate(NAMESPACES_AT_ONCE);
+
         for (key, usage) in rows.found {
             let namespace = namespace_of(&key);
             for ((_, verdict), list) in Verdict::ALL.into_iter().zip(usage.lists) {
-                prune_list(group, (&namespace, verdict), list, bound_of(&list)).await?;
+                prune_list(group, &namespace, verdict, list, bound_of(&list)).await?;
             }
+
+            // The hourly counts have only a limit of age, which does not depend on a list's size.
             let first_hour = bound_of(&ListUsage::default()).since_ms / HOUR_MS;
             if usage.hours > 0 && usage.first_hour < first_hour {
                 prune_counts(group, namespace, first_hour).await?;
@@ -165,20 +184,31 @@ pub(super) async fn prune(
     Ok(())
 }
 
+/// Removes the oldest runs of one list, one log entry at a time, until the list is within `bound`.
 async fn prune_list(
     group: &impl PrunableGroup,
-    (namespace, verdict): (&str, Verdict),
+    namespace: &str,
+    verdict: Verdict,
     mut list: ListUsage,
     bound: Bound,
 ) -> Result<(), StoreError> {
-    let (store, mut span_ms) = (group.store(), 1);
+    let store = group.store();
+    let mut span_ms = 1;
+
     // Bound the rounds by the list's current size, so that a list that keeps growing cannot starve the others.
-    for _ in 0..list.runs.div_ceil(RUNS_REMOVED_AT_ONCE as u64) * 4 + 4 {
-        let (wanted, before_ms) = match usize::try_from(bound.surplus(&list)).unwrap_or(usize::MAX) {
-            _ if list.runs == 0 => break,
-            _ if list.oldest_ms < bound.since_ms => (RUNS_REMOVED_AT_ONCE, bound.since_ms),
-            0 => break,
-            surplus => (surplus.min(RUNS_REMOVED_AT_ONCE), u64::MAX),
+    let rounds_max = list.runs.div_ceil(RUNS_REMOVED_AT_ONCE as u64) * 4 + 4;
+    for _ in 0..rounds_max {
+        let has_expired_runs = list.oldest_ms < bound.since_ms;
+        let surplus = usize::try_from(bound.surplus(&list)).unwrap_or(usize::MAX);
+        if list.runs == 0 || (!has_expired_runs && surplus == 0) {
+            break;
+        }
+
+        // Expired runs go first. After them, only as many go as the limits of size demand.
+        let (wanted, before_ms) = if has_expired_runs {
+            (RUNS_REMOVED_AT_ONCE, bound.since_ms)
+        } else {
+            (surplus.min(RUNS_REMOVED_AT_ONCE), u64::MAX)
         };
         let _turn = group.turn(namespace).await;
         let oldest = OldestRunSearch {
@@ -187,6 +217,7 @@ async fn prune_list(
             wanted,
         };
         let (keys, before_ms) = oldest.find(list.oldest_ms, before_ms, &mut span_ms).await?;
+
         let remove = RemoveRuns {
             namespace: namespace.to_owned(),
             verdict,
@@ -197,6 +228,7 @@ async fn prune_list(
         if !group.propose(RunsOp::RemoveRuns(Box::new(remove))).await {
             break;
         }
+
         let usage: Option<RunUsage> = store.row(&RunUsage::key_of(namespace, store.home()))?;
         list = usage.unwrap_or_default().lists[verdict as usize];
     }
@@ -225,21 +257,25 @@ impl OldestRunSearch<'_> {
     ) -> Result<(Vec<AuxKey>, u64), StoreError> {
         let mut keys = Vec::new();
         while since_ms < before_ms && keys.len() < self.wanted {
-            let (room, end_ms) = (
-                self.wanted - keys.len(),
-                before_ms.min(since_ms.saturating_add(*span_ms)),
-            );
-            let mut found = self.between(since_ms, end_ms, room + 1).await?;
-            if found.len() <= room {
-                keys.append(&mut found);
-                (since_ms, *span_ms) = (end_ms, span_ms.saturating_mul(2));
+            let room = self.wanted - keys.len();
+            let end_ms = before_ms.min(since_ms.saturating_add(*span_ms));
+            let mut in_range = self.between(since_ms, end_ms, room + 1).await?;
+
+            if in_range.len() <= room {
+                // The whole range fits. Go on after it, with a longer one.
+                keys.append(&mut in_range);
+                since_ms = end_ms;
+                *span_ms = span_ms.saturating_mul(2);
             } else if end_ms - since_ms > 1 {
-                (before_ms, *span_ms) = (end_ms, (end_ms - since_ms) / 2);
+                // The range has too many runs. Try its older half.
+                before_ms = end_ms;
+                *span_ms = (end_ms - since_ms) / 2;
             } else {
                 // These runs all ended in the same millisecond, so the range cannot be narrowed further.
-                keys.extend(found.into_iter().take(room));
+                keys.extend(in_range.into_iter().take(room));
                 *span_ms = 1;
             }
+
             // Stop once half of the `RUNS_REMOVED_AT_ONCE` keys that one log entry can remove are found. The other half
             // is not worth more scans.
             if self.wanted == RUNS_REMOVED_AT_ONCE && 2 * keys.len() >= self.wanted {
@@ -252,8 +288,14 @@ impl OldestRunSearch<'_> {
     /// Returns the keys of up to `limit` runs that ended in `since_ms..end_ms`.
     async fn between(&self, since_ms: u64, end_ms: u64, limit: usize) -> Result<Vec<AuxKey>, StoreError> {
         let position = |at_ms| [&self.prefix[..], &RunRow::boundary(at_ms)].concat();
-        let (mut keys, mut next, end) = (Vec::new(), Some(position(end_ms)), position(since_ms));
-        while let Some(from) = next.filter(|_| keys.len() < limit) {
+        // The newest runs sort first, so the scan goes from `end_ms` back to `since_ms`.
+        let mut next = Some(position(end_ms));
+        let end = position(since_ms);
+
+        let mut keys = Vec::new();
+        while keys.len() < limit
+            && let Some(from) = next
+        {
             let rows = self.store.rows_between::<RunRow>(&from, &end, limit - keys.len())?;
             keys.extend(rows.found.into_iter().map(|(key, _)| key));
             next = rows.stopped_at;
@@ -266,17 +308,23 @@ impl OldestRunSearch<'_> {
 /// Removes a namespace's hourly run counts before `first_hour`. Rows that do not fit into one log entry are left for
 /// the next pass.
 async fn prune_counts(group: &impl PrunableGroup, namespace: String, first_hour: u64) -> Result<(), StoreError> {
-    let (prefix, mut rows) = (namespace_prefix(&namespace), Vec::new());
+    let prefix = namespace_prefix(&namespace);
+
+    // Read one row more than can be removed, to learn the first hour that remains.
+    let mut rows = Vec::new();
     let mut next = Some(Vec::new());
-    while let Some(from) = next.filter(|_| rows.len() <= RUNS_REMOVED_AT_ONCE) {
+    while rows.len() <= RUNS_REMOVED_AT_ONCE
+        && let Some(from) = next
+    {
         let limit = RUNS_REMOVED_AT_ONCE + 1 - rows.len();
         let scanned = group.store().rows_bounded::<HourCounts>(&prefix, &from, limit)?;
         rows.extend(scanned.found.into_iter().map(|(key, row)| (key, row.hour)));
         next = scanned.stopped_at;
         tokio::task::yield_now().await;
     }
-    let old = rows.partition_point(|(_, hour)| *hour < first_hour);
-    let kept = rows.split_off(old.min(RUNS_REMOVED_AT_ONCE));
+
+    let expired = rows.partition_point(|(_, hour)| *hour < first_hour);
+    let kept = rows.split_off(expired.min(RUNS_REMOVED_AT_ONCE));
     let remove = RemoveCounts {
         namespace,
         keys: rows.into_iter().map(|(key, _)| key).collect(),

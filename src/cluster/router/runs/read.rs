@@ -7,7 +7,7 @@ use xcron_core::features::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSumm
 use xcron_core::secondary_index::Facet;
 use xcron_core::target::Target;
 use xcron_core::task::{AttemptKey, LiveFire, TaskState, Verdict};
-use xcron_storage::store::{GroupStore, Scanned, StoreError, key};
+use xcron_storage::store::{GroupStore, StoreError, key};
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::LIST_TASKS_MAX;
 
@@ -31,56 +31,65 @@ impl RunSelection {
     }
 }
 
-pub(in crate::router) async fn runs(store: &GroupStore, asked: &RunsOf) -> Result<FoundRuns, StoreError> {
-    let mut found = FoundRuns::default();
-    let (limit, rows) = (
-        asked.limit.clamp(1, LIST_TASKS_MAX),
-        asked.rows.clamp(1, ROWS_PER_YIELD),
-    );
-    match asked.selection.kind {
+/// Reads one page of the group's runs that match the request.
+pub(in crate::router) async fn runs(store: &GroupStore, request: &RunsOf) -> Result<FoundRuns, StoreError> {
+    let mut page = FoundRuns::default();
+    let limit = request.limit.clamp(1, LIST_TASKS_MAX);
+    let rows = request.rows.clamp(1, ROWS_PER_YIELD);
+
+    match request.selection.kind {
         RunKind::Finished(wanted) => {
-            let usage: Option<RunUsage> = store.row(&RunUsage::key_of(&asked.selection.namespace, store.home()))?;
-            let rows = if asked.selection.is_sparse() { rows } else { limit };
+            let usage: Option<RunUsage> = store.row(&RunUsage::key_of(&request.selection.namespace, store.home()))?;
+            let rows = if request.selection.is_sparse() { rows } else { limit };
+
+            // Each verdict has its own stored list.
             for ((_, verdict), list) in Verdict::ALL.into_iter().zip(usage.unwrap_or_default().lists) {
                 if wanted.is_none_or(|wanted| wanted == verdict) {
-                    found.truncated_ms = found.truncated_ms.max(list.truncated_ms);
-                    finished(store, asked, (verdict, list), rows, &mut found).await?;
+                    page.truncated_ms = page.truncated_ms.max(list.truncated_ms);
+                    add_finished(store, request, verdict, list, rows, &mut page).await?;
                 }
             }
         }
-        RunKind::Running => in_progress(store, asked, Facet::Running, (limit, rows), &mut found).await?,
-        RunKind::Retrying => in_progress(store, asked, Facet::Retrying, (limit, rows), &mut found).await?,
+        RunKind::Running => add_in_progress(store, request, Facet::Running, limit, rows, &mut page).await?,
+        RunKind::Retrying => add_in_progress(store, request, Facet::Retrying, limit, rows, &mut page).await?,
     }
-    found.cut(limit);
-    Ok(found)
+
+    page.cut(limit);
+    Ok(page)
 }
 
-/// Scans up to `rows` finished runs with one verdict, and adds those that match the filter to `found`.
-async fn finished(
+/// Scans up to `rows` finished runs with one verdict, and adds those that match the filter to `page`.
+async fn add_finished(
     store: &GroupStore,
-    RunsOf { selection, from, .. }: &RunsOf,
-    (verdict, list): (Verdict, ListUsage),
+    request: &RunsOf,
+    verdict: Verdict,
+    list: ListUsage,
     rows: usize,
-    found: &mut FoundRuns,
+    page: &mut FoundRuns,
 ) -> Result<(), StoreError> {
     if list.runs == 0 {
         return Ok(());
     }
+
+    // The newest runs sort first, so the scan goes from `until_ms`, or the cursor, back to `since_ms`.
+    let RunsOf { selection, from, .. } = request;
     let prefix = RunRow::prefix(&selection.namespace, verdict);
     let first = [&prefix[..], from.max(&RunRow::boundary(selection.until_ms))].concat();
     let end = [&prefix[..], &RunRow::boundary(selection.since_ms.max(list.oldest_ms))].concat();
     let mut scanned = store.rows_between::<RunRow>(&first, &end, rows + 1)?;
+
+    // Positions omit the list's prefix, so that the runs of all verdicts can be merged.
     let position = |key: &AuxKey| key::auxiliary_position(key).split_off(prefix.len());
     let unread = scanned.found.split_off(scanned.found.len().min(rows));
-    found.stop_at(unread.first().map(|(key, _)| position(key)));
-    found.stop_at(scanned.stopped_at.map(|mut at| at.split_off(prefix.len())));
+    page.stop_at(unread.first().map(|(key, _)| position(key)));
+    page.stop_at(scanned.stopped_at.map(|mut at| at.split_off(prefix.len())));
+
     for (key, RunRow { outcome, summary }) in scanned.found {
         if selection.includes(&summary.task, &summary.labels, summary.target) {
-            let (position, stage) = (position(&key), RunStage::Finished(outcome));
-            found.runs.push(ListedRun {
-                position,
+            page.runs.push(ListedRun {
+                position: position(&key),
                 summary,
-                stage,
+                stage: RunStage::Finished(outcome),
             });
         }
     }
@@ -88,71 +97,77 @@ async fn finished(
     Ok(())
 }
 
-/// Scans the index of running or retrying tasks (`facet`), and adds their matching runs to `found`. All namespaces
+/// Scans the index of running or retrying tasks (`facet`), and adds their matching runs to `page`. All namespaces
 /// share that index.
-async fn in_progress(
+async fn add_in_progress(
     store: &GroupStore,
-    asked: &RunsOf,
+    request: &RunsOf,
     facet: Facet,
-    (limit, rows): (usize, usize),
-    found: &mut FoundRuns,
+    limit: usize,
+    rows: usize,
+    page: &mut FoundRuns,
 ) -> Result<(), StoreError> {
-    let tasks = if let Some(task) = &asked.selection.task {
+    let tasks = if let Some(task) = &request.selection.task {
         vec![task.key()]
     } else {
-        let from = asked.from.get(..STATE_KEY_BYTES).unwrap_or_default();
-        let Some(Scanned {
-            found: tasks,
-            stopped_at,
-        }) = store.with_facet_bounded(facet, from, rows + 1)?
-        else {
+        let from = request.from.get(..STATE_KEY_BYTES).unwrap_or_default();
+        let Some(scanned) = store.with_facet_bounded(facet, from, rows + 1)? else {
             return Ok(());
         };
-        found.stop_at(stopped_at);
-        tasks.into_iter().map(|(_, key)| key).collect()
+        page.stop_at(scanned.stopped_at);
+        scanned.found.into_iter().map(|(_, key)| key).collect()
     };
+
     for (number, task) in tasks.into_iter().enumerate() {
-        if number == rows || found.runs.len() >= limit {
-            found.stop_at(Some(key::task(task).to_vec()));
+        if number == rows || page.runs.len() >= limit {
+            page.stop_at(Some(key::task(task).to_vec()));
             break;
         }
         if (number + 1).is_multiple_of(STATES_PER_YIELD) {
             tokio::task::yield_now().await;
         }
+
         if let Some(state) = store.state(task)? {
-            found.runs.extend(live_runs(store, asked, task, &state)?);
+            page.runs.extend(live_runs(store, request, task, &state)?);
         }
     }
     Ok(())
 }
 
-/// Returns one task's running or retrying runs that match the filter in `asked`.
+/// Returns one task's running or retrying runs that match the filter in `request`.
 fn live_runs(
     store: &GroupStore,
-    asked: &RunsOf,
+    request: &RunsOf,
     key: TaskKey,
     state: &TaskState,
 ) -> Result<Vec<ListedRun>, StoreError> {
-    let (selection, mut runs) = (&asked.selection, Vec::new());
-    if !(state.extract.id.as_ref()).is_some_and(|id| selection.includes(id, &state.extract.labels, state.target)) {
-        return Ok(runs);
+    let selection = &request.selection;
+    let id = state.extract.id.as_ref();
+    if !id.is_some_and(|id| selection.includes(id, &state.extract.labels, state.target)) {
+        return Ok(Vec::new());
     }
-    let all: Vec<&LiveFire> = match selection.kind {
+
+    let candidates: Vec<&LiveFire> = match selection.kind {
         RunKind::Running => state.running_jobs().map(|(live, _)| live).collect(),
         RunKind::Retrying | RunKind::Finished(_) => state.retrying().collect(),
     };
     let task = store.task(key)?;
-    for live in all {
-        let (fire, job) = (live.fire, state.jobs.get(live.fire));
+
+    let mut runs = Vec::new();
+    for live in candidates {
+        let fire = live.fire;
         let position = [
             &key::task(key)[..],
             &fire.due_ms.to_be_bytes(),
             &fire.number.to_be_bytes(),
         ]
         .concat();
-        if position < asked.from || !(selection.since_ms..selection.until_ms).contains(&fire.due_ms) {
+        if position < request.from || !(selection.since_ms..selection.until_ms).contains(&fire.due_ms) {
             continue;
         }
+
+        // A running job shows its latest message, and a retrying run the response to its last attempt.
+        let job = state.jobs.get(fire);
         let number = live.attempts;
         let text = match job {
             Some(job) => job.message.clone(),
@@ -163,6 +178,7 @@ fn live_runs(
             revision: state.id_revision(live.fire),
             progress: job.and_then(|job| job.progress),
         };
+
         if let Some(mut summary) = RunSummary::new(state, fire, task.as_ref(), &text) {
             // A job can report before the response to its callback is recorded. No attempt is on record then, so show
             // the time at which the job was accepted as the run's start.
@@ -177,6 +193,7 @@ fn live_runs(
     Ok(runs)
 }
 
+/// Adds up a namespace's outcomes in the group, in buckets of `period.step_ms`.
 pub(in crate::router) async fn counts(store: &GroupStore, period: &Period) -> Result<Buckets, StoreError> {
     let Period {
         namespace,
@@ -185,14 +202,22 @@ pub(in crate::router) async fn counts(store: &GroupStore, period: &Period) -> Re
         step_ms,
     } = period;
     let end = HourCounts::order(namespace, until_ms.div_ceil(HOUR_MS));
-    let (mut buckets, mut next) = (Buckets::new(), Some(HourCounts::order(namespace, since_ms / HOUR_MS)));
+    let mut next = Some(HourCounts::order(namespace, since_ms / HOUR_MS));
+
+    let mut buckets = Buckets::new();
     while let Some(from) = next {
         let mut rows = store.rows_between::<HourCounts>(&from, &end, STATES_PER_YIELD + 1)?;
-        let unread = rows.found.split_off(rows.found.len().min(STATES_PER_YIELD));
-        next = (unread.first().map(|(key, _)| key::auxiliary_position(key))).or(rows.stopped_at);
+        next = match rows.found.get(STATES_PER_YIELD) {
+            Some((first_unread, _)) => Some(key::auxiliary_position(first_unread)),
+            None => rows.stopped_at,
+        };
+        rows.found.truncate(STATES_PER_YIELD);
+
+        // A row covers a whole hour, so some of its minutes may lie outside the period.
         for (at_ms, counts) in rows.found.iter().flat_map(|(_, row)| row.by_minute()) {
             if (*since_ms..*until_ms).contains(&at_ms) {
-                add_counts(&mut buckets, at_ms - at_ms % step_ms.max(&1), counts);
+                let bucket_ms = at_ms - at_ms % step_ms.max(&1);
+                add_counts(&mut buckets, bucket_ms, counts);
             }
         }
         tokio::task::yield_now().await;

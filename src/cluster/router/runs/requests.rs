@@ -37,44 +37,63 @@ impl Router {
     /// for this page, and each continues from its own cursor.
     async fn list_runs(&self, selection: &RunSelection, from: Vec<u8>, limit: usize) -> CallResult<RunList> {
         self.require(Feature::Runs)?;
-        let only = (selection.task.as_ref()).map(|task| self.group_of(task));
-        let groups = self.groups().count().iter();
-        let groups = groups.filter(|group| only.is_none_or(|only| only == *group));
-        let mut open: BTreeMap<GroupId, Vec<u8>> = groups.map(|group| (group, from.clone())).collect();
-        let (mut list, began) = (RunList::default(), self.0.clock.monotonic());
+
+        // The groups that may have more runs for this page, each with the position at which it continues.
+        let mut cursors: BTreeMap<GroupId, Vec<u8>> = match &selection.task {
+            Some(task) => BTreeMap::from([(self.group_of(task), from)]),
+            None => self
+                .groups()
+                .count()
+                .iter()
+                .map(|group| (group, from.clone()))
+                .collect(),
+        };
+        let mut list = RunList::default();
+        let began = self.0.clock.monotonic();
+
         for _ in 0..RUN_LIST_ROUNDS_MAX {
-            let asked = open.len();
-            let call = |(group, from)| {
-                let of_group = RunsOf {
+            // Ask each group for about twice its share of the page, so that one round is usually enough.
+            let group_count = cursors.len();
+            let requests = std::mem::take(&mut cursors).into_iter().map(|(group, from)| {
+                let request = RunsOf {
                     selection: selection.clone(),
                     from,
-                    limit: limit.min(2 * limit / asked + PLACES_SPARE),
-                    rows: RUN_LIST_ROWS_MAX / asked,
+                    limit: limit.min(2 * limit / group_count + PLACES_SPARE),
+                    rows: RUN_LIST_ROWS_MAX / group_count,
                 };
-                ListRuns(group, of_group)
-            };
-            let requests = std::mem::take(&mut open).into_iter().map(call);
-            let gather = |group, found: FoundRuns| {
-                list.found.runs.extend(found.runs);
-                list.found.truncated_ms = list.found.truncated_ms.max(found.truncated_ms);
-                open.extend(found.next.map(|next| (group, next)));
+                ListRuns(group, request)
+            });
+
+            let gather = |group, page: FoundRuns| {
+                list.found.runs.extend(page.runs);
+                list.found.truncated_ms = list.found.truncated_ms.max(page.truncated_ms);
+                if let Some(next) = page.next {
+                    cursors.insert(group, next);
+                }
             };
             let missing = self.scatter(requests, GROUPS_AT_ONCE, gather).await;
             list.missing.extend(missing);
+
             list.found.cut(limit);
-            open.retain(|_, from| list.found.next.as_ref().is_none_or(|end| *from < *end));
-            if open.is_empty() || self.0.clock.monotonic().saturating_sub(began) >= PAGE_TIME {
+            if let Some(page_end) = &list.found.next {
+                cursors.retain(|_, cursor| *cursor < *page_end);
+            }
+            if cursors.is_empty() || self.0.clock.monotonic().saturating_sub(began) >= PAGE_TIME {
                 break;
             }
         }
-        list.found.stop_at(open.into_values().min());
+
+        // End the page where the first unfinished group has stopped, so that it has no gaps.
+        list.found.stop_at(cursors.into_values().min());
         list.found.cut(limit);
         Ok(list)
     }
 
     async fn count_runs(&self, period: &Period) -> CallResult<RunCounts> {
         self.require(Feature::Runs)?;
-        let (mut buckets, groups) = (Buckets::new(), self.groups().count().iter());
+
+        let mut buckets = Buckets::new();
+        let groups = self.groups().count().iter();
         let requests = groups.map(|group| CountRuns(group, period.clone()));
         let gather = |_, found: Buckets| {
             for (at_ms, counts) in found {
