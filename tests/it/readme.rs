@@ -58,6 +58,26 @@ async fn the_guides_show_the_real_output() {
     follow([of("guides"), migration].concat()).await;
 }
 
+#[test]
+fn chinese_examples_are_quoted_from_the_english_pages() {
+    let read = |path: &str| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect("a page");
+
+    for (translation, original) in [
+        ("doc/zh/alerts.md", "doc/alerts.md"),
+        ("doc/zh/calendars.md", "doc/api/calendars.md"),
+        ("doc/zh/migrate.md", "doc/guides/migrate.md"),
+        ("doc/zh/spring.md", "src/sdk/java/README.md"),
+    ] {
+        let chinese = read(translation);
+        let english = read(original);
+
+        // Every second part is between fences.
+        for block in chinese.split("```").skip(1).step_by(2) {
+            assert!(english.contains(block), "not in {original}:\n{block}");
+        }
+    }
+}
+
 /// The Python SDK's tests run every example of its README, so an exact quotation is tested too.
 #[test]
 fn python_examples_are_quoted_from_the_sdk_readme() {

@@ -30,7 +30,7 @@ const RECEIVER: &str = "http://127.0.0.1:9000";
 const WRITES: [&str; 2] = ["curl", "xcron backup create"];
 
 /// Pages with a console block that this module does not run, each with the reason.
-const EXCEPTIONS: [(&str, &str); 11] = [
+const EXCEPTIONS: [(&str, &str); 12] = [
     ("doc/api/original.md", "src/server/tests/doc.rs runs it"),
     ("doc/api/schedules.md", "src/server/tests/doc.rs runs it"),
     ("doc/api/tasks.md", "src/server/tests/doc.rs runs it"),
@@ -40,6 +40,7 @@ const EXCEPTIONS: [(&str, &str); 11] = [
     ("doc/guides/prices.md", "readme.rs runs it"),
     ("doc/troubleshooting.md", "readme.rs runs it"),
     ("doc/zh/clearing.md", "readme.rs compares it with the English guide"),
+    ("doc/zh/migrate.md", "readme.rs compares it with the English guide"),
     ("doc/zh/orders.md", "readme.rs compares it with the English guide"),
     ("doc/zh/prices.md", "readme.rs compares it with the English guide"),
 ];
