@@ -188,7 +188,8 @@ impl Client {
 
     /// Lets tasks run again after a restore or recovery with `--hold-firing`.
     pub fn resume_firing(&self) -> Request<FiringResumed> {
-        (self.request(Method::POST, "/v1/cluster/resume-firing")).repeat(Repeat::Always)
+        self.request(Method::POST, "/v1/cluster/resume-firing")
+            .repeat(Repeat::Always)
     }
 
     /// Checks that the replicas of each Raft group are intact and equal. While the response has `pending` groups, poll

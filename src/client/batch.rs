@@ -24,37 +24,54 @@ pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
     concurrency: usize,
     start: impl Fn(T) -> F,
 ) -> Vec<bool> {
-    let named = timeout_header.and_then(|seconds| Duration::try_from_secs_f64(seconds.parse().ok()?).ok());
-    let limit = named.unwrap_or(TIMEOUT_MAX).min(TIMEOUT_MAX);
-    #[expect(clippy::disallowed_methods, reason = "a receiver has only the real clock")]
-    let (arrived, now) = (Instant::now(), Instant::now);
-    let (mut done, mut slowest) = (vec![false; runs.len()], Duration::ZERO);
-    let (mut waiting, mut running) = (runs.into_iter().enumerate(), FuturesUnordered::new());
+    let request_timeout = timeout_header.and_then(parse_seconds);
+    let limit = request_timeout.unwrap_or(TIMEOUT_MAX).min(TIMEOUT_MAX);
+    let arrived_at = now();
+
+    let mut successes = vec![false; runs.len()];
+    let mut waiting = runs.into_iter().enumerate();
+    let mut running = FuturesUnordered::new();
+    let mut slowest = Duration::ZERO;
+
     loop {
-        let began = now();
-        let elapsed = began - arrived;
+        let started_at = now();
+        let elapsed = started_at - arrived_at;
+
+        // Expect the next run to take as long as the slowest one so far.
+        let would_finish_in_time = elapsed + slowest < limit.mul_f64(WORK_SHARE);
         if running.len() < concurrency
-            && elapsed + slowest < limit.mul_f64(WORK_SHARE)
+            && would_finish_in_time
             && let Some((index, run)) = waiting.next()
         {
-            running.push(start(run).map(move |status| (index, began, status)));
+            running.push(start(run).map(move |status| (index, started_at, status)));
             continue;
         }
+
         // Enforce the deadline only inside a Tokio runtime: Tokio's timer needs one, and the application may use
         // another executor.
-        let ended = if named.is_some() && Handle::try_current().is_ok() {
-            timeout(limit.mul_f64(RESPONSE_SHARE).saturating_sub(elapsed), running.next())
-                .await
-                .unwrap_or_default()
+        let finished = if request_timeout.is_some() && Handle::try_current().is_ok() {
+            let time_left = limit.mul_f64(RESPONSE_SHARE).saturating_sub(elapsed);
+            timeout(time_left, running.next()).await.unwrap_or_default()
         } else {
             running.next().await
         };
-        let Some((index, began, status)) = ended else {
-            return done;
+
+        let Some((index, started_at, status)) = finished else {
+            return successes;
         };
-        done[index] = status == StatusCode::OK;
-        slowest = slowest.max(now() - began);
+        successes[index] = status == StatusCode::OK;
+        slowest = slowest.max(now() - started_at);
     }
+}
+
+fn parse_seconds(text: &str) -> Option<Duration> {
+    let seconds = text.parse().ok()?;
+    Duration::try_from_secs_f64(seconds).ok()
+}
+
+#[expect(clippy::disallowed_methods, reason = "a receiver has only the real clock")]
+fn now() -> Instant {
+    Instant::now()
 }
 
 #[cfg(test)]

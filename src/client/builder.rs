@@ -1,11 +1,11 @@
 //! The settings of a client.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use http::Uri;
+use http::{HeaderValue, Uri};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
@@ -16,6 +16,7 @@ use crate::error::{BoxError, Error, Result};
 use crate::sender::{KeyGenerator, RESPONSE_BYTES_MAX, Sender, header_value, random};
 use crate::transport::{Http, Transport};
 use xcron_types::id::Namespace;
+use xcron_types::text_file;
 
 /// Configures a [`Client`]. Only an endpoint is required.
 #[must_use]
@@ -165,18 +166,17 @@ impl Builder {
             let message = format!("{url} is not the URL of a node's API, such as http://127.0.0.1:8000");
             return Err(Error::Invalid(message));
         }
-        let bearer = (self.token.as_ref()).map(|token| header_value("the token", &format!("Bearer {token}")));
-        let mut authorization = bearer.transpose().map_err(Error::Invalid)?;
-        if let Some(value) = &mut authorization {
-            value.set_sensitive(true);
-        }
+
+        let authorization = self.token.as_deref().map(bearer_header).transpose()?;
         let transport = if let Some(transport) = self.transport {
             transport
         } else {
-            let tls = self.tls.clone().map_or_else(|| self.default_tls(), Ok);
-            let http = tls.and_then(|tls| Ok(Http::new(tls, self.timeout / 2)?));
-            Arc::new(http.map_err(|error| Error::Invalid(format!("cannot set up TLS: {error}")))?)
+            let http = self
+                .http_transport()
+                .map_err(|error| Error::Invalid(format!("cannot set up TLS: {error}")))?;
+            Arc::new(http)
         };
+
         let sender = Sender {
             transport,
             endpoints: self.endpoints,
@@ -190,29 +190,54 @@ impl Builder {
         Ok(Client::from_sender(sender, self.namespace))
     }
 
+    fn http_transport(&self) -> Result<Http, BoxError> {
+        let tls = match &self.tls {
+            Some(tls) => tls.clone(),
+            None => self.default_tls()?,
+        };
+        let connect_timeout = self.timeout / 2;
+        Ok(Http::new(tls, connect_timeout)?)
+    }
+
     fn default_tls(&self) -> Result<ClientConfig, BoxError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
+
         // If no endpoint uses HTTPS, do not load the system's certificates, so that plain HTTP works on a machine that
         // has none.
         if !self.endpoints.iter().any(|url| url.starts_with("https://")) {
             let config = config.with_root_certificates(RootCertStore::empty());
             return Ok(config.with_no_client_auth());
         }
-        let mut roots = Vec::new();
-        if let Some(path) = &self.ca_file {
-            let pem = xcron_types::text_file::bytes_at(path).map_err(|error| format!("{}: {error}", path.display()))?;
-            let found: Result<_, _> =
-                CertificateDer::pem_slice_iter(&xcron_types::text_file::as_text_if_possible(pem)).collect();
-            roots = found.map_err(|error| format!("{}: {error}", path.display()))?;
-            if roots.is_empty() {
-                return Err(format!("{} contains no PEM certificate", path.display()).into());
-            }
-        }
+
+        let roots = match &self.ca_file {
+            Some(path) => read_certificates(path)?,
+            None => Vec::new(),
+        };
         let verifier = Arc::new(Verifier::new_with_extra_roots(roots, provider)?);
         let config = config.dangerous().with_custom_certificate_verifier(verifier);
         Ok(config.with_no_client_auth())
     }
+}
+
+fn bearer_header(token: &str) -> Result<HeaderValue> {
+    let mut value = header_value("the token", &format!("Bearer {token}")).map_err(Error::Invalid)?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, BoxError> {
+    let name = path.display();
+    let bytes = text_file::bytes_at(path).map_err(|error| format!("{name}: {error}"))?;
+    let pem = text_file::as_text_if_possible(bytes);
+
+    let certificates = CertificateDer::pem_slice_iter(&pem)
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| format!("{name}: {error}"))?;
+    if certificates.is_empty() {
+        return Err(format!("{name} contains no PEM certificate").into());
+    }
+    Ok(certificates)
 }
 
 /// Normalises a node's URL: adds `http://` if there is no scheme, and removes trailing slashes.

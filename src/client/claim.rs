@@ -26,11 +26,12 @@ use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportReques
 use xcron_types::limits::JOB_MESSAGE_BYTES_MAX;
 use xcron_types::webhook::TEST_ID_PREFIX;
 
-/// The shortest and longest interval between heartbeats.
+const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(300);
+/// The longest interval between heartbeats.
 ///
 /// Heartbeats are sent even if the task does not require them: their responses carry cancellations, and xcron treats a
 /// cancelled job as stopped after 30 seconds without a heartbeat.
-const HEARTBEAT_INTERVAL: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(10));
+const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time for which a report is retried, so that even a job with a short timeout survives a leader election.
 const REPEAT_FOR_MIN: Duration = Duration::from_mins(1);
@@ -139,18 +140,21 @@ impl Reporter {
         if id.starts_with(TEST_ID_PREFIX) {
             return Ok(None);
         }
+
         let running = locked(&self.executions).get(id).and_then(Weak::upgrade);
         if let Some(execution) = running {
-            return self.claim_again(job, &execution).await.map(|()| None);
+            self.claim_again(job, &execution).await?;
+            return Ok(None);
         }
+
+        // The first heartbeat is the claim. Subscribe before it, so that `close` waits for this job.
         let mut phase = self.phase.subscribe();
         let execution = Arc::new(Execution::new(job));
         let ClaimResponse { cancel, fence, .. } = self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
         if cancel {
             return Ok(None);
         }
-        locked(&self.executions).retain(|_, known| known.strong_count() > 0);
-        locked(&self.executions).insert(id.to_owned(), Arc::downgrade(&execution));
+        self.register(id, &execution);
 
         let (cancelled, is_cancelled) = watch::channel(false);
         let log = Arc::new(Mutex::new(JobLog::default()));
@@ -161,6 +165,7 @@ impl Reporter {
             run_id: id.to_owned(),
             log: log.clone(),
         });
+
         let shut_down = async {
             drop(phase.wait_for(|phase| *phase >= Shutdown::Cancelling).await);
             cancelled.send_replace(true);
@@ -173,6 +178,7 @@ impl Reporter {
             never = self.send_heartbeats(job, &execution, &cancelled) => match never {},
             never = Box::pin(self.send_log(&execution, &log)) => match never {},
         };
+
         let was_cancelled = finished.is_none();
         let reason = if self.is_closing() {
             "the receiver shut down while the job was running"
@@ -181,13 +187,24 @@ impl Reporter {
         };
         let mut report = execution.report(finished.unwrap_or_else(|| failure(reason)));
         report.output = report.output.map(|ending| locked(&log).followed_by(&ending));
-        report.in_doubt = is_abandoned.then_some(true);
+        if is_abandoned {
+            report.in_doubt = Some(true);
+        }
+
+        // Keep the result, so that a repeated callback can send it to its own report URL.
         *locked(&execution.result) = Some(report.clone());
         let delivered = self.deliver(job, &execution.path(), &report).await;
         if was_cancelled {
             return Ok(None);
         }
         delivered.map(|ClaimResponse { cancel, late, .. }| Some(ReportResponse { cancel, late }))
+    }
+
+    /// Remembers a running job for repeated callbacks, and forgets the jobs that have ended.
+    fn register(&self, id: &str, execution: &Arc<Execution>) {
+        let mut executions = locked(&self.executions);
+        executions.retain(|_, known| known.strong_count() > 0);
+        executions.insert(id.to_owned(), Arc::downgrade(execution));
     }
 
     /// Handles a repeated callback for a running job: switches the execution to the callback's new report URL, and
@@ -197,6 +214,7 @@ impl Reporter {
         // The callback's signature does not cover the URL, so switch only after a node has accepted a report there.
         self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
         locked(&execution.path).clone_from(&job.report_path);
+
         let result = locked(&execution.result).clone();
         if let Some(report) = result {
             self.deliver(job, &job.report_path, &report).await?;
@@ -210,18 +228,29 @@ impl Reporter {
         execution: &Execution,
         cancelled: &watch::Sender<bool>,
     ) -> std::convert::Infallible {
-        let (shortest, longest) = HEARTBEAT_INTERVAL;
-        let interval = (job.heartbeat).map_or(longest, |most| (most / 3).clamp(shortest, longest));
-        let mut pause = sleep(interval);
+        // Send three heartbeats within the task's limit, so that a lost one does not fail the run.
+        let interval = match job.heartbeat {
+            Some(limit) => (limit / 3).clamp(HEARTBEAT_INTERVAL_MIN, HEARTBEAT_INTERVAL_MAX),
+            None => HEARTBEAT_INTERVAL_MAX,
+        };
+        sleep(interval).await;
+
         loop {
-            pause.await;
-            let (usual, short) = (sleep(interval), sleep(interval.min(REPEAT_INTERVAL)));
+            // Start both timers before the request, so that a slow response does not stretch the interval.
+            let next_heartbeat = sleep(interval);
+            let next_retry = sleep(interval.min(REPEAT_INTERVAL));
+
             let path = execution.path();
-            let result = self.send_claimed(&path, &execution.heartbeat()).await;
-            pause = if result.is_ok() { usual } else { short };
-            if result.is_ok_and(|response| response.cancel) && path == execution.path() {
+            let Ok(response) = self.send_claimed(&path, &execution.heartbeat()).await else {
+                next_retry.await;
+                continue;
+            };
+
+            // A cancellation is out of date if a repeated callback has brought another report URL meanwhile.
+            if response.cancel && path == execution.path() {
                 cancelled.send_replace(true);
             }
+            next_heartbeat.await;
         }
     }
 
@@ -264,6 +293,7 @@ async fn until_cancelled<E: Display>(
             Err(_) => failure("the handler panicked"),
         }),
     }
+
     drop(timeout(STOPPING_MAX, cancelled.closed()).await);
     None
 }

@@ -77,12 +77,14 @@ pub(crate) fn segment(name: &str) -> String {
         // Escape the dots twice, so that the name reaches the node, which rejects it.
         return "%252E".repeat(name.len());
     }
-    name.bytes().fold(String::new(), |mut escaped, byte| {
+
+    let mut escaped = String::new();
+    for byte in name.bytes() {
         if byte.is_ascii_alphanumeric() || b"._:-".contains(&byte) {
             escaped.push(char::from(byte));
         } else {
             let _ = write!(escaped, "%{byte:02X}");
         }
-        escaped
-    })
+    }
+    escaped
 }

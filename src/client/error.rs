@@ -106,9 +106,12 @@ fn message(body: &[u8]) -> Option<String> {
 }
 
 fn describe(url: &str, status: StatusCode, body: &[u8]) -> String {
-    if let Some(message) = message(body).filter(|_| !status.is_success()) {
+    if let Some(message) = message(body)
+        && !status.is_success()
+    {
         return escaped(&message).into_owned();
     }
+
     let text = String::from_utf8_lossy(body);
     let line = text.trim().lines().next().unwrap_or_default();
     let excerpt: String = line.chars().take(EXCERPT_CHARS_MAX).collect();

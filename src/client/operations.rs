@@ -109,7 +109,9 @@ impl Client {
 
     /// Explains in sentences when a task runs, or what happened to one of its runs.
     pub fn explain_task(&self, id: &str, query: &ExplainQuery) -> Request<Explanation> {
-        (self.task(Method::GET, id, "/explain").query(query)).repeat(Repeat::Always)
+        self.task(Method::GET, id, "/explain")
+            .query(query)
+            .repeat(Repeat::Always)
     }
 
     /// Lists the past runs of a task, with their attempts.

@@ -54,13 +54,16 @@ impl OutputSender {
         let request = reporter.client(origin).send_job_output(token, &update);
         let status = match timeout(ROUND, request).await {
             Ok(Ok(receipt)) => {
-                self.kept = receipt.kept.then_some(update);
+                if receipt.kept {
+                    self.kept = Some(update);
+                }
                 return;
             }
             Ok(Err(error)) => error.status(),
             Err(_) => None,
         };
 
+        // The update has failed, so the next one goes to another node.
         self.origin = Some(origin + 1);
         if status.is_some_and(|status| status.is_client_error()) {
             sleep(REFUSED_PAUSE).await;

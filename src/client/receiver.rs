@@ -60,21 +60,30 @@ pub struct Receiver {
 
 #[derive(Debug, Default)]
 struct Memory {
-    /// The state of each run, by id: `Some(true)` means done, and `Some(false)` in progress. `None` means that the run
-    /// is new or has failed, so a callback for it may be handled.
-    runs: Recent<Option<bool>>,
-    generations: Recent<u64>,
+    /// The state of each run, by id.
+    runs: BoundedMap<RunState>,
+    /// The highest generation seen for each task.
+    generations: BoundedMap<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum RunState {
+    /// The run is new or has failed, so a callback for it may be handled.
+    #[default]
+    Open,
+    InProgress,
+    Done,
 }
 
 /// A map that evicts its oldest entries beyond [`REMEMBERED_MAX`].
 #[derive(Debug, Default)]
-struct Recent<T> {
+struct BoundedMap<T> {
     values: HashMap<String, T>,
     order: VecDeque<String>,
 }
 
-impl<T: Default> Recent<T> {
-    fn of(&mut self, key: &str) -> &mut T {
+impl<T: Default> BoundedMap<T> {
+    fn entry(&mut self, key: &str) -> &mut T {
         if !self.values.contains_key(key) {
             self.order.push_back(key.to_owned());
             for oldest in self.order.drain(..self.order.len().saturating_sub(REMEMBERED_MAX)) {
@@ -95,7 +104,8 @@ struct Reservation<'r> {
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        *locked(&self.receiver.memory).runs.of(&self.id) = self.is_done.then_some(true);
+        let state = if self.is_done { RunState::Done } else { RunState::Open };
+        *locked(&self.receiver.memory).runs.entry(&self.id) = state;
     }
 }
 
@@ -154,28 +164,32 @@ impl Receiver {
             Ok(runs) => runs,
             Err((status, text)) => return response(status, &text),
         };
+
         let namespace = header(headers, webhook::NAMESPACE).unwrap_or_default();
         let start = move |run: ReceivedRun| {
-            let reserved = match run.is_test() {
-                true if self.takes_test_calls => Ok(None),
-                true => Err(StatusCode::OK),
-                false => self.reserve(namespace, &run).map(Some),
-            };
-            finish(reserved.map(|reservation| (reservation, handle(run))))
+            let started = self.admit(namespace, &run).map(|reservation| StartedRun {
+                reservation,
+                work: handle(run),
+            });
+            finish(started)
         };
+
         if !headers.contains_key(webhook::BATCH)
             && let Some(run) = runs.pop()
         {
             let handling = start(run);
             return response(handling.await, "");
         }
+
         let ids: Vec<_> = runs.iter().map(|run| run.id.clone()).collect();
-        let done = batch::run(runs, header(headers, webhook::TIMEOUT), self.batch_concurrency, start).await;
-        let failed: Vec<_> = ids
-            .iter()
-            .zip(done)
-            .filter_map(|(id, is_done)| (!is_done).then_some(id))
-            .collect();
+        let successes = batch::run(runs, header(headers, webhook::TIMEOUT), self.batch_concurrency, start).await;
+
+        let mut failed = Vec::new();
+        for (id, has_succeeded) in ids.iter().zip(successes) {
+            if !has_succeeded {
+                failed.push(id);
+            }
+        }
         response(StatusCode::OK, &serde_json::json!({ "failed": failed }).to_string())
     }
 
@@ -195,13 +209,18 @@ impl Receiver {
         E: Display + Send + 'static,
         F: Future<Output = Result<String, E>> + Send + 'static,
     {
-        let runs = self.verified_runs(headers, body, now).map(<[_; 1]>::try_from);
-        let (run, job) = match (runs, JobHeaders::parse(headers)) {
-            (Ok(Ok([run])), Ok(job)) => (run, job),
-            (Err((status, text)), _) => return response(status, &text),
-            (_, Err(error)) => return response(StatusCode::BAD_REQUEST, &error.to_string()),
-            (Ok(Err(_)), _) => return response(StatusCode::BAD_REQUEST, "a long job cannot be a batch"),
+        let runs = match self.verified_runs(headers, body, now) {
+            Ok(runs) => runs,
+            Err((status, text)) => return response(status, &text),
         };
+        let job = match JobHeaders::parse(headers) {
+            Ok(job) => job,
+            Err(error) => return response(StatusCode::BAD_REQUEST, &error.to_string()),
+        };
+        let Ok([run]) = <[ReceivedRun; 1]>::try_from(runs) else {
+            return response(StatusCode::BAD_REQUEST, "a long job cannot be a batch");
+        };
+
         if run.is_test() {
             let claim = Claim::of_test_call(run.id.clone());
             let is_done = !self.takes_test_calls || handle(run, claim).await.is_ok();
@@ -210,18 +229,23 @@ impl Receiver {
         if reporter.is_closing() {
             return response(StatusCode::SERVICE_UNAVAILABLE, "the receiver is closing");
         }
-        let (reporter, (won, has_won)) = (reporter.clone(), oneshot::channel());
+
+        let reporter = reporter.clone();
+        let (claim_won, on_claim_won) = oneshot::channel();
         let period = header(headers, webhook::PERIOD).map(str::to_owned);
         let start = move |mut claim: Claim| {
             claim.period = period;
-            let _ = won.send(());
+            let _ = claim_won.send(());
             handle(run, claim)
         };
         let execution = tokio::spawn(async move { reporter.run_claimed(&job, start).await });
-        let is_decided = async { has_won.await.is_ok() || matches!(execution.await, Ok(Ok(_))) };
+
+        // If the claim loses, `start` is dropped without being called, and the execution ends without an error.
+        let is_decided = async { on_claim_won.await.is_ok() || matches!(execution.await, Ok(Ok(_))) };
         if timeout(CLAIM_WAIT, is_decided).await == Ok(true) {
             return response(StatusCode::ACCEPTED, "");
         }
+
         // No node has said yet whether this receiver may run the job. The claim is retried in the background, because
         // it may have been granted already. If it was not, this 503 lets xcron try another receiver.
         response(
@@ -236,19 +260,39 @@ impl Receiver {
         body: Bytes,
         now: SystemTime,
     ) -> Result<Vec<ReceivedRun>, (StatusCode, String)> {
-        let is_signed = |secrets: &Vec<_>| {
-            secrets
+        if let Some(secrets) = &self.secrets {
+            let is_signed = secrets
                 .iter()
-                .any(|secret| verify_callback(secret, headers, &body, now).is_ok())
-        };
-        if !self.secrets.as_ref().is_none_or(is_signed) {
-            return Err((
-                StatusCode::UNAUTHORIZED,
-                "the signature is missing, wrong or too old".to_owned(),
-            ));
+                .any(|secret| verify_callback(secret, headers, &body, now).is_ok());
+            if !is_signed {
+                let reason = "the signature is missing, wrong or too old";
+                return Err((StatusCode::UNAUTHORIZED, reason.to_owned()));
+            }
         }
-        is_test_call(headers).map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
-        runs(headers, body).ok_or_else(|| (StatusCode::BAD_REQUEST, "this is not a callback of xcron".to_owned()))
+
+        // Refuse a request whose unsigned test header contradicts its signed id.
+        if let Err(error) = is_test_call(headers) {
+            return Err((StatusCode::BAD_REQUEST, error.to_string()));
+        }
+
+        let runs = if headers.contains_key(webhook::BATCH) {
+            parse_batch(&body)
+        } else {
+            parse_run(headers, body).map(|run| vec![run])
+        };
+        runs.ok_or_else(|| (StatusCode::BAD_REQUEST, "this is not a callback of xcron".to_owned()))
+    }
+
+    /// Decides whether the handler gets the run. If not, fails with the status to respond. Test calls are not reserved.
+    fn admit(&self, namespace: &str, run: &ReceivedRun) -> Result<Option<Reservation<'_>>, StatusCode> {
+        if !run.is_test() {
+            return self.reserve(namespace, run).map(Some);
+        }
+        if self.takes_test_calls {
+            Ok(None)
+        } else {
+            Err(StatusCode::OK)
+        }
     }
 
     /// Marks the run as in progress, or fails with the status to respond: 200 if the run is done, and 409 if it is in
@@ -256,17 +300,23 @@ impl Receiver {
     fn reserve(&self, namespace: &str, run: &ReceivedRun) -> Result<Reservation<'_>, StatusCode> {
         let mut memory = locked(&self.memory);
         let memory = &mut *memory;
-        let state = memory.runs.of(&run.id);
+        let state = memory.runs.entry(&run.id);
+
         // Reject duplicates before recording the run's generation (its fencing token). That header is not signed, so a
         // replayed request could otherwise raise it.
-        if let Some(is_done) = *state {
-            return Err(if is_done { StatusCode::OK } else { StatusCode::CONFLICT });
+        match *state {
+            RunState::Open => {}
+            RunState::InProgress => return Err(StatusCode::CONFLICT),
+            RunState::Done => return Err(StatusCode::OK),
         }
-        let highest = memory.generations.of(&format!("{namespace}/{}", run.task));
+
+        let highest = memory.generations.entry(&format!("{namespace}/{}", run.task));
         if run.generation < *highest {
             return Err(StatusCode::CONFLICT);
         }
-        (*highest, *state) = (run.generation, Some(false));
+
+        *highest = run.generation;
+        *state = RunState::InProgress;
         Ok(Reservation {
             receiver: self,
             id: run.id.clone(),
@@ -275,13 +325,22 @@ impl Receiver {
     }
 }
 
-async fn finish<E>(
-    started: Result<(Option<Reservation<'_>>, impl Future<Output = Result<(), E>>), StatusCode>,
-) -> StatusCode {
-    let (reservation, work) = match started {
+/// A run whose handler has been called, and has returned the future `work`.
+struct StartedRun<'r, F> {
+    reservation: Option<Reservation<'r>>,
+    work: F,
+}
+
+/// Awaits the handler of a run, if it was started, and returns the run's status.
+async fn finish<E, F>(started: Result<StartedRun<'_, F>, StatusCode>) -> StatusCode
+where
+    F: Future<Output = Result<(), E>>,
+{
+    let StartedRun { reservation, work } = match started {
         Ok(started) => started,
         Err(status) => return status,
     };
+
     // Catch panics, so that the results of the batch's other runs are still reported.
     let is_done = matches!(AssertUnwindSafe(work).catch_unwind().await, Ok(Ok(())));
     if let Some(mut reservation) = reservation {
@@ -294,37 +353,26 @@ fn header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
 }
 
-fn runs(headers: &HeaderMap, body: Bytes) -> Option<Vec<ReceivedRun>> {
-    if headers.contains_key(webhook::BATCH) {
-        let run = |BatchedRun {
-                       id,
-                       task,
-                       due,
-                       generation,
-                       body,
-                       ..
-                   }| ReceivedRun {
-            id,
-            task,
-            due,
-            generation,
-            body: body.as_str().to_owned().into(),
-        };
-        return Some(
-            serde_json::from_slice::<Vec<BatchedRun>>(&body)
-                .ok()?
-                .into_iter()
-                .map(run)
-                .collect(),
-        );
-    }
-    Some(vec![ReceivedRun {
+fn parse_batch(body: &[u8]) -> Option<Vec<ReceivedRun>> {
+    let batch: Vec<BatchedRun> = serde_json::from_slice(body).ok()?;
+    let runs = batch.into_iter().map(|run| ReceivedRun {
+        id: run.id,
+        task: run.task,
+        due: run.due,
+        generation: run.generation,
+        body: run.body.as_str().to_owned().into(),
+    });
+    Some(runs.collect())
+}
+
+fn parse_run(headers: &HeaderMap, body: Bytes) -> Option<ReceivedRun> {
+    Some(ReceivedRun {
         id: header(headers, webhook::ID)?.to_owned(),
         task: header(headers, webhook::TASK_ID)?.to_owned(),
         due: header(headers, webhook::DUE)?.parse().ok()?,
         generation: header(headers, webhook::GENERATION)?.parse().ok()?,
         body,
-    }])
+    })
 }
 
 fn status_of(is_done: bool) -> StatusCode {

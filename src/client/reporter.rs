@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::sender::random;
 use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
 use xcron_types::limits::{REPORT_ORIGINS_MAX, URL_BYTES_MAX};
-use xcron_types::problem::{Code, Retry};
+use xcron_types::problem::{Code, Problem, Retry};
 use xcron_types::webhook;
 
 /// Timeout of a report to one node. Kept short, to leave time for trying another node.
@@ -40,32 +40,31 @@ impl JobHeaders {
     /// another run.
     pub fn parse(headers: &HeaderMap) -> Result<Self> {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
-        let url = header(webhook::REPORT_URL).ok_or_else(|| {
-            let name = webhook::REPORT_URL;
-            Error::Invalid(format!(
-                "the header {name} is missing: set `callback.completion` in the task"
-            ))
-        })?;
-        let foreign = || Error::Invalid(format!("{} is not a report URL of this run", webhook::REPORT_URL));
-        let (origin, report) = url.split_once(REPORTS_PATH).ok_or_else(foreign)?;
-        let (id, signed) = report.split_once('.').ok_or_else(foreign)?;
-        // Restrict the characters, so that a forged URL cannot send reports to another API route.
-        let is_plain = |text: &str| (text.bytes()).all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-        if header(webhook::ID) != Some(id) || !is_plain(id) || !is_plain(signed) || url.len() > URL_BYTES_MAX {
-            return Err(foreign());
+
+        let Some(url) = header(webhook::REPORT_URL) else {
+            return Err(Error::Invalid(format!(
+                "the header {} is missing: set `callback.completion` in the task",
+                webhook::REPORT_URL
+            )));
+        };
+        let Some((origin, token)) = split_report_url(url, header(webhook::ID)) else {
+            let reason = format!("{} is not a report URL of this run", webhook::REPORT_URL);
+            return Err(Error::Invalid(reason));
+        };
+
+        let mut origins = vec![origin.to_owned()];
+        let other_origins = header(webhook::REPORT_ORIGINS).unwrap_or_default();
+        for other in other_origins.split(',').map(str::trim) {
+            if origins.len() < REPORT_ORIGINS_MAX && other != origin && other.parse::<Uri>().is_ok() {
+                origins.push(other.to_owned());
+            }
         }
-        let listed = header(webhook::REPORT_ORIGINS)
-            .unwrap_or_default()
-            .split(',')
-            .map(str::trim);
-        let others = listed.filter(|other| *other != origin && other.parse::<Uri>().is_ok());
-        let origins = std::iter::once(origin).chain(others).take(REPORT_ORIGINS_MAX);
-        let seconds = |name| Some(Duration::from_secs(header(name)?.parse::<u32>().ok()?.into()));
+
         Ok(Self {
-            report_path: format!("{REPORTS_PATH}{report}"),
-            origins: origins.map(str::to_owned).collect(),
-            timeout: seconds(webhook::JOB_TIMEOUT),
-            heartbeat: seconds(webhook::JOB_HEARTBEAT),
+            report_path: format!("{REPORTS_PATH}{token}"),
+            origins,
+            timeout: header(webhook::JOB_TIMEOUT).and_then(parse_seconds),
+            heartbeat: header(webhook::JOB_HEARTBEAT).and_then(parse_seconds),
         })
     }
 }
@@ -135,21 +134,18 @@ impl Reporter {
     /// Like [`Self::new`], but takes the timeout, TLS settings and transport from `settings`, which must have no
     /// endpoint.
     pub fn with_settings(settings: &Builder, origins: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
-        let client = |origin: &str| {
-            settings
-                .clone()
-                .endpoint(origin)
-                .retries(0)
-                .no_idempotency_keys()
-                .build()
-        };
-        let clients = origins.into_iter().map(|origin| client(origin.as_ref()));
-        let clients = clients.collect::<Result<Arc<[Client]>>>()?;
+        let mut clients = Vec::new();
+        for origin in origins {
+            // The clients do not retry, because the reporter moves on to the next origin instead.
+            let builder = settings.clone().endpoint(origin.as_ref());
+            clients.push(builder.retries(0).no_idempotency_keys().build()?);
+        }
         if clients.is_empty() {
             return Err(Error::Invalid("a reporter needs at least one origin".to_owned()));
         }
+
         Ok(Self {
-            clients,
+            clients: clients.into(),
             current: Arc::default(),
             executions: Arc::default(),
             phase: watch::Sender::new(Shutdown::NotBegun),
@@ -173,18 +169,22 @@ impl Reporter {
     /// Like [`Self::send`], for a report with `claimant` and `in_doubt`. If a node does not support these fields yet,
     /// the report is resent without them.
     pub async fn send_claimed(&self, report_path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
-        let (first, count) = (self.current.load(Ordering::Relaxed), self.clients.len());
+        let first = self.current_origin();
         let mut failure = None;
-        for index in (first..first + count).map(|index| index % count) {
+
+        for offset in 0..self.clients.len() {
+            let index = (first + offset) % self.clients.len();
             match post(&self.clients[index], report_path, report).await {
                 Ok(response) => {
                     self.current.store(index, Ordering::Relaxed);
                     return Ok(response);
                 }
+                // Keep a temporary error in preference to a permanent one, so that the caller retries.
                 Err(error) if failure.as_ref().is_none_or(Self::is_permanent) => failure = Some(error),
                 Err(_) => {}
             }
         }
+
         Err(failure.expect("there is an origin"))
     }
 
@@ -203,18 +203,44 @@ impl Reporter {
     }
 }
 
+/// Splits a report URL into its origin and its token. Returns `None` unless the token is that of the run `run_id`.
+fn split_report_url<'u>(url: &'u str, run_id: Option<&str>) -> Option<(&'u str, &'u str)> {
+    let (origin, token) = url.split_once(REPORTS_PATH)?;
+    let (id, _) = token.split_once('.')?;
+
+    // Restrict the characters, so that a forged URL cannot send reports to another API route.
+    let is_plain = token
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if run_id != Some(id) || !is_plain || url.len() > URL_BYTES_MAX {
+        return None;
+    }
+    Some((origin, token))
+}
+
+fn parse_seconds(text: &str) -> Option<Duration> {
+    let seconds: u32 = text.parse().ok()?;
+    Some(Duration::from_secs(seconds.into()))
+}
+
 async fn post(client: &Client, path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
     // Mark the request as a read, so that a failure returns the actual error instead of `Error::Unknown`.
     let request = |report: &ClaimedReport| client.request(Method::POST, path).read_only().body(report);
-    let names_new_field = |detail: &str| detail.contains("claimant") || detail.contains("in_doubt");
+
     match request(report).await {
-        Err(Error::Rejected { problem, .. }) if problem.code == Code::Malformed && names_new_field(&problem.detail) => {
-            let mut plain = report.clone();
-            (plain.claimant, plain.in_doubt) = (None, None);
-            request(&plain).await
+        Err(Error::Rejected { problem, .. }) if is_from_release_without_claims(&problem) => {
+            let mut unclaimed = report.clone();
+            unclaimed.claimant = None;
+            unclaimed.in_doubt = None;
+            request(&unclaimed).await
         }
         result => result,
     }
+}
+
+/// Whether an older node has refused the fields of a claim. Such a node names the unknown field only in its text.
+fn is_from_release_without_claims(problem: &Problem) -> bool {
+    problem.code == Code::Malformed && (problem.detail.contains("claimant") || problem.detail.contains("in_doubt"))
 }
 
 /// Locks the mutex, ignoring poisoning. That is safe because no lock is held while a handler runs, so a handler's panic

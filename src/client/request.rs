@@ -56,8 +56,10 @@ pub struct JsonLines(pub Bytes);
 
 impl<T> Clone for Request<T> {
     fn clone(&self) -> Self {
-        let (draft, decode) = (self.draft.clone(), self.decode);
-        Self { draft, decode }
+        Self {
+            draft: self.draft.clone(),
+            decode: self.decode,
+        }
     }
 }
 
@@ -73,14 +75,21 @@ impl<T: DeserializeOwned> Request<T> {
             is_read,
             is_node_local: false,
         };
+
         // Reject empty segments: with an empty id, the path would select another operation.
         let route = path.split('?').next().unwrap_or_default();
-        let has_gap = !route.starts_with('/') || route.ends_with('/') || route.contains("//");
+        let has_empty_segment = !route.starts_with('/') || route.ends_with('/') || route.contains("//");
+        let invalid = if has_empty_segment {
+            Some(format!("invalid path {path:?}: an id or name must not be empty"))
+        } else {
+            None
+        };
+
         let draft = Draft {
             sender,
             message,
             namespace: None,
-            invalid: has_gap.then(|| format!("invalid path {path:?}: an id or name must not be empty")),
+            invalid,
         };
         let decode = |body: &Bytes| serde_json::from_slice(body);
         Self { draft, decode }
@@ -178,18 +187,22 @@ impl<T> Request<T> {
         let Self { draft, decode } = self;
         let (url, response) = draft.sender.fetch(draft.message()?).await?;
         let (head, body) = response.into_parts();
+
         let value = decode(&body).map_err(|error| Error::UnexpectedResponse {
             url,
             status: head.status,
             body: body.clone(),
             source: Some(error),
         })?;
+
         let next = next_path(&head.headers).map(|path| {
             let mut draft = draft;
             // The link already contains every query parameter, including the namespace.
-            (draft.message.path, draft.namespace) = (path.to_owned(), None);
+            path.clone_into(&mut draft.message.path);
+            draft.namespace = None;
             Self { draft, decode }
         });
+
         Ok(Response {
             value,
             body,

@@ -17,8 +17,9 @@ use xcron_types::problem::{Certainty, Problem, Retry};
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Default size limit of a response: enough for the status of thousands of nodes and Raft groups.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 128 << 20;
-/// The initial and maximum delay between retries. The delay doubles each time; a leader election takes about a second.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
+/// The first delay between retries. The delay doubles each time; a leader election takes about a second.
+const BACKOFF_INITIAL: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// The longest `Retry-After` that the client waits for. With a longer one, the error is returned to the caller.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 
@@ -98,80 +99,108 @@ impl Sender {
         self.send(message, |_, body| std::future::ready(Ok(body))).await
     }
 
+    /// Sends `message` with failover and retries. `read` consumes the body of a successful response.
     async fn send<B, F>(&self, mut message: Message, read: impl Fn(String, Body) -> F) -> Result<Success<B>>
     where
         F: Future<Output = Result<B>>,
     {
-        let key = self.add_key(&mut message)?;
-        let may_repeat = message.repeat == Repeat::Always || (message.repeat == Repeat::WithKey && key.is_some());
-        let mut index = self.current.load(Ordering::Relaxed);
-        let (mut untried, mut retries, mut is_unknown) = (self.endpoints.len() - 1, 0, false);
-        loop {
-            let url = format!("{}{}", self.endpoints[index], message.path);
+        let idempotency_key = self.add_key(&mut message)?;
+        let is_idempotent = match message.repeat {
+            Repeat::Always => true,
+            Repeat::WithKey => idempotency_key.is_some(),
+            Repeat::Never => false,
+        };
+
+        let mut endpoint = self.current.load(Ordering::Relaxed);
+        let mut untried_endpoints = self.endpoints.len() - 1;
+        let mut retries = 0;
+        let mut is_outcome_unknown = false;
+
+        let last_error = loop {
+            let url = format!("{}{}", self.endpoints[endpoint], message.path);
             let error = match self.attempt(&url, &message, &read).await {
                 Ok(response) => return Ok((url, response)),
                 Err(error) => error,
             };
+
             let failure = Failure::of(&error);
             // Once an attempt may have been applied, the outcome stays unknown, even if a later attempt is rejected.
-            is_unknown |= failure.may_be_applied && !message.is_read;
-            let moves_on = failure.is_node_fault && !message.is_node_local;
-            if moves_on {
-                let failed = index;
-                index = (failed + 1) % self.endpoints.len();
-                // Compare first, so that concurrent failures on one node advance the shared index only once.
-                let _ = (self.current).compare_exchange(failed, index, Ordering::Relaxed, Ordering::Relaxed);
+            is_outcome_unknown |= failure.may_be_applied && !message.is_read;
+
+            let fails_over = failure.is_node_fault && !message.is_node_local;
+            if fails_over {
+                endpoint = self.fail_over(endpoint);
             }
-            if failure.may_succeed_later && (may_repeat || !failure.may_be_applied) {
-                if moves_on && untried > 0 {
-                    untried -= 1;
-                    continue;
-                }
-                if let Some(pause) = self.pause(&error, retries) {
-                    retries += 1;
-                    tokio::time::sleep(pause).await;
-                    continue;
-                }
+
+            let is_safe_to_repeat = is_idempotent || !failure.may_be_applied;
+            if !failure.may_succeed_later || !is_safe_to_repeat {
+                break error;
             }
-            return Err(if is_unknown {
-                Error::Unknown {
-                    idempotency_key: key,
-                    source: Box::new(error),
-                }
-            } else {
-                error
+
+            // The first attempt at each endpoint needs no delay, and does not count as a retry.
+            if fails_over && untried_endpoints > 0 {
+                untried_endpoints -= 1;
+                continue;
+            }
+
+            let Some(delay) = self.retry_delay(&error, retries) else {
+                break error;
+            };
+            retries += 1;
+            tokio::time::sleep(delay).await;
+        };
+
+        if is_outcome_unknown {
+            return Err(Error::Unknown {
+                idempotency_key,
+                source: Box::new(last_error),
             });
         }
+        Err(last_error)
+    }
+
+    /// Makes the endpoint after `failed` the current one, and returns its index.
+    fn fail_over(&self, failed: usize) -> usize {
+        let next = (failed + 1) % self.endpoints.len();
+        // Compare first, so that concurrent failures on one node advance the shared index only once.
+        let _ = self
+            .current
+            .compare_exchange(failed, next, Ordering::Relaxed, Ordering::Relaxed);
+        next
     }
 
     /// Gives a write its idempotency key, unless it has one, and returns the key.
     fn add_key(&self, message: &mut Message) -> Result<Option<String>> {
         let needs_key = message.method != Method::GET && !message.headers.contains_key(IDEMPOTENCY_KEY);
-        if let Some(KeyGenerator(generate)) = self.keys.as_ref().filter(|_| needs_key) {
+        if needs_key && let Some(KeyGenerator(generate)) = &self.keys {
             let key = header_value("the idempotency key", &generate()).map_err(Error::Invalid)?;
             message.headers.insert(IDEMPOTENCY_KEY, key);
         }
+
         let key = message.headers.get(IDEMPOTENCY_KEY);
         Ok(key.map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()))
     }
 
     /// Returns the delay before the next retry. `None` means give up: no retries are left, or `Retry-After` is too
     /// long.
-    fn pause(&self, error: &Error, retries: u32) -> Option<Duration> {
+    fn retry_delay(&self, error: &Error, retries: u32) -> Option<Duration> {
         if retries >= self.retries {
             return None;
         }
+
         if let Error::Rejected {
             retry_after: Some(wait),
             ..
         } = error
         {
-            return Some(*wait).filter(|wait| *wait <= RETRY_AFTER_MAX);
+            return if *wait <= RETRY_AFTER_MAX { Some(*wait) } else { None };
         }
-        let longest = BACKOFF.0.saturating_mul(1 << retries.min(16)).min(BACKOFF.1);
+
+        let backoff = BACKOFF_INITIAL.saturating_mul(1 << retries.min(16)).min(BACKOFF_MAX);
         // Wait a random 50% to 100% of the delay, so that clients that failed together do not retry together.
         let [jitter] = random();
-        Some(longest / 2 + longest * u32::from(jitter) / 510)
+        let random_share = backoff * u32::from(jitter) / u32::from(u8::MAX);
+        Some(backoff / 2 + random_share / 2)
     }
 
     async fn attempt<B, F>(
@@ -183,27 +212,43 @@ impl Sender {
     where
         F: Future<Output = Result<B>>,
     {
+        let request = self.build_request(url, message)?;
+
+        let exchange = async {
+            let (head, body) = match self.transport.send(request).await {
+                Ok(response) => response.into_parts(),
+                Err(TransportError::NotSent(source)) => {
+                    let url = url.to_owned();
+                    return Err(Error::NotSent { url, source });
+                }
+                Err(TransportError::Interrupted(source)) => return Err(no_response(url, source)),
+            };
+
+            if !head.status.is_success() {
+                let body = self.collect(url, body).await?;
+                return Err(rejection(url, &head, body));
+            }
+
+            let body = read(url.to_owned(), body).await?;
+            Ok(http::Response::from_parts(head, body))
+        };
+
+        within(self.timeout, url, exchange).await?
+    }
+
+    fn build_request(&self, url: &str, message: &Message) -> Result<http::Request<Bytes>> {
+        let Ok(uri) = url.parse() else {
+            return Err(Error::Invalid(format!("{url:?} is not a valid URL")));
+        };
+
         let mut request = http::Request::new(message.body.clone());
         *request.method_mut() = message.method.clone();
-        *request.uri_mut() = (url.parse()).map_err(|_| Error::Invalid(format!("{url:?} is not a valid URL")))?;
+        *request.uri_mut() = uri;
         *request.headers_mut() = message.headers.clone();
-        let authorization = self.authorization.clone();
-        (request.headers_mut()).extend(authorization.map(|value| (AUTHORIZATION, value)));
-        let exchange = async {
-            let response = self.transport.send(request).await.map_err(|error| match error {
-                TransportError::NotSent(source) => Error::NotSent {
-                    url: url.to_owned(),
-                    source,
-                },
-                TransportError::Interrupted(source) => no_response(url, source),
-            })?;
-            let (head, body) = response.into_parts();
-            if head.status.is_success() {
-                return Ok(http::Response::from_parts(head, read(url.to_owned(), body).await?));
-            }
-            Err(rejection(url, &head, self.collect(url, body).await?))
-        };
-        within(self.timeout, url, exchange).await?
+        if let Some(authorization) = &self.authorization {
+            request.headers_mut().insert(AUTHORIZATION, authorization.clone());
+        }
+        Ok(request)
     }
 
     async fn collect(&self, url: &str, mut body: Body) -> Result<Bytes> {
@@ -222,28 +267,40 @@ impl Sender {
 
 impl Failure {
     fn of(error: &Error) -> Self {
-        let (may_be_applied, may_succeed_later, is_node_fault) = match error {
-            Error::NotSent { .. } => (false, true, true),
-            Error::NoResponse { source, .. } if source.is::<TooLarge>() => (true, false, false),
-            Error::NoResponse { .. } => (true, true, true),
-            Error::Rejected { problem, .. } => (
-                problem.certainty == Certainty::Unknown,
-                problem.retry != Retry::Never,
-                matches!(problem.status, 503 | 504),
-            ),
-            // A proxy may return 5xx even though the node applied the request.
-            Error::UnexpectedResponse { status, .. } if status.is_server_error() => (true, true, true),
-            Error::UnexpectedResponse { status, .. } => (
-                *status == StatusCode::REQUEST_TIMEOUT,
-                matches!(*status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS),
-                false,
-            ),
-            Error::Invalid(_) | Error::Unknown { .. } => (false, false, false),
-        };
-        Self {
-            may_be_applied,
-            may_succeed_later,
-            is_node_fault,
+        match error {
+            Error::NotSent { .. } => Self {
+                may_be_applied: false,
+                may_succeed_later: true,
+                is_node_fault: true,
+            },
+            Error::NoResponse { source, .. } => {
+                // A response that is too large would be as large from any node, at any time.
+                let is_temporary = !source.is::<TooLarge>();
+                Self {
+                    may_be_applied: true,
+                    may_succeed_later: is_temporary,
+                    is_node_fault: is_temporary,
+                }
+            }
+            Error::Rejected { problem, .. } => Self {
+                may_be_applied: problem.certainty == Certainty::Unknown,
+                may_succeed_later: problem.retry != Retry::Never,
+                is_node_fault: matches!(problem.status, 503 | 504),
+            },
+            Error::UnexpectedResponse { status, .. } => {
+                // A proxy may return 5xx or 408 even though the node applied the request.
+                let may_be_applied = status.is_server_error() || *status == StatusCode::REQUEST_TIMEOUT;
+                Self {
+                    may_be_applied,
+                    may_succeed_later: may_be_applied || *status == StatusCode::TOO_MANY_REQUESTS,
+                    is_node_fault: status.is_server_error(),
+                }
+            }
+            Error::Invalid(_) | Error::Unknown { .. } => Self {
+                may_be_applied: false,
+                may_succeed_later: false,
+                is_node_fault: false,
+            },
         }
     }
 }
@@ -258,8 +315,10 @@ fn rejection(url: &str, head: &http::response::Parts, body: Bytes) -> Error {
             source: None,
         };
     };
+
     // Nodes send `Retry-After` in seconds, never as a date.
-    let seconds = (head.headers.get(RETRY_AFTER)).and_then(|value| value.to_str().ok()?.parse().ok());
+    let header = head.headers.get(RETRY_AFTER);
+    let seconds = header.and_then(|value| value.to_str().ok()?.parse().ok());
     Error::Rejected {
         problem,
         retry_after: seconds.map(Duration::from_secs),

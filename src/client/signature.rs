@@ -37,10 +37,16 @@ pub fn verify_callback(
         value.ok_or(SignatureError::Header(name))
     };
     let timestamp = header(webhook::TIMESTAMP)?;
-    let sent_secs: u64 = (timestamp.parse()).map_err(|_| SignatureError::Header(webhook::TIMESTAMP))?;
-    if !secret.verify(header(webhook::ID)?, timestamp, body, header(webhook::SIGNATURE)?) {
+    let sent_secs: u64 = timestamp
+        .parse()
+        .map_err(|_| SignatureError::Header(webhook::TIMESTAMP))?;
+    let id = header(webhook::ID)?;
+    let signatures = header(webhook::SIGNATURE)?;
+
+    if !secret.verify(id, timestamp, body, signatures) {
         return Err(SignatureError::Mismatch);
     }
+
     let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     if now.abs_diff(Duration::from_secs(sent_secs)) > TOLERANCE {
         return Err(SignatureError::Stale);
@@ -54,12 +60,14 @@ pub fn verify_callback(
 /// run, so neither do its work nor respond with a success.
 pub fn is_test_call(headers: &HeaderMap) -> Result<bool, Error> {
     let prefix = webhook::TEST_ID_PREFIX.as_bytes();
-    let is_marked = (headers.get(webhook::ID)).is_some_and(|id| id.as_bytes().starts_with(prefix));
-    if !is_marked && headers.get(webhook::TEST).is_some_and(|value| value == "true") {
-        let why = "nothing was run: xcron-test is set, but the webhook-id is not that of a test call; the node may need an upgrade";
-        return Err(Error::Invalid(why.to_owned()));
+    let has_test_id = headers
+        .get(webhook::ID)
+        .is_some_and(|id| id.as_bytes().starts_with(prefix));
+    if !has_test_id && headers.get(webhook::TEST).is_some_and(|value| value == "true") {
+        let reason = "nothing was run: xcron-test is set, but the webhook-id is not that of a test call; the node may need an upgrade";
+        return Err(Error::Invalid(reason.to_owned()));
     }
-    Ok(is_marked)
+    Ok(has_test_id)
 }
 
 #[cfg(test)]

@@ -41,17 +41,21 @@ impl Lines {
 
     /// The next line without its line ending, or `None` at the end of the body.
     async fn next(&mut self) -> Result<Option<Bytes>> {
-        let mut searched = 0;
+        let mut line_length = 0;
         loop {
-            let end = self.buffer[searched..].iter().position(|byte| *byte == b'\n');
-            searched = end.map_or(self.buffer.len(), |end| searched + end);
-            if searched > self.line_bytes_max {
+            // Search only the bytes that have arrived since the last round.
+            let unsearched = &self.buffer[line_length..];
+            let line_feed = unsearched.iter().position(|byte| *byte == b'\n');
+            line_length += line_feed.unwrap_or(unsearched.len());
+
+            if line_length > self.line_bytes_max {
                 return Err(no_response(&self.url, TooLarge));
             }
-            if end.is_some() {
-                let line = self.buffer.split_to(searched + 1).freeze();
+            if line_feed.is_some() {
+                let line = self.buffer.split_to(line_length + 1).freeze();
                 return Ok(Some(line.slice(..line.trim_ascii_end().len())));
             }
+
             match within(self.idle_timeout, &self.url, self.body.frame()).await? {
                 Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 Some(Err(source)) => return Err(no_response(&self.url, source)),
@@ -63,11 +67,14 @@ impl Lines {
 
     /// Streams one JSON value per line. Fails if the body ends before `count` values have arrived.
     pub(crate) fn values<T: DeserializeOwned + Send + 'static>(self, count: usize) -> Stream<T> {
-        Box::pin(stream::try_unfold((self, count), |(mut lines, left)| async move {
+        Box::pin(stream::try_unfold((self, count), |(mut lines, remaining)| async move {
             match lines.next().await? {
-                Some(line) => Ok(Some((decode_line(&lines.url, &line)?, (lines, left.saturating_sub(1))))),
-                None if left == 0 => Ok(None),
-                None => Err(no_response(&lines.url, format!("{left} results are missing"))),
+                Some(line) => Ok(Some((
+                    decode_line(&lines.url, &line)?,
+                    (lines, remaining.saturating_sub(1)),
+                ))),
+                None if remaining == 0 => Ok(None),
+                None => Err(no_response(&lines.url, format!("{remaining} results are missing"))),
             }
         }))
     }
@@ -83,7 +90,7 @@ impl Lines {
                 .await?
                 .ok_or_else(|| no_response(&lines.url, "the last line is missing"))?;
             let value = decode_line(&lines.url, &line)?;
-            let rest = (!is_last(&value)).then_some(lines);
+            let rest = if is_last(&value) { None } else { Some(lines) };
             Ok(Some((value, rest)))
         }))
     }
@@ -100,8 +107,11 @@ impl Lines {
                 match String::from_utf8_lossy(&line).split_once(':') {
                     Some(("event", value)) => value.trim().clone_into(&mut name),
                     Some(("data", data)) => {
-                        let event = decode(&std::mem::take(&mut name), data.trim());
-                        if let Some(event) = event.map_err(|error| undecodable(&lines.url, &line, error))? {
+                        let event =
+                            decode(&name, data.trim()).map_err(|error| undecodable(&lines.url, &line, error))?;
+                        name.clear();
+
+                        if let Some(event) = event {
                             return Ok(Some((event, lines)));
                         }
                     }

@@ -34,7 +34,10 @@ impl Client {
 impl Tasks<'_> {
     /// Creates a task. If an identical task has this id, the request succeeds with status 200 instead of 201.
     pub fn create(self, task: &TaskSpec) -> Request<TaskRevision> {
-        (self.client.scoped(Method::POST, "/v1/tasks").body(task)).repeat(Repeat::WithKey)
+        self.client
+            .scoped(Method::POST, "/v1/tasks")
+            .body(task)
+            .repeat(Repeat::WithKey)
     }
 
     /// Reads a task: its definition, its next run and its latest outcomes.
@@ -112,13 +115,19 @@ impl Tasks<'_> {
 
     /// Shows the next runs of a schedule, without creating a task.
     pub fn preview_schedule(self, preview: &PreviewRequest) -> Request<Preview> {
-        (self.client.scoped(Method::POST, "/v1/schedules:preview").body(preview)).read_only()
+        self.client
+            .scoped(Method::POST, "/v1/schedules:preview")
+            .body(preview)
+            .read_only()
     }
 
     /// Sends a callback once, without a task. The request succeeds even if the callback fails, so check `delivered` in
     /// the response.
     pub fn test_callback(self, test: &TestCallRequest) -> Request<TestCallResult> {
-        (self.client.scoped(Method::POST, "/v1/callbacks:test").body(test)).repeat(Repeat::Never)
+        self.client
+            .scoped(Method::POST, "/v1/callbacks:test")
+            .body(test)
+            .repeat(Repeat::Never)
     }
 
     /// Lists tasks. Add filters such as `label`, then await it for one page, or use [`items`](Request::items) for all.
@@ -153,13 +162,15 @@ impl Tasks<'_> {
         self,
         items: impl IntoIterator<Item: Serialize>,
     ) -> Result<Stream<R>> {
-        let (mut body, mut count) = (Vec::new(), 0);
+        let mut body = Vec::new();
+        let mut count = 0;
         for item in items {
             serde_json::to_writer(&mut body, &item)
                 .map_err(|error| Error::Invalid(format!("invalid item: {error}")))?;
             body.push(b'\n');
             count += 1;
         }
+
         let request = self.batch(&[]).json(body).header(CONTENT_TYPE, "application/x-ndjson");
         Ok(request.open().await?.values(count))
     }

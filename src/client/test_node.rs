@@ -34,19 +34,12 @@ impl TestNode {
     pub fn start_with(mut xcron: Command, now: Timestamp) -> io::Result<Self> {
         xcron.args(["dev", "--port", "0", "--until-stdin-ends", "--clock", &now.to_string()]);
         let mut process = xcron.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let greeting = process
-            .stdout
-            .as_mut()
-            .and_then(|output| BufReader::new(output).lines().next())
-            .transpose()?;
-        let url = greeting
-            .iter()
-            .flat_map(|line| line.split_whitespace())
-            .find(|word| word.starts_with("http://"));
-        let Some(url) = url.map(str::to_owned) else {
+
+        let Some(url) = read_url(&mut process)? else {
             return Err(io::Error::other(format!("xcron did not start: {}", process.wait()?)));
         };
         let client = Client::builder().endpoint(&url).build().map_err(io::Error::other)?;
+
         Ok(Self {
             process,
             program: xcron.get_program().to_owned(),
@@ -77,6 +70,7 @@ impl TestNode {
             .args(["apply", "--yes", "--api", &self.url, "--file"])
             .arg(file.as_ref())
             .output()?;
+
         if output.status.success() {
             return Ok(());
         }
@@ -104,6 +98,17 @@ impl TestNode {
             });
         attempts.try_collect().await
     }
+}
+
+/// Finds the node's URL in the first line that it prints. Returns `None` if the node has exited without one.
+fn read_url(node: &mut Child) -> io::Result<Option<String>> {
+    let mut greeting = String::new();
+    if let Some(output) = &mut node.stdout {
+        BufReader::new(output).read_line(&mut greeting)?;
+    }
+
+    let url = greeting.split_whitespace().find(|word| word.starts_with("http://"));
+    Ok(url.map(str::to_owned))
 }
 
 impl Drop for TestNode {
