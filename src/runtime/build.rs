@@ -7,18 +7,23 @@ use std::process::Command;
 fn main() -> io::Result<()> {
     let mut cargo = io::stdout();
     writeln!(cargo, "cargo::rerun-if-env-changed=XCRON_COMMIT")?;
+
     // Ask git only in release builds, so that other builds are not invalidated by every commit. Require our own `.git`,
     // because the sources may be vendored in another project's repository.
-    let asks_git =
-        std::env::var("PROFILE").is_ok_and(|profile| profile == "release") && Path::new("../../.git").exists();
+    let is_release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
+    let asks_git = is_release && Path::new("../../.git").exists();
     if !asks_git || std::env::var_os("XCRON_COMMIT").is_some() {
         return Ok(());
     }
+
     for name in ["HEAD", "logs/HEAD"] {
-        if let Some(path) = git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists()) {
+        if let Some(path) = git(&["rev-parse", "--git-path", name])
+            && Path::new(&path).exists()
+        {
             writeln!(cargo, "cargo::rerun-if-changed={path}")?;
         }
     }
+
     if let Some(commit) = git(&["rev-parse", "--short=7", "HEAD"]) {
         writeln!(cargo, "cargo::rustc-env=XCRON_COMMIT={commit}")?;
     }

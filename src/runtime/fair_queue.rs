@@ -31,9 +31,12 @@ impl FairQueue {
 
     /// Waits for `permits` permits on behalf of a namespace. Dropping the future cancels the wait.
     pub async fn acquire(&self, namespace: &str, permits: u32) -> FairPermit {
-        let own = self.own.get(namespace.to_owned(), || Semaphore::new(self.permits));
-        let own = own.acquire_many_owned(permits).await;
-        [self.all.clone().acquire_many_owned(permits).await, own].map(|permit| permit.expect("it is never closed"))
+        // Wait in the namespace's own queue first, so that it cannot fill the shared one.
+        let namespace_queue = self.own.get(namespace.to_owned(), || Semaphore::new(self.permits));
+        let namespace_permit = namespace_queue.acquire_many_owned(permits).await;
+        let shared_permit = self.all.clone().acquire_many_owned(permits).await;
+
+        [shared_permit, namespace_permit].map(|permit| permit.expect("it is never closed"))
     }
 }
 
@@ -50,12 +53,15 @@ impl<K, V> Default for InUse<K, V> {
 impl<K: Ord, V> InUse<K, V> {
     pub fn get(&self, key: K, create: impl FnOnce() -> V) -> Arc<V> {
         let mut values = self.0.lock();
-        values.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            values.retain(|_, value| value.strong_count() > 0);
-            let value = Arc::new(create());
-            values.insert(key, Arc::downgrade(&value));
-            value
-        })
+        if let Some(value) = values.get(&key).and_then(Weak::upgrade) {
+            return value;
+        }
+
+        values.retain(|_, value| value.strong_count() > 0);
+
+        let value = Arc::new(create());
+        values.insert(key, Arc::downgrade(&value));
+        value
     }
 }
 

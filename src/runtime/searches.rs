@@ -70,13 +70,16 @@ impl Searches {
         B: Clone + Send + 'static,
         T: Send + 'static,
     {
-        if let Some(done) = steps::quickly(|| work(a, b)) {
-            return done;
+        if let Some(result) = steps::quickly(|| work(a, b)) {
+            return result;
         }
+
         // Box this rare path, so that the futures of ordinary runs stay small.
         Box::pin(async move {
-            let (a, b) = (a.clone(), b.clone());
-            self.turn(namespace).await.run(move || work(&a, &b)).await
+            let a = a.clone();
+            let b = b.clone();
+            let permit = self.turn(namespace).await;
+            permit.run(move || work(&a, &b)).await
         })
         .await
     }

@@ -18,7 +18,7 @@ use rustls_platform_verifier::Verifier;
 /// server's own.
 #[derive(Debug)]
 pub struct Trust {
-    usual: Verifier,
+    platform: Verifier,
     given: Vec<CertificateDer<'static>>,
 }
 
@@ -26,32 +26,34 @@ pub struct Trust {
 pub fn certificates_in(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
     // Normalise the text first. The parser silently skips a block if anything precedes `-----BEGIN` on its line: a byte
     // order mark, an indent, or the end of another block.
-    let text = String::from_utf8_lossy(&xcron_types::text_file::as_text_if_possible(pem.to_vec()))
-        .replace("-----BEGIN", "\n-----BEGIN");
-    if text.contains("BEGIN TRUSTED CERTIFICATE") {
-        tracing::warn!("ignoring a TRUSTED CERTIFICATE in a PEM file: convert it with 'openssl x509'");
-    }
+    let bytes = xcron_types::text_file::as_text_if_possible(pem.to_vec());
+    let text = String::from_utf8_lossy(&bytes).replace("-----BEGIN", "\n-----BEGIN");
     let lines: Vec<&str> = text
         .lines()
         .map(|line| line.trim_matches([' ', '\t', '\u{feff}']))
         .collect();
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(lines.join("\n").as_bytes()).collect();
-    found.ok().filter(|found| !found.is_empty())
+
+    if text.contains("BEGIN TRUSTED CERTIFICATE") {
+        tracing::warn!("ignoring a TRUSTED CERTIFICATE in a PEM file: convert it with 'openssl x509'");
+    }
+
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(lines.join("\n").as_bytes()).collect();
+    parsed.ok().filter(|certificates| !certificates.is_empty())
 }
 
 impl Trust {
     /// Creates a verifier that trusts the system's root certificates and `given`. Fails if one of `given` is unusable,
     /// or if there are no roots at all.
     pub fn new(given: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Result<Self, Error> {
-        let usual = Verifier::new_with_extra_roots(given.clone(), provider)?;
-        Ok(Self { usual, given })
+        let platform = Verifier::new_with_extra_roots(given.clone(), provider)?;
+        Ok(Self { platform, given })
     }
 }
 
 /// Whether a server's certificate was rejected for being a CA certificate. The verifier checks the validity dates
 /// first, so this error implies valid dates; the callback tests pin that order. rustls has no variant for the error, so
 /// it is matched by name.
-fn is_of_an_authority(error: &Error) -> bool {
+fn is_ca_used_by_server(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if other.to_string() == "CaUsedAsEndEntity")
 }
 
@@ -64,13 +66,19 @@ impl ServerCertVerifier for Trust {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let usual = (self.usual).verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
-        if !usual.as_ref().is_err_and(is_of_an_authority) {
-            return usual;
+        let verdict = self
+            .platform
+            .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
+        if !verdict.as_ref().is_err_and(is_ca_used_by_server) {
+            return verdict;
         }
-        if !self.given.iter().any(|given| given.as_ref() == end_entity.as_ref()) {
+
+        // The server presents a CA certificate as its own. Accept that only for a certificate in the configured file.
+        let is_configured = self.given.iter().any(|given| given.as_ref() == end_entity.as_ref());
+        if !is_configured {
             return Err(CertificateError::UnknownIssuer.into());
         }
+
         verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -81,7 +89,7 @@ impl ServerCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, certificate, signature)
+        self.platform.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -90,11 +98,11 @@ impl ServerCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls13_signature(message, certificate, signature)
+        self.platform.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
+        self.platform.supported_verify_schemes()
     }
 }
 

@@ -31,15 +31,12 @@ pub fn own() -> &'static str {
 
 /// Formats a version string such as `0.2.0 (commit 1a2b3c4, tzdata 2026a)`, leaving out unknown parts.
 pub fn describe(version: &str, commit: Option<&str>, tzdata: Option<&str>) -> String {
-    let commit = commit.map(|commit| format!("commit {commit}"));
-    let known: Vec<String> = commit
-        .into_iter()
-        .chain(tzdata.map(|release| format!("tzdata {release}")))
-        .collect();
-    if known.is_empty() {
-        return version.to_owned();
+    match (commit, tzdata) {
+        (Some(commit), Some(tzdata)) => format!("{version} (commit {commit}, tzdata {tzdata})"),
+        (Some(commit), None) => format!("{version} (commit {commit})"),
+        (None, Some(tzdata)) => format!("{version} (tzdata {tzdata})"),
+        (None, None) => version.to_owned(),
     }
-    format!("{version} ({})", known.join(", "))
 }
 
 #[cfg(test)]

@@ -69,33 +69,28 @@ impl PageFormat {
     /// `has_deprecated`, renamed metrics also appear under their old names.
     pub fn page(self, encoded: &str, has_deprecated: bool) -> String {
         let mut page = String::with_capacity(encoded.len());
-        for Family {
-            name,
-            help,
-            kind,
-            series,
-        } in families(encoded)
-        {
-            let Some((_, unit, per_second, new)) = RENAMED.iter().find(|(old, ..)| *old == name) else {
-                self.write(&mut page, name, help, kind, &series);
+
+        for family in families(encoded) {
+            let renamed = RENAMED.iter().find(|(old_name, ..)| *old_name == family.name);
+            let Some(&(old_name, unit, per_second, new_name)) = renamed else {
+                self.write(&mut page, family.name, family.help, family.kind, &family.series);
                 continue;
             };
-            let in_seconds = |line: &&str| {
-                let (rest, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
-                Some(format!("{new}{rest} {}", value.parse::<f64>().ok()? / per_second))
-            };
-            let in_seconds: Vec<_> = series.iter().filter_map(in_seconds).collect();
-            self.write(&mut page, new, &help.replace(unit, "seconds"), kind, &in_seconds);
+
+            let help = family.help.replace(unit, "seconds");
+            let series: Vec<_> = family
+                .series
+                .iter()
+                .filter_map(|line| line_in_seconds(line, old_name, new_name, per_second))
+                .collect();
+            self.write(&mut page, new_name, &help, family.kind, &series);
+
             if has_deprecated {
-                self.write(
-                    &mut page,
-                    name,
-                    &format!("{help} Deprecated: use {new}."),
-                    kind,
-                    &series,
-                );
+                let help = format!("{} Deprecated: use {new_name}.", family.help);
+                self.write(&mut page, old_name, &help, family.kind, &family.series);
             }
         }
+
         if self == Self::OpenMetrics {
             page.push_str("# EOF\n");
         }
@@ -123,19 +118,29 @@ impl PageFormat {
 /// Splits the registry's output into metric families, each starting at a `# HELP` line. Series before the first such
 /// line form a family without a name.
 fn families(encoded: &str) -> Vec<Family<'_>> {
-    let (mut all, mut family) = (Vec::new(), Family::default());
+    let mut families = Vec::new();
+    let mut current = Family::default();
+
     for line in encoded.lines() {
         if let Some(rest) = line.strip_prefix("# HELP ") {
-            all.push(std::mem::take(&mut family));
-            (family.name, family.help) = rest.split_once(' ').unwrap_or((rest, ""));
+            families.push(std::mem::take(&mut current));
+            (current.name, current.help) = rest.split_once(' ').unwrap_or((rest, ""));
         } else if let Some(rest) = line.strip_prefix("# TYPE ") {
-            family.kind = rest.rsplit(' ').next().unwrap_or_default();
+            current.kind = rest.rsplit(' ').next().unwrap_or_default();
         } else if !line.starts_with('#') {
-            family.series.push(line);
+            current.series.push(line);
         }
     }
-    all.push(family);
-    all
+
+    families.push(current);
+    families
+}
+
+/// Rewrites one series of a renamed metric with its new name, and with its value in seconds.
+fn line_in_seconds(line: &str, old_name: &str, new_name: &str, units_per_second: f64) -> Option<String> {
+    let (labels, value) = line.strip_prefix(old_name)?.rsplit_once(' ')?;
+    let seconds = value.parse::<f64>().ok()? / units_per_second;
+    Some(format!("{new_name}{labels} {seconds}"))
 }
 
 #[cfg(test)]

@@ -17,9 +17,16 @@ pub(super) fn is_damaged(key: &str) -> bool {
     let Some((prefix, rest)) = key.split_at_checked(PREFIX.len()) else {
         return false;
     };
-    let whole = with_checksum(rest.get(..RANDOM_DIGITS).unwrap_or_default());
+
+    let intact_key = with_checksum(rest.get(..RANDOM_DIGITS).unwrap_or_default());
+    if key == intact_key {
+        return false;
+    }
+
     let digits = rest.bytes().filter(u8::is_ascii_hexdigit).count();
-    key != whole && (prefix == PREFIX && digits >= RANDOM_DIGITS || whole[PREFIX.len()..] == *rest)
+    let looks_generated = prefix == PREFIX && digits >= RANDOM_DIGITS;
+    let only_prefix_differs = intact_key[PREFIX.len()..] == *rest;
+    looks_generated || only_prefix_differs
 }
 
 #[cfg(test)]

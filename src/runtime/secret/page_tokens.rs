@@ -20,9 +20,12 @@ impl ClusterSecret {
     /// that the cursor belongs to, and decrypting requires the same value.
     pub fn seal_position(&self, list: &[u8], position: &[u8]) -> Vec<u8> {
         let key = self.keys.borrow().pages[0];
-        let tag = sign(&key, &[FOR_TAG, &(list.len() as u64).to_be_bytes(), list, position]);
-        let (tag, mut sealed) = (&tag.as_ref()[..TAG_BYTES], position.to_vec());
-        (cipher(&key, tag).seal_in_place_append_tag(nonce(), Aad::from(list), &mut sealed))
+        let signature = sign(&key, &[FOR_TAG, &(list.len() as u64).to_be_bytes(), list, position]);
+        let tag = &signature.as_ref()[..TAG_BYTES];
+
+        let mut sealed = position.to_vec();
+        cipher(&key, tag)
+            .seal_in_place_append_tag(nonce(), Aad::from(list), &mut sealed)
             .expect("a position is short");
         [tag, &sealed].concat()
     }

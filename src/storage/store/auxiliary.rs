@@ -39,10 +39,12 @@ impl GroupStore {
     }
 
     fn has_row(&self, key_at: impl FnOnce(TaskKey) -> AuxKey, was_found: &AtomicBool) -> bool {
-        was_found.load(Ordering::Relaxed) || {
-            let is_found = matches!(self.auxiliary(&key_at(self.home())), Ok(Some(_)));
-            was_found.fetch_or(is_found, Ordering::Relaxed) || is_found
+        if was_found.load(Ordering::Relaxed) {
+            return true;
         }
+
+        let is_found = matches!(self.auxiliary(&key_at(self.home())), Ok(Some(_)));
+        was_found.fetch_or(is_found, Ordering::Relaxed) || is_found
     }
 
     pub fn row<R: AuxRow>(&self, key: &AuxKey) -> Result<Option<R>, StoreError> {
@@ -80,17 +82,21 @@ impl GroupStore {
         end: &[u8],
         limit: usize,
     ) -> Result<Scanned<(AuxKey, R), Vec<u8>>, StoreError> {
-        let start = key::auxiliary_start(self.group(), R::KIND);
         if first >= end {
             return Ok(Scanned {
                 found: Vec::new(),
                 stopped_at: None,
             });
         }
+
         let rows = self.kv().scan_bounded(Table::Facet, first, end, limit)?;
-        let parse = |(row, value): Row| Some((key::parse_auxiliary(&row)?, R::decode(&value).ok()?));
-        let position = |row: Bytes| row.get(start.len()..).map(<[u8]>::to_vec);
-        rows.parse(parse, position).ok_or_else(|| StoreError::Torn {
+
+        // A row's position is its key without the prefix that all rows of its kind share.
+        let prefix = key::auxiliary_start(self.group(), R::KIND);
+        let position_of = |row_key: Bytes| row_key.get(prefix.len()..).map(<[u8]>::to_vec);
+        let decode = |(row_key, value): Row| Some((key::parse_auxiliary(&row_key)?, R::decode(&value).ok()?));
+
+        rows.parse(decode, position_of).ok_or_else(|| StoreError::Torn {
             group: self.group(),
             what: format!("an auxiliary row of kind {:?} is unreadable", R::KIND),
         })

@@ -142,24 +142,27 @@ impl Prepared {
     /// changed from `commits`, because the rows may then be stale.
     pub(super) fn keep(&self, key: TaskKey, rows: Rows, commits: u64, reserve: Reserve<'_>) -> bool {
         let mut entries = self.entries.lock();
-        let (own, share) = entries.share(reserve);
-        if self.commits() != commits || own + rows.weight() > share {
+        let (used_bytes, share_bytes) = entries.share(reserve);
+        if self.commits() != commits || used_bytes + rows.weight() > share_bytes {
             return false;
         }
+
         entries.remove(key);
-        let known = entries.namespaces.get_key_value(reserve.namespace);
-        let namespace = known.map_or_else(|| reserve.namespace.into(), |(name, _)| name.clone());
+
+        // The entries of a namespace share one copy of its name.
+        let namespace: Arc<str> = match entries.namespaces.get_key_value(reserve.namespace) {
+            Some((name, _)) => name.clone(),
+            None => reserve.namespace.into(),
+        };
         entries.bytes += rows.weight();
         *entries.namespaces.entry(namespace.clone()).or_default() += rows.weight();
-        let until_ms = reserve.until_ms;
-        entries.tasks.insert(
-            key,
-            Entry {
-                rows,
-                namespace,
-                until_ms,
-            },
-        );
+
+        let entry = Entry {
+            rows,
+            namespace,
+            until_ms: reserve.until_ms,
+        };
+        entries.tasks.insert(key, entry);
         self.has_any.store(true, Ordering::SeqCst);
         true
     }
@@ -179,10 +182,17 @@ impl Prepared {
     pub(super) fn expire(&self, now_ms: u64) {
         let mut entries = self.entries.lock();
         self.commits.fetch_add(1, Ordering::SeqCst);
-        let old = entries.tasks.iter().filter(|(_, entry)| entry.until_ms < now_ms);
-        for key in old.map(|(key, _)| *key).collect::<Vec<_>>() {
+
+        let expired: Vec<_> = entries
+            .tasks
+            .iter()
+            .filter(|(_, entry)| entry.until_ms < now_ms)
+            .map(|(key, _)| *key)
+            .collect();
+        for key in expired {
             entries.remove(key);
         }
+
         let count = entries.tasks.len();
         entries.tasks.shrink_to(2 * count);
         self.has_any.store(count > 0, Ordering::SeqCst);

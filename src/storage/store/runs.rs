@@ -16,36 +16,50 @@ use xcron_core::features::runs::{HourCounts, RunRow, RunUsage, namespace_of};
 impl GroupStore {
     /// Recomputes each namespace's usage counters for runs and output from the restored rows. Does blocking I/O.
     pub fn recount_runs(&self, meta: &mut GroupMeta) -> Result<(), StoreError> {
-        let (mut old, mut new) = (Vec::new(), BTreeMap::<String, RunUsage>::new());
-        self.for_each_row(|key, row: RunRow| new.entry(namespace_of(&key)).or_default().add_run(&key, &row))?;
-        self.for_each_row(|key, row: HourCounts| new.entry(namespace_of(&key)).or_default().add_hour(row.hour))?;
-        self.for_each_row(|key, row: RunUsage| {
-            let usage = new.entry(namespace_of(&key)).or_default();
-            for (list, before) in usage.lists.iter_mut().zip(row.lists) {
-                list.truncated_ms = list.truncated_ms.max(before.truncated_ms);
+        let mut run_usage = BTreeMap::<String, RunUsage>::new();
+        self.for_each_row(|key, row: RunRow| run_usage.entry(namespace_of(&key)).or_default().add_run(&key, &row))?;
+        self.for_each_row(|key, row: HourCounts| run_usage.entry(namespace_of(&key)).or_default().add_hour(row.hour))?;
+
+        // The time up to which a list was truncated cannot be recounted, so carry it over from the old counters.
+        let mut old_counters = Vec::new();
+        self.for_each_row(|key, old_usage: RunUsage| {
+            let usage = run_usage.entry(namespace_of(&key)).or_default();
+            for (list, old_list) in usage.lists.iter_mut().zip(old_usage.lists) {
+                list.truncated_ms = list.truncated_ms.max(old_list.truncated_ms);
             }
-            old.push(key);
+            old_counters.push(key);
         })?;
-        let mut output = BTreeMap::<String, OutputUsage>::new();
-        self.for_each_row(|key, row: KeptOutput| output.entry(namespace_of(&key)).or_default().0 += row.bytes)?;
-        self.for_each_row(|key, _: OutputUsage| old.push(key))?;
+
+        let mut output_usage = BTreeMap::<String, OutputUsage>::new();
+        self.for_each_row(|key, row: KeptOutput| output_usage.entry(namespace_of(&key)).or_default().0 += row.bytes)?;
+        self.for_each_row(|key, _: OutputUsage| old_counters.push(key))?;
+
+        // Replace all counters in one commit.
         let mut batch = Batch::new(self, meta.state);
-        batch.restore_usage(old, new)?;
-        for (namespace, usage) in output {
+        batch.restore_usage(old_counters, run_usage)?;
+        for (namespace, usage) in output_usage {
             batch.restore_row(OutputUsage::row(&namespace, self.home()), usage.encode().into())?;
         }
+
         let (state, mut changes) = batch.finish();
         meta.state = state;
         self.commit(meta, &mut changes)
     }
 
-    fn for_each_row<R: AuxRow>(&self, mut take: impl FnMut(AuxKey, R)) -> Result<(), StoreError> {
+    /// Calls `visit` with every auxiliary row of type `R`, reading one page at a time.
+    fn for_each_row<R: AuxRow>(&self, mut visit: impl FnMut(AuxKey, R)) -> Result<(), StoreError> {
         let mut next = Some(Vec::new());
         while let Some(from) = next {
-            let mut rows = self.rows_bounded::<R>(&[], &from, SCAN_ROWS + 1)?;
-            let unread = rows.found.split_off(rows.found.len().min(SCAN_ROWS));
-            next = (unread.first().map(|(key, _)| key::auxiliary_position(key))).or(rows.stopped_at);
-            rows.found.into_iter().for_each(|(key, row)| take(key, row));
+            // Read one extra row, whose position is where the next page starts.
+            let page = self.rows_bounded::<R>(&[], &from, SCAN_ROWS + 1)?;
+            next = match page.found.get(SCAN_ROWS) {
+                Some((key, _)) => Some(key::auxiliary_position(key)),
+                None => page.stopped_at,
+            };
+
+            for (key, row) in page.found.into_iter().take(SCAN_ROWS) {
+                visit(key, row);
+            }
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use xcron_core::secondary_index::Facet;
 use xcron_types::id::TaskKey;
 
 /// Repeats a bounded scan from where it has stopped, until it has found `limit` rows or reached its end.
-fn whole<T, K>(
+fn scan_to_end<T, K>(
     mut from: K,
     limit: usize,
     mut scan: impl FnMut(K, usize) -> Result<Scanned<T, K>, StoreError>,
@@ -27,7 +27,7 @@ fn whole<T, K>(
 impl GroupStore {
     /// Like [`Self::states_bounded`], but never stops early because of tombstones.
     pub fn states(&self, from: &[u8], limit: usize) -> Result<Vec<TaskRow>, StoreError> {
-        whole(from.to_vec(), limit, |from, limit| {
+        scan_to_end(from.to_vec(), limit, |from, limit| {
             let (found, stopped_at) = self.states_bounded(&from, limit)?;
             Ok(Scanned { found, stopped_at })
         })
@@ -36,7 +36,7 @@ impl GroupStore {
     /// Like [`Self::with_facet_bounded`], but never stops early because of tombstones.
     pub fn with_facet(&self, facet: Facet, from: &[u8], limit: usize) -> Result<Option<Vec<TaskKey>>, StoreError> {
         let mut is_indexed = true;
-        let found = whole(from.to_vec(), limit, |from, limit| {
+        let found = scan_to_end(from.to_vec(), limit, |from, limit| {
             let scanned = self.with_facet_bounded(facet, &from, limit)?;
             is_indexed &= scanned.is_some();
             Ok(scanned.unwrap_or(Scanned {
@@ -49,7 +49,7 @@ impl GroupStore {
 
     /// Like [`Self::with_ids_bounded`], but never stops early because of tombstones.
     pub fn with_ids(&self, start: &str, from: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, TaskKey)>, StoreError> {
-        whole(from.to_vec(), limit, |from, limit| {
+        scan_to_end(from.to_vec(), limit, |from, limit| {
             self.with_ids_bounded(start, &from, limit)
         })
     }
@@ -61,7 +61,7 @@ impl GroupStore {
         to_ms: u64,
         limit: usize,
     ) -> Result<Vec<(u64, TaskKey)>, StoreError> {
-        whole(from, limit, |from, limit| self.failed_fires_bounded(from, to_ms, limit))
+        scan_to_end(from, limit, |from, limit| self.failed_fires_bounded(from, to_ms, limit))
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
             let stopped_at = Some(from + 3).filter(|next| *next < 30);
             Ok(Scanned { found, stopped_at })
         };
-        assert_eq!(whole(0, 2, scan).ok(), Some(vec![9, 19]));
-        assert_eq!(whole(0, usize::MAX, scan).ok(), Some(vec![9, 19, 29]));
+        assert_eq!(scan_to_end(0, 2, scan).ok(), Some(vec![9, 19]));
+        assert_eq!(scan_to_end(0, usize::MAX, scan).ok(), Some(vec![9, 19, 29]));
     }
 }

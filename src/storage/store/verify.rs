@@ -68,9 +68,13 @@ impl RowCheck {
     pub fn take(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<(), KvError> {
         // Leave the index of tasks by callback target out of the digest. That index can differ between healthy
         // replicas, depending on how each has batched the log entries.
-        if table != Table::Facet || !key::is_of_target(key) {
-            add(&mut self.digest, hash(&hash(key, value).to_be_bytes(), &[table as u8]));
+        let is_target_index = table == Table::Facet && key::is_of_target(key);
+        if !is_target_index {
+            let row_hash = hash(key, value);
+            add(&mut self.digest, hash(&row_hash.to_be_bytes(), &[table as u8]));
         }
+
+        // Auxiliary rows are stored with the indexes, but count towards the digest of the states.
         if table == Table::Facet && key::is_auxiliary(key) {
             match key::parse_auxiliary(key) {
                 Some(key) => add(&mut self.found[Table::State as usize], key.digest(value)),
@@ -78,16 +82,23 @@ impl RowCheck {
             }
             return Ok(());
         }
-        let part = match table {
-            Table::Task => (stored::decode_task(value).ok()).map(|task| hash(key, &task.revision.to_be_bytes())),
+
+        let contribution = match table {
+            Table::Task => stored::decode_task(value)
+                .ok()
+                .map(|task| hash(key, &task.revision.to_be_bytes())),
             Table::State => self.state(view, key, value)?,
             Table::Due => Some(hash(key, value)),
-            Table::Facet if key::is_facet_count(key) => FacetCount::decode(value)
-                .map(|count| hash(key, &[]).wrapping_mul(if count.is_common { 0 } else { count.tasks })),
+            Table::Facet if key::is_facet_count(key) => FacetCount::decode(value).map(|count| {
+                // Each counted task adds the hash of its counter's key to the expected sum once.
+                let counted_tasks = if count.is_common { 0 } else { count.tasks };
+                hash(key, &[]).wrapping_mul(counted_tasks)
+            }),
             Table::History | Table::Facet => Some(hash(key, &[])),
         };
-        match part {
-            Some(part) => add(&mut self.found[table as usize], part),
+
+        match contribution {
+            Some(contribution) => add(&mut self.found[table as usize], contribution),
             None => self.unreadable = Some(table),
         }
         Ok(())
@@ -126,19 +137,24 @@ impl RowCheck {
         }
     }
 
+    /// Records the index rows and counters that a task's state requires. A facet is a property by which tasks are
+    /// listed or counted.
     fn expect_facets(&mut self, view: &dyn ReadKv, key: TaskKey, state: &TaskState) -> Result<(), KvError> {
         if let Some(id) = listed_id(state) {
             self.expect(Table::Facet, &key::id(self.group, id), &[]);
         }
+
         for facet in facets_of(state).collect::<BTreeSet<_>>() {
             let (has_row, is_counted) = match facet {
                 Facet::Label(_) | Facet::FailedAt(_) | Facet::Paused | Facet::Running | Facet::Retrying => {
                     (true, false)
                 }
+                // A callback target that very many tasks share is neither indexed nor counted.
                 Facet::Target(_) if self.is_common(view, facet)? => (false, false),
                 Facet::Target(_) | Facet::Failed => (true, true),
                 Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_) => (false, true),
             };
+
             if has_row {
                 self.expect(Table::Facet, &key::facet(self.group, facet, key), &[]);
             }
@@ -146,15 +162,19 @@ impl RowCheck {
                 self.expect(Table::Facet, &key::facet_count(self.group, facet), &[]);
             }
         }
+
         Ok(())
     }
 
     fn is_common(&mut self, view: &dyn ReadKv, facet: Facet) -> Result<bool, KvError> {
-        if let Some(known) = self.common.get(&facet) {
-            return Ok(*known);
+        if let Some(is_common) = self.common.get(&facet) {
+            return Ok(*is_common);
         }
+
         let row = view.get(Table::Facet, &key::facet_count(self.group, facet))?;
-        let is_common = (row.and_then(|row| FacetCount::decode(&row))).is_some_and(|count| count.is_common);
+        let count = row.and_then(|row| FacetCount::decode(&row));
+        let is_common = count.is_some_and(|count| count.is_common);
+
         if self.common.len() == TARGETS_KEPT {
             self.common.clear();
         }

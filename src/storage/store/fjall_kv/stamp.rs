@@ -45,9 +45,11 @@ impl Stamps {
 
     /// Returns the `sealed` memtables, preceded by a new one that holds only the stamp row.
     pub(super) fn above(&self, sealed: &[Arc<Memtable>]) -> Vec<Arc<Memtable>> {
-        let (mut row, stamps) = (Memtable::default(), [self.below, self.own]);
-        row.put(TABLE, RowKey::new(&key::STAMP), Some(stamps.as_flattened().into()));
-        [&[Arc::new(row)], sealed].concat()
+        let stamps = [self.below, self.own];
+        let mut memtable = Memtable::default();
+        memtable.put(TABLE, RowKey::new(&key::STAMP), Some(stamps.as_flattened().into()));
+
+        [&[Arc::new(memtable)], sealed].concat()
     }
 }
 
@@ -62,10 +64,12 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
         Some(Some(stamps)) => stamps.as_chunks().0.contains(&of_files(layers)?),
         _ => !has_older_commit(checkpoint, layers)?,
     };
-    let what = "it does not match the tables next to it; was one directory copied over another?";
-    belongs
-        .then_some(())
-        .ok_or_else(|| damaged(&layers.path.join("checkpoint"), &what))
+    if belongs {
+        return Ok(());
+    }
+
+    let reason = "it does not match the tables next to it; was one directory copied over another?";
+    Err(damaged(&layers.path.join("checkpoint"), &reason))
 }
 
 /// Whether the checkpoint is stale, because the table files have a later commit for one of its groups. Used for
@@ -73,17 +77,21 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
 fn has_older_commit(checkpoint: &Memtable, layers: &Layers) -> Result<bool, KvError> {
     let facts = checkpoint.rows(Table::State, &RowKey::new(&key::RESERVED.to_be_bytes()));
     for (key, row) in facts {
-        let (Some(group), Some(row)) = (key::parse_fact(Fact::Applied, &key.bytes), row) else {
+        let Some(group) = key::parse_fact(Fact::Applied, &key.bytes) else {
             continue;
         };
+        let Some(checkpoint_row) = row else { continue };
+
+        let table_row = layers.runs[Table::State as usize].get(&key.bytes)?;
+        let is_older = table_row.is_some_and(|table_row| commits::last(checkpoint_row) < commits::last(&table_row));
+
         // Installing a snapshot or removing the replica restarts the commit count at 1. Both write the `Installing`
         // row, so a lower count is valid if the checkpoint has that row.
         let installing = RowKey::new(&key::fact(Fact::Installing, group));
-        let stored = layers.runs[Table::State as usize].get(&key.bytes)?;
-        let is_older = stored.is_some_and(|stored| commits::last(row) < commits::last(&stored));
         if is_older && checkpoint.get(Table::State, &installing).is_none() {
             return Ok(true);
         }
     }
+
     Ok(false)
 }

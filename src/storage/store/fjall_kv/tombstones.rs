@@ -59,8 +59,10 @@ impl Watch {
     /// Records a poll, and returns whether to compact the table now. `bytes_max` is the disk space that the compaction
     /// may use.
     pub(super) fn is_due(&mut self, poll: Poll, bytes_max: u64) -> bool {
-        let is_quiet = std::mem::replace(&mut self.tombstones, poll.rows.tombstones) == poll.rows.tombstones;
+        let is_quiet = self.tombstones == poll.rows.tombstones;
+        self.tombstones = poll.rows.tombstones;
         self.rest = self.rest.saturating_sub(1);
+
         let is_urgent = poll.has_stopped_a_scan && self.rest == 0 && poll.disk_bytes <= BUSY_BYTES_MAX;
         let is_due = (is_quiet || is_urgent) && poll.rows.is_worth_a_rewrite() && poll.disk_bytes < bytes_max;
         if is_due {

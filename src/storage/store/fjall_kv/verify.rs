@@ -24,7 +24,7 @@ use crate::store::kv::KvError;
 /// every read.
 pub(super) const WHOLE_BYTES_MAX: u64 = 256 << 20;
 /// Maximum size of a manifest, in bytes: enough for half a million files.
-const LIST_BYTES_MAX: u64 = 16 << 20;
+const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 /// Maximum size of a file's table of contents, in bytes. It normally has about ten entries.
 const CONTENTS_BYTES_MAX: u64 = 4 << 10;
 const BUFFER_BYTES: usize = 128 << 10;
@@ -49,7 +49,7 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) type Lists = BTreeMap<u64, u64>;
 
 /// A table file that is listed in a manifest, with its expected checksum.
-struct Listed {
+struct TableFile {
     path: PathBuf,
     bytes: u64,
     checksum: u128,
@@ -87,124 +87,154 @@ fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
     if read_small(&marker)? != MARKER {
         return Err(damaged(&marker, &"it is not a valid store format marker"));
     }
-    let (mut lists, mut files) = (Lists::new(), Vec::new());
-    let (number, own) = read_list(&directory(state, META))?;
-    own.iter().try_for_each(check_whole)?;
-    lists.insert(META, number);
+
+    // fjall deletes every table that its own table does not name, so always checksum that one in full.
+    let (meta_version, meta_files) = read_manifest(&directory(state, META))?;
+    meta_files.iter().try_for_each(check_whole)?;
+
+    let mut versions = Lists::new();
+    versions.insert(META, meta_version);
+    let mut files = Vec::new();
     for table in numbers(&state.join("keyspaces"), "")? {
         if table != META {
-            let (number, listed) = read_list(&directory(state, table))?;
-            lists.insert(table, number);
-            files.extend(listed);
+            let (version, table_files) = read_manifest(&directory(state, table))?;
+            versions.insert(table, version);
+            files.extend(table_files);
         }
     }
+
+    // Spend the checksum budget on the smallest files. Of the others, verify only the table of contents.
     files.sort_by_key(|file| file.bytes);
-    let mut bytes = 0;
+    let mut total_bytes = 0;
     for file in &files {
-        bytes += file.bytes;
-        if bytes <= whole_bytes_max {
+        total_bytes += file.bytes;
+        if total_bytes <= whole_bytes_max {
             check_whole(file)?;
         } else {
             table_of_contents(&file.path)?;
         }
     }
-    Ok(lists)
+
+    Ok(versions)
 }
 
 /// Verifies a table's current manifest, and returns its version number and the files that it lists.
-fn read_list(table: &Path) -> Result<(u64, Vec<Listed>), KvError> {
+fn read_manifest(table: &Path) -> Result<(u64, Vec<TableFile>), KvError> {
     let current = table.join("current");
-    let (number, checksum) =
-        parse_current(&read_small(&current)?).ok_or_else(|| damaged(&current, &"it does not refer to a manifest"))?;
-    let (path, stored) = (table.join(format!("v{number}")), numbers(table, "v")?);
-    if !stored.contains(&number) {
-        return Err(damaged(
-            &current,
-            &format!("it refers to {}, which is missing", path.display()),
-        ));
-    }
-    // A manifest is written before `current` points to it, so a crash can leave one newer manifest, but not two.
-    if let Some(newer) = stored.iter().find(|other| other.saturating_sub(number) > 1) {
-        return Err(damaged(
-            &current,
-            &format!("it is older than manifest v{newer} in the same directory"),
-        ));
-    }
-    let list = read_small(&path)?;
-    if xxh3_128(&list) != checksum {
-        return Err(damaged(
-            &path,
-            &format!("its checksum does not match the one in {}", current.display()),
-        ));
-    }
-    let files = section(&list, &table_of_contents(&path)?, b"tables").and_then(parse_files);
-    let listed = |(file, checksum): (u64, u128)| {
-        let path = table.join(format!("tables/{file}"));
-        let bytes = fs::metadata(&path).map_err(unreadable(&path))?.len();
-        Ok(Listed { path, bytes, checksum })
+    let Some((version, checksum)) = parse_current(&read_small(&current)?) else {
+        return Err(damaged(&current, &"it does not refer to a manifest"));
     };
-    let files = files.ok_or_else(|| damaged(&path, &"it has an unexpected layout"))?;
-    Ok((number, files.into_iter().map(listed).collect::<Result<_, _>>()?))
+
+    let manifest_path = table.join(format!("v{version}"));
+    let stored_versions = numbers(table, "v")?;
+    if !stored_versions.contains(&version) {
+        let reason = format!("it refers to {}, which is missing", manifest_path.display());
+        return Err(damaged(&current, &reason));
+    }
+
+    // A manifest is written before `current` points to it, so a crash can leave one newer manifest, but not two.
+    if let Some(newer) = stored_versions.iter().find(|other| other.saturating_sub(version) > 1) {
+        let reason = format!("it is older than manifest v{newer} in the same directory");
+        return Err(damaged(&current, &reason));
+    }
+
+    let manifest = read_small(&manifest_path)?;
+    if xxh3_128(&manifest) != checksum {
+        let reason = format!("its checksum does not match the one in {}", current.display());
+        return Err(damaged(&manifest_path, &reason));
+    }
+
+    let contents = table_of_contents(&manifest_path)?;
+    let Some(entries) = section(&manifest, &contents, b"tables").and_then(parse_files) else {
+        return Err(damaged(&manifest_path, &"it has an unexpected layout"));
+    };
+
+    let mut files = Vec::new();
+    for (number, checksum) in entries {
+        let path = table.join(format!("tables/{number}"));
+        let bytes = fs::metadata(&path).map_err(unreadable(&path))?.len();
+        files.push(TableFile { path, bytes, checksum });
+    }
+    Ok((version, files))
 }
 
 /// Returns the number of each directory entry whose name is `prefix` followed by a number.
 fn numbers(directory: &Path, prefix: &str) -> Result<Vec<u64>, KvError> {
-    let mut found = Vec::new();
+    let mut numbers = Vec::new();
     for entry in fs::read_dir(directory).map_err(unreadable(directory))? {
         let name = entry.map_err(unreadable(directory))?.file_name();
-        found.extend(
-            name.to_str()
-                .and_then(|name| name.strip_prefix(prefix)?.parse::<u64>().ok()),
-        );
+        if let Some(digits) = name.to_str().and_then(|name| name.strip_prefix(prefix))
+            && let Ok(number) = digits.parse::<u64>()
+        {
+            numbers.push(number);
+        }
     }
-    Ok(found)
+    Ok(numbers)
 }
 
 fn read_small(path: &Path) -> Result<Vec<u8>, KvError> {
-    if fs::metadata(path).map_err(unreadable(path))?.len() > LIST_BYTES_MAX {
+    if fs::metadata(path).map_err(unreadable(path))?.len() > MANIFEST_BYTES_MAX {
         return Err(damaged(path, &"it is too long"));
     }
     fs::read(path).map_err(unreadable(path))
 }
 
-fn check_whole(file: &Listed) -> Result<(), KvError> {
-    let sum = || -> io::Result<u128> {
-        let (mut reader, mut sum) = (
-            BufReader::with_capacity(BUFFER_BYTES, File::open(&file.path)?),
-            Xxh3::new(),
-        );
-        while let piece @ [_, ..] = reader.fill_buf()? {
-            sum.update(piece);
-            let read = piece.len();
-            reader.consume(read);
+fn check_whole(file: &TableFile) -> Result<(), KvError> {
+    let checksum = checksum_of(&file.path).map_err(unreadable(&file.path))?;
+    if checksum != file.checksum {
+        return Err(damaged(&file.path, &MISMATCH));
+    }
+    Ok(())
+}
+
+fn checksum_of(path: &Path) -> io::Result<u128> {
+    let mut reader = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
+    let mut hasher = Xxh3::new();
+
+    loop {
+        let chunk = reader.fill_buf()?;
+        if chunk.is_empty() {
+            return Ok(hasher.digest128());
         }
-        Ok(sum.digest128())
-    };
-    let is_whole = sum().map_err(unreadable(&file.path))? == file.checksum;
-    is_whole.then_some(()).ok_or_else(|| damaged(&file.path, &MISMATCH))
+
+        hasher.update(chunk);
+        let length = chunk.len();
+        reader.consume(length);
+    }
 }
 
 /// Reads and verifies the table of contents of a manifest or table file. This must happen before fjall opens the file,
 /// because fjall allocates memory from a count in the table of contents before it verifies the checksum.
 fn table_of_contents(path: &Path) -> Result<Vec<u8>, KvError> {
-    let read_end = || -> io::Result<(u64, Vec<u8>)> {
-        let file = File::open(path)?;
-        let bytes = file.metadata()?.len();
-        let from = bytes.saturating_sub(CONTENTS_BYTES_MAX);
-        let mut end = vec![0; usize::try_from(bytes - from).expect("the bound fits")];
-        file.read_exact_at(&mut end, from)?;
-        Ok((from, end))
-    };
-    let (from, end) = read_end().map_err(unreadable(path))?;
-    let checked = || {
-        let (before, trailer) = end.split_last_chunk::<TRAILER_BYTES>()?;
-        let rest = &mut trailer.strip_prefix(TRAILER_START)?;
-        let checksum = u128::from_le_bytes(take(rest)?);
-        let (position, length) = (u64::from_le_bytes(take(rest)?), u64::from_le_bytes(take(rest)?));
-        let contents = before.get(usize::try_from(position.checked_sub(from)?).ok()?..)?;
-        (contents.len() as u64 == length && xxh3_128(contents) == checksum).then(|| contents.to_vec())
-    };
-    checked().ok_or_else(|| damaged(path, &"checksum mismatch in its table of contents"))
+    let (tail_offset, tail) = read_tail(path).map_err(unreadable(path))?;
+    verified_contents(&tail, tail_offset).ok_or_else(|| damaged(path, &"checksum mismatch in its table of contents"))
+}
+
+/// Reads the last [`CONTENTS_BYTES_MAX`] bytes of a file. Returns their offset in the file, and the bytes.
+fn read_tail(path: &Path) -> io::Result<(u64, Vec<u8>)> {
+    let file = File::open(path)?;
+    let file_bytes = file.metadata()?.len();
+    let offset = file_bytes.saturating_sub(CONTENTS_BYTES_MAX);
+
+    let mut tail = vec![0; usize::try_from(file_bytes - offset).expect("the bound fits")];
+    file.read_exact_at(&mut tail, offset)?;
+    Ok((offset, tail))
+}
+
+/// Extracts the table of contents from the tail of a file. Returns `None` if it does not match the file's trailer.
+fn verified_contents(tail: &[u8], tail_offset: u64) -> Option<Vec<u8>> {
+    let (before_trailer, trailer) = tail.split_last_chunk::<TRAILER_BYTES>()?;
+    let fields = &mut trailer.strip_prefix(TRAILER_START)?;
+    let checksum = u128::from_le_bytes(take(fields)?);
+    let position = u64::from_le_bytes(take(fields)?);
+    let length = u64::from_le_bytes(take(fields)?);
+
+    let start = usize::try_from(position.checked_sub(tail_offset)?).ok()?;
+    let contents = before_trailer.get(start..)?;
+    if contents.len() as u64 != length || xxh3_128(contents) != checksum {
+        return None;
+    }
+    Some(contents.to_vec())
 }
 
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
@@ -213,11 +243,9 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
 
 /// Parses the file `current`: `manifest version u64 | manifest checksum u128 | XXH3`.
 fn parse_current(mut rest: &[u8]) -> Option<(u64, u128)> {
-    let named = (
-        u64::from_le_bytes(take(&mut rest)?),
-        u128::from_le_bytes(take(&mut rest)?),
-    );
-    (rest == [XXH3]).then_some(named)
+    let version = u64::from_le_bytes(take(&mut rest)?);
+    let checksum = u128::from_le_bytes(take(&mut rest)?);
+    (rest == [XXH3]).then_some((version, checksum))
 }
 
 /// Returns the section of `file` that is named `wanted`. The table of contents, `contents`, is `TOC! | count u32`, and
@@ -225,10 +253,12 @@ fn parse_current(mut rest: &[u8]) -> Option<(u64, u128)> {
 fn section<'a>(file: &'a [u8], contents: &[u8], wanted: &[u8]) -> Option<&'a [u8]> {
     let rest = &mut contents.get(8..)?;
     loop {
-        let mut number = || usize::try_from(u64::from_le_bytes(take(rest)?)).ok();
-        let (position, length) = (number()?, number()?);
+        let position = usize::try_from(u64::from_le_bytes(take(rest)?)).ok()?;
+        let length = usize::try_from(u64::from_le_bytes(take(rest)?)).ok()?;
         let name_bytes = usize::from(u16::from_le_bytes(take(rest)?));
-        if rest.split_off(..name_bytes)? == wanted {
+        let name = rest.split_off(..name_bytes)?;
+
+        if name == wanted {
             return file.get(position..)?.get(..length);
         }
     }
@@ -237,14 +267,23 @@ fn section<'a>(file: &'a [u8], contents: &[u8], wanted: &[u8]) -> Option<&'a [u8
 /// Parses a manifest's `tables` section into file numbers and checksums. Levels contain runs, which contain files; each
 /// list starts with its count (`u8`, `u8` and `u32`). A file is `number u64 | XXH3 | checksum u128 | u64`.
 fn parse_files(mut rest: &[u8]) -> Option<Vec<(u64, u128)>> {
-    let (rest, mut files) = (&mut rest, Vec::new());
-    for _level in 0..u8::from_le_bytes(take(rest)?) {
-        for _run in 0..u8::from_le_bytes(take(rest)?) {
-            for _file in 0..u32::from_le_bytes(take(rest)?) {
-                let (number, _kind, checksum, _order) = (take(rest)?, take::<1>(rest)?, take(rest)?, take::<8>(rest)?);
-                files.push((u64::from_le_bytes(number), u128::from_le_bytes(checksum)));
+    let rest = &mut rest;
+    let mut files = Vec::new();
+
+    let level_count = u8::from_le_bytes(take(rest)?);
+    for _ in 0..level_count {
+        let run_count = u8::from_le_bytes(take(rest)?);
+        for _ in 0..run_count {
+            let file_count = u32::from_le_bytes(take(rest)?);
+            for _ in 0..file_count {
+                let number = u64::from_le_bytes(take(rest)?);
+                let _checksum_kind = take::<1>(rest)?;
+                let checksum = u128::from_le_bytes(take(rest)?);
+                let _order = take::<8>(rest)?;
+                files.push((number, checksum));
             }
         }
     }
+
     rest.is_empty().then_some(files)
 }

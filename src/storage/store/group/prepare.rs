@@ -22,44 +22,55 @@ impl GroupStore {
     pub fn prepare(&self, mut keys: Vec<TaskKey>, reserve: Reserve<'_>) -> Result<(), StoreError> {
         keys.sort_by_cached_key(|key| key::task(*key));
         keys.dedup();
+
         let mut is_dense = true;
-        for keys in keys.chunk_by(|one, next| one.shard() == next.shard()) {
+        for shard_keys in keys.chunk_by(|key, next| key.shard() == next.shard()) {
+            // Read the commit counter first, so that the cache can reject rows that change during the read.
             let commits = self.prepared.commits();
-            let [states, tasks] = [Table::State, Table::Task].map(|table| self.rows_of(table, keys, &mut is_dense));
-            for ((key, state), task) in keys.iter().zip(states?).zip(tasks?) {
+            let states = self.rows_of(Table::State, shard_keys, &mut is_dense);
+            let tasks = self.rows_of(Table::Task, shard_keys, &mut is_dense);
+
+            for ((key, state), task) in shard_keys.iter().zip(states?).zip(tasks?) {
                 if let Some((state, task)) = state.zip(task) {
-                    self.prepared
-                        .keep(*key, prepared::Rows::new(&state, &task), commits, reserve);
+                    let rows = prepared::Rows::new(&state, &task);
+                    self.prepared.keep(*key, rows, commits, reserve);
                 }
             }
+
             if self.room_to_prepare(reserve).free == 0 {
                 break;
             }
         }
+
         Ok(())
     }
 
     /// Reads the rows for the sorted `keys` of one shard, with a range scan if possible. If the scan meets too many
     /// unrelated rows, clears `is_dense`, so that later calls use point reads.
     fn rows_of(&self, table: Table, keys: &[TaskKey], is_dense: &mut bool) -> Result<Vec<Option<Bytes>>, StoreError> {
-        let stored = keys.iter().map(|key| key::task(*key));
+        let row_keys = keys.iter().map(|key| key::task(*key));
+
         if *is_dense && keys.len() >= SCANNED_MIN {
-            let (end, limit) = (
-                [&key::task(keys[keys.len() - 1])[..], &[0]].concat(),
-                SPARSE * keys.len(),
-            );
-            let scanned = self.kv.scan_bounded(table, &key::task(keys[0]), &end, limit)?;
+            let first = key::task(keys[0]);
+            let last = key::task(keys[keys.len() - 1]);
+            let after_last = [&last[..], &[0]].concat();
+            let limit = SPARSE * keys.len();
+            let scanned = self.kv.scan_bounded(table, &first, &after_last, limit)?;
+
             *is_dense = scanned.found.len() < limit && scanned.stopped_at.is_none();
             if *is_dense {
+                // Both lists are sorted, so one pass skips the unrelated rows and picks the wanted ones.
                 let mut rows = scanned.found.into_iter().peekable();
-                let value = |key: [u8; 18]| {
-                    while rows.next_if(|(other, _)| **other < key[..]).is_some() {}
-                    rows.next_if(|(found, _)| **found == key).map(|(_, value)| value)
-                };
-                return Ok(stored.map(value).collect());
+                let values = row_keys.map(|wanted| {
+                    while rows.next_if(|(key, _)| **key < wanted[..]).is_some() {}
+                    rows.next_if(|(key, _)| **key == wanted).map(|(_, value)| value)
+                });
+                return Ok(values.collect());
             }
         }
-        Ok(stored.map(|key| self.kv.get(table, &key)).collect::<Result<_, _>>()?)
+
+        let point_reads = row_keys.map(|key| self.kv.get(table, &key));
+        Ok(point_reads.collect::<Result<_, _>>()?)
     }
 
     pub fn room_to_prepare(&self, reserve: Reserve<'_>) -> PreparedRoom {
@@ -78,10 +89,11 @@ impl GroupStore {
         bytes_max: usize,
         read: impl FnOnce(Task, TaskState, bool) -> T,
     ) -> Result<Option<T>, StoreError> {
-        let prepared = self.prepared.get(key);
+        let cached = self.prepared.get(key);
+        let prefetched = cached.as_ref().and_then(|rows| Some((rows.state(), rows.task()?)));
+
         let on_disk;
-        let prepared = prepared.as_ref().and_then(|rows| Some((rows.state(), rows.task()?)));
-        let (state_row, task_row, commits) = if let Some((state, task)) = prepared {
+        let (state_row, task_row, commits_before_read) = if let Some((state, task)) = prefetched {
             (state, task, None)
         } else {
             let commits = self.prepared.commits();
@@ -89,21 +101,24 @@ impl GroupStore {
             let Some((state, task)) = &on_disk else { return Ok(None) };
             (&state[..], &task[..], Some(commits))
         };
+
         let mut task = self.decoded(stored::decode_task(task_row))?;
         self.header_keys.open_in_place(&mut task);
         calendars::attach(self, &mut task)?;
         let state = self.decoded(stored::decode_state(state_row))?;
-        if let Some(commits) = commits {
+
+        if let Some(commits) = commits_before_read {
             let reserve = Reserve {
                 namespace: task.id.namespace(),
                 // The entry is evicted when the attempt's outcome is committed, or else by the next expiry sweep.
                 until_ms: 0,
                 bytes_max,
             };
-            self.prepared
-                .keep(key, prepared::Rows::new(state_row, &[]), commits, reserve);
+            let state_only = prepared::Rows::new(state_row, &[]);
+            self.prepared.keep(key, state_only, commits, reserve);
         }
-        Ok(Some(read(task, state, commits.is_none())))
+
+        Ok(Some(read(task, state, prefetched.is_some())))
     }
 
     fn stored_rows(&self, key: TaskKey) -> Result<Option<(Bytes, Bytes)>, StoreError> {
