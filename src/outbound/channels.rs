@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use crate::deliver::HttpDeliver;
-use xcron_core::features::alerts::channel::{Channel, NotSent, Sent, render};
+use xcron_core::features::alerts::channel::{Channel, NotSent, PARTLY_SENT, Sent, render};
 use xcron_core::features::alerts::message::AlertMessage;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::secret::ClusterSecret;
@@ -21,6 +21,37 @@ pub trait Messenger: Debug + Send + Sync {
     /// passed as stored in the cluster settings, so the channel's secrets may still be encrypted. The service may have
     /// received the message even if this fails.
     fn send(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Sent>;
+
+    /// Like [`Self::send`], but also says whether some recipients were refused. The default serves implementations that
+    /// have only `send`.
+    fn send_with_receipt(
+        &self,
+        key: &str,
+        channel: &Channel,
+        message: &AlertMessage,
+    ) -> BoxFuture<'static, Result<Receipt, NotSent>> {
+        let sending = self.send(key, channel, message);
+        Box::pin(async move { sending.await.map(Receipt::from_untyped_reply) })
+    }
+}
+
+/// A service's confirmation that it has accepted an alert message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// The service's reply, for people to read.
+    pub reply: String,
+    /// Whether a mail server has refused some of the recipients.
+    pub is_partial: bool,
+}
+
+impl Receipt {
+    /// For compatibility: the messengers and the peer protocol of release 0.4.0 report refused recipients only in the
+    /// text of the reply.
+    pub fn from_untyped_reply(reply: String) -> Self {
+        let is_partial = reply.starts_with(PARTLY_SENT);
+        Self { reply, is_partial }
+    }
 }
 
 /// Sends alerts over the network, to chat services, webhooks and mail servers.
@@ -39,35 +70,56 @@ pub struct NetworkMessenger {
 
 impl Messenger for NetworkMessenger {
     fn send(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Sent> {
-        let (own, message) = (self.clone(), message.clone());
+        let sending = self.send_with_receipt(key, channel, message);
+        Box::pin(async move { sending.await.map(|receipt| receipt.reply) })
+    }
+
+    fn send_with_receipt(
+        &self,
+        key: &str,
+        channel: &Channel,
+        message: &AlertMessage,
+    ) -> BoxFuture<'static, Result<Receipt, NotSent>> {
+        let messenger = self.clone();
+        let message = message.clone();
         let channel = self.header_keys.open_channel(key, channel.clone());
+
         Box::pin(async move {
             if channel.has_sealed() {
                 return Err(NotSent::transient(
                     "the channel's secrets are encrypted with a key that this node's header_key_file lacks",
                 ));
             }
-            Box::pin(own.attempt(&channel, &message)).await
+            Box::pin(messenger.attempt(&channel, &message)).await
         })
     }
 }
 
 impl NetworkMessenger {
-    async fn attempt(&self, channel: &Channel, message: &AlertMessage) -> Sent {
+    /// Sends the message by mail or by HTTP, according to the channel, whose secrets must already be decrypted.
+    async fn attempt(&self, channel: &Channel, message: &AlertMessage) -> Result<Receipt, NotSent> {
         let dashboard = self.dashboard.as_deref();
         // Redact the channel's secrets from errors, because a library's error may quote the URL or the server's reply.
-        let shown = |failure: NotSent| NotSent {
+        let redact = |failure: NotSent| NotSent {
             cause: channel.shown(&failure.cause),
             ..failure
         };
-        if let Some(fields) = &channel.mail {
+
+        if let Some(settings) = &channel.mail {
             let rendered = render(message, channel.kind, dashboard);
-            let sent = mail::send(&self.deliver, channel, fields, message.id, rendered).await;
-            return sent.map(|reply| channel.shown(&reply)).map_err(shown);
+            let result = mail::send(&self.deliver, channel, settings, message.id, rendered).await;
+            let mut receipt = result.map_err(redact)?;
+            receipt.reply = channel.shown(&receipt.reply);
+            return Ok(receipt);
         }
+
         let now_ms = self.clock.real_ms();
         let post = post::compose(channel, message, dashboard, &self.secret, now_ms)?;
-        let reply = self.deliver.post(post.url, post.headers, post.json).await;
-        channel.judge(&reply.map_err(shown)?)
+        let response = self.deliver.post(post.url, post.headers, post.json).await;
+        let reply = channel.judge(&response.map_err(redact)?)?;
+        Ok(Receipt {
+            reply,
+            is_partial: false,
+        })
     }
 }

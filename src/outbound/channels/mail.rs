@@ -20,8 +20,9 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use url::Url;
 
+use crate::channels::Receipt;
 use crate::deliver::HttpDeliver;
-use xcron_core::features::alerts::channel::{Channel, Mail, NotSent, PARTLY_SENT, Rendered, Security, Sent};
+use xcron_core::features::alerts::channel::{Channel, Mail, NotSent, PARTLY_SENT, Rendered, Security};
 use xcron_types::id::FireId;
 use xcron_types::limits::ANSWER_BYTES_MAX;
 
@@ -41,66 +42,74 @@ pub(super) async fn send(
     mail: &Mail,
     id: FireId,
     rendered: Rendered,
-) -> Sent {
-    let parse = |text: &String| {
-        text.parse()
-            .map_err(|error| NotSent::permanent(format!("{text}: {error}")))
-    };
-    let from: Address = parse(&mail.from)?;
-    let to: Vec<Address> = mail.to.iter().map(parse).collect::<Result<_, _>>()?;
+) -> Result<Receipt, NotSent> {
+    let from = parse_address(&mail.from)?;
+    let to: Vec<Address> = mail.to.iter().map(|to| parse_address(to)).collect::<Result<_, _>>()?;
     let message = compose(&from, &to, id, rendered)?;
 
-    let mut session = timeout(COMMAND_TIME, Box::pin(open(deliver, &channel.target, mail.security)))
+    let opening = Box::pin(open(deliver, &channel.target, mail.security));
+    let mut session = timeout(COMMAND_TIME, opening)
         .await
         .map_err(|_| silent("the greeting"))??;
-    if let Some((username, password)) = mail.username.clone().zip(channel.secret.clone()) {
-        let (mechanisms, login) = (
-            [Mechanism::Plain, Mechanism::Login],
-            Credentials::new(username, password.0),
-        );
-        step("the login", session.auth(&mechanisms, &login)).await?;
+    if let Some(username) = &mail.username
+        && let Some(password) = &channel.secret
+    {
+        let login = Credentials::new(username.clone(), password.0.clone());
+        step("the login", session.auth(&[Mechanism::Plain, Mechanism::Login], &login)).await?;
     }
+
     let sender = commands::Mail::new(Some(from), Vec::new());
     step("the sender", session.command(sender)).await?;
-    let refused = name_recipients(&mut session, &to).await?;
+    let refusals = name_recipients(&mut session, &to).await?;
+
+    // Once the message is written, only a status code proves whether the server has taken it.
     step("the message", session.command(Data)).await?;
-    let reply = match timeout(MAIL_TIME, session.message(&message)).await {
-        Ok(Ok(reply)) => reply,
+    let response = match timeout(MAIL_TIME, session.message(&message)).await {
+        Ok(Ok(response)) => response,
         Ok(Err(error)) if error.status().is_some() => return Err(failed("the message")(error)),
         Ok(Err(error)) => return Err(NotSent::unconfirmed(error)),
         Err(_) => return Err(NotSent::unconfirmed("no reply to the mail")),
     };
     drop(timeout(QUIT_TIME, session.quit()).await);
 
-    let reply = format!("{} {}", reply.code(), reply.first_line().unwrap_or_default());
-    if refused.is_empty() {
-        return Ok(reply);
+    let mut reply = format!("{} {}", response.code(), response.first_line().unwrap_or_default());
+    let is_partial = !refusals.is_empty();
+    if is_partial {
+        reply = format!("{PARTLY_SENT} {}; for the others: {reply}", refusals.join("; "));
     }
-    Ok(format!("{PARTLY_SENT} {refused}; for the others: {reply}"))
+    Ok(Receipt { reply, is_partial })
+}
+
+fn parse_address(text: &str) -> Result<Address, NotSent> {
+    text.parse()
+        .map_err(|error| NotSent::permanent(format!("{text}: {error}")))
 }
 
 /// Sends `RCPT TO` for each recipient, and returns the server's replies for those that it refuses. A refusal is an
 /// error only if all recipients are refused, so that one full mailbox does not keep the alert from the others.
-async fn name_recipients(session: &mut AsyncSmtpConnection, to: &[Address]) -> Result<String, NotSent> {
-    let (mut refused, mut is_permanent) = (Vec::new(), true);
+async fn name_recipients(session: &mut AsyncSmtpConnection, to: &[Address]) -> Result<Vec<String>, NotSent> {
+    let mut refusals = Vec::new();
+    let mut is_permanent = true;
+
     for recipient in to {
-        let reply = timeout(COMMAND_TIME, session.command(Rcpt::new(recipient.clone(), Vec::new()))).await;
-        match reply.map_err(|_| silent("the recipients"))? {
-            Ok(_) => {}
-            Err(error) if error.status().is_some() => {
+        let command = Rcpt::new(recipient.clone(), Vec::new());
+        match timeout(COMMAND_TIME, session.command(command)).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) if error.status().is_some() => {
                 is_permanent &= error.is_permanent();
-                refused.push(format!("{recipient}: {error}"));
+                refusals.push(format!("{recipient}: {error}"));
             }
-            Err(error) => return Err(failed("the recipients")(error)),
+            Ok(Err(error)) => return Err(failed("the recipients")(error)),
+            Err(_) => return Err(silent("the recipients")),
         }
     }
-    let told = refused.join("; ");
-    if refused.len() < to.len() {
-        return Ok(told);
+
+    if refusals.len() < to.len() {
+        return Ok(refusals);
     }
     Err(NotSent {
         is_permanent,
-        ..NotSent::transient(format!("SMTP failed at the recipient {told}"))
+        ..NotSent::transient(format!("SMTP failed at the recipient {}", refusals.join("; ")))
     })
 }
 
@@ -117,45 +126,51 @@ fn silent(step: &str) -> NotSent {
 
 /// Encodes the mail in ASCII. Every attempt uses the same message id, so that mailboxes can drop duplicates.
 fn compose(from: &Address, to: &[Address], id: FireId, rendered: Rendered) -> Result<Vec<u8>, NotSent> {
-    // RFC 3834: no automatic replies.
-    let automatic = HeaderValue::new(
+    // This header asks mailboxes not to send automatic replies (RFC 3834).
+    let auto_submitted = HeaderValue::new(
         HeaderName::new_from_ascii_str("Auto-Submitted"),
         "auto-generated".to_owned(),
     );
-    let builder = Message::builder()
+
+    let mut builder = Message::builder()
         .from(from.clone().into())
         .subject(rendered.title)
         .message_id(Some(format!("<{id}@{}>", from.domain())))
-        .raw_header(automatic)
+        .raw_header(auto_submitted)
         .header(ContentType::TEXT_PLAIN);
-    let builder = to.iter().fold(builder, |builder, to| builder.to(to.clone().into()));
-    let message = builder.body(rendered.text).map(|message| message.formatted());
-    message.map_err(|error| NotSent::permanent(format!("cannot compose the mail: {error}")))
+    for recipient in to {
+        builder = builder.to(recipient.clone().into());
+    }
+
+    match builder.body(rendered.text) {
+        Ok(message) => Ok(message.formatted()),
+        Err(error) => Err(NotSent::permanent(format!("cannot compose the mail: {error}"))),
+    }
 }
 
 /// Opens an SMTP session in plain text, with implicit TLS or with STARTTLS, as `security` requires.
 async fn open(deliver: &HttpDeliver, target: &str, security: Security) -> Result<AsyncSmtpConnection, NotSent> {
+    // The connector takes its host and port from an `http` URL.
     let server = target
         .split_once("://")
-        .map(|(_, server)| Url::parse(&format!("http://{server}")));
-    let server = server
-        .and_then(Result::ok)
+        .and_then(|(_, authority)| Url::parse(&format!("http://{authority}")).ok())
         .ok_or_else(|| NotSent::permanent("invalid URL"))?;
+
     let (stream, early) = deliver.connect(&server).await?;
-    let (own, peer) = (
-        stream.local_addr().map_err(broken)?,
-        stream.peer_addr().map_err(broken)?,
-    );
-    let (stream, early) = match security {
-        Security::Plain => return greet(Wire::new(&early, stream, peer), own).await,
+    let local = stream.local_addr().map_err(broken)?;
+    let peer = stream.peer_addr().map_err(broken)?;
+
+    let (stream, greeting) = match security {
+        Security::Plain => return greet(SmtpStream::new(&early, stream, peer), local).await,
         Security::Implicit => (stream, Bytes::new()),
         Security::StartTls => {
             // lettre never gives its stream back, and its own TLS would not use our certificates. So give lettre a
             // clone of the socket for the plain-text phase, and start TLS on the original. Any plain text that lettre
             // has buffered is dropped with the clone.
             let socket = stream.into_std().map_err(broken)?;
-            let stream = socket.try_clone().and_then(TcpStream::from_std).map_err(broken)?;
-            let mut plain = greet(Wire::new(&early, stream, peer), own).await?;
+            let clone = socket.try_clone().and_then(TcpStream::from_std).map_err(broken)?;
+
+            let mut plain = greet(SmtpStream::new(&early, clone, peer), local).await?;
             if !plain.can_starttls() {
                 return Err(NotSent::permanent(
                     "the server does not offer STARTTLS: use smtps://, or set `starttls` to false to send unencrypted",
@@ -163,14 +178,14 @@ async fn open(deliver: &HttpDeliver, target: &str, security: Security) -> Result
             }
             plain.command(Starttls).await.map_err(failed("STARTTLS"))?;
             drop(plain);
-            (
-                TcpStream::from_std(socket).map_err(broken)?,
-                Bytes::from_static(GREETING),
-            )
+
+            let original = TcpStream::from_std(socket).map_err(broken)?;
+            (original, Bytes::from_static(GREETING))
         }
     };
-    let stream = deliver.encrypt(&server, stream).await?;
-    greet(Wire::new(&early, stream, peer), own).await
+
+    let encrypted = deliver.encrypt(&server, stream).await?;
+    greet(SmtpStream::new(&greeting, encrypted, peer), local).await
 }
 
 async fn greet(wire: impl AsyncTokioStream + 'static, own: SocketAddr) -> Result<AsyncSmtpConnection, NotSent> {
@@ -198,14 +213,14 @@ fn broken(error: io::Error) -> NotSent {
 /// A stream that yields the `early` bytes before reading from the socket. Invalid UTF-8 is replaced, because lettre
 /// would otherwise lose the reply's status code.
 #[derive(Debug)]
-struct Wire<S> {
+struct SmtpStream<S> {
     early: Bytes,
     stream: S,
     peer: SocketAddr,
     read_bytes: usize,
 }
 
-impl<S> Wire<S> {
+impl<S> SmtpStream<S> {
     fn new(early: &[u8], stream: S, peer: SocketAddr) -> Self {
         Self {
             early: as_text(early),
@@ -220,35 +235,38 @@ fn as_text(bytes: &[u8]) -> Bytes {
     String::from_utf8_lossy(bytes).into_owned().into()
 }
 
-impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> AsyncTokioStream for Wire<S> {
+impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> AsyncTokioStream for SmtpStream<S> {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.peer)
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Wire<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for SmtpStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // Read into a buffer of our own, because replacing invalid UTF-8 can make the text longer.
         if self.early.is_empty() {
-            let mut room = [0; 2_048];
-            let mut read = ReadBuf::new(&mut room);
-            std::task::ready!(Pin::new(&mut self.stream).poll_read(context, &mut read))?;
-            self.read_bytes += read.filled().len();
+            let mut storage = [0; 2_048];
+            let mut received = ReadBuf::new(&mut storage);
+            std::task::ready!(Pin::new(&mut self.stream).poll_read(context, &mut received))?;
+
+            self.read_bytes += received.filled().len();
             if self.read_bytes > ANSWER_BYTES_MAX {
                 return Poll::Ready(Err(io::Error::other("the replies are too long")));
             }
-            self.early = as_text(read.filled());
+            self.early = as_text(received.filled());
         }
-        let bytes = self.early.len().min(buffer.remaining());
-        buffer.put_slice(&self.early.split_to(bytes));
+
+        let length = self.early.len().min(buffer.remaining());
+        buffer.put_slice(&self.early.split_to(length));
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Wire<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for SmtpStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }

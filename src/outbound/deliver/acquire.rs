@@ -40,76 +40,81 @@ impl Acquiring<'_> {
     /// Waits for a permit and a connection. Returns `None` if the wait times out because the target is still busy with
     /// this node's other requests.
     pub(super) async fn run(self, mut taken: Option<RequestSlot>) -> Result<Option<(Link, Permit)>, Failure> {
-        let (mut stalls, mut since) = (0, self.clients.now());
-        let mut patience = pin!(sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX)));
+        let mut stalls = 0;
+        let mut waiting_since = self.clients.now();
+        let mut queue_timeout = pin!(sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX)));
+
         loop {
             let slot = if let Some(slot) = taken.take() {
                 slot
             } else {
                 tokio::select! {
                     biased;
-                    () = &mut patience => return Ok(None),
+                    () = &mut queue_timeout => return Ok(None),
                     slot = self.endpoint.wait_for_slot(self.flow, self.demand, self.needs_new) => slot,
                 }
             };
+
+            // Before the first reuse, give a server that closes after each response the time to do so.
             if matches!(&slot, RequestSlot::Send(link, _) if link.is_on_trial) {
                 sleep(TRIAL).await;
             }
+
+            // The time in this node's queue does not count against the receiver.
             let now = self.clients.now();
-            *self.deadline += now.saturating_sub(std::mem::replace(&mut since, now));
-            let mut permit = match slot {
-                RequestSlot::Probe(probe) => {
-                    self.probe(probe).await;
-                    continue;
-                }
-                RequestSlot::Connect(permit) => permit,
+            *self.deadline += now.saturating_sub(waiting_since);
+            waiting_since = now;
+
+            match slot {
+                RequestSlot::Probe(probe) => self.probe(probe).await,
                 RequestSlot::Send(mut link, permit) => {
                     if link.connection.is_usable() {
                         return Ok(Some((link, permit)));
                     }
                     self.endpoint.broke(&link);
-                    continue;
                 }
-            };
-            let connected = timeout_at(*self.deadline, self.connect(&permit, stalls)).await;
-            if let Some(link) =
-                connected.map_err(|_| Failure::new(NoAnswer::ConnectTimeout, "timed out connecting"))??
-            {
-                permit.connected();
-                return Ok(Some((link, permit)));
+                RequestSlot::Connect(mut permit) => {
+                    let Ok(connected) = timeout_at(*self.deadline, self.connect(&permit, stalls)).await else {
+                        return Err(Failure::new(NoAnswer::ConnectTimeout, "timed out connecting"));
+                    };
+                    if let Some(link) = connected? {
+                        permit.connected();
+                        return Ok(Some((link, permit)));
+                    }
+
+                    permit.finish(Outcome::Dropped);
+                    stalls += 1;
+                }
             }
-            permit.finish(Outcome::Dropped);
-            stalls += 1;
         }
     }
 
     /// Opens an empty connection to test whether the target has a free worker. Runs in the background if the pool has
     /// room for the extra socket, and otherwise delays this attempt.
     async fn probe(&self, probe: Probe) {
-        let (connector, uri, place) = (
-            self.clients.connector().clone(),
-            self.site.uri.clone(),
-            self.clients.pool().place(),
-        );
-        let closed = async move {
-            Connection::open(connector, uri, || ())
-                .await
-                .ok()?
-                .until_closed()
-                .await
-                .ok()
+        let connector = self.clients.connector().clone();
+        let uri = self.site.uri.clone();
+        let reservation = self.clients.pool().place();
+
+        // A server closes an empty connection as soon as one of its workers accepts it.
+        let closed_by_target = async move {
+            let Ok(connection) = Connection::open(connector, uri, || ()).await else {
+                return false;
+            };
+            connection.until_closed().await.is_ok()
         };
         let probing = Box::pin(async move {
-            probe.finish(timeout(Duration::from_millis(TARGET_QUEUE_MS_MAX), closed).await == Ok(Some(())));
+            let was_taken = timeout(Duration::from_millis(TARGET_QUEUE_MS_MAX), closed_by_target).await;
+            probe.finish(was_taken.unwrap_or(false));
         });
-        match place {
-            Some(place) => {
-                _ = tokio::spawn(async move {
-                    probing.await;
-                    drop(place);
-                });
-            }
-            None => probing.await,
+
+        if let Some(reservation) = reservation {
+            tokio::spawn(async move {
+                probing.await;
+                drop(reservation);
+            });
+        } else {
+            probing.await;
         }
     }
 
@@ -117,31 +122,38 @@ impl Acquiring<'_> {
     /// and should be retried.
     async fn connect(&self, permit: &Permit, stalls: u32) -> Result<Option<Link>, Failure> {
         let (reached, mut has_reached) = tokio::sync::oneshot::channel();
+
+        // Completes only if the TCP handshake takes far longer than usual.
         let stalled = async {
             // Read the usual handshake time only after a delay, so that a concurrent first connection can supply it.
             sleep(STALL).await;
-            if let Some(usual) = permit.usual_tcp_time().filter(|_| stalls < STALLS_MAX)
-                && timeout(
-                    ((2 * usual + STALL) * (1 << stalls)).saturating_sub(STALL),
-                    &mut has_reached,
-                )
-                .await
-                .is_err()
+            if stalls < STALLS_MAX
+                && let Some(usual) = permit.usual_tcp_time()
             {
-                return;
+                let allowed: Duration = (2 * usual + STALL) * (1 << stalls);
+                if timeout(allowed.saturating_sub(STALL), &mut has_reached).await.is_err() {
+                    return;
+                }
             }
             std::future::pending::<()>().await;
         };
+
         let opened = tokio::select! {
             biased;
             opened = self.clients.open(self.site, self.endpoint, || _ = reached.send(())) => opened,
             () = stalled => return Ok(None),
         };
+
         match opened {
-            Ok(connection) => Ok(Some(Link::new(
-                connection,
-                self.clients.pool().place().filter(|_| !self.needs_new),
-            ))),
+            Ok(connection) => {
+                // Without a reservation in the pool, the connection is closed after this request.
+                let reservation = if self.needs_new {
+                    None
+                } else {
+                    self.clients.pool().place()
+                };
+                Ok(Some(Link::new(connection, reservation)))
+            }
             Err(failure) if failure.fault == Fault::Failed(NoAnswer::ConnectTimeout) && permit.was_crowded_out() => {
                 Ok(None)
             }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::deliver::clients::Clients;
 use crate::deliver::connection::Connection;
-use crate::deliver::endpoint::{Coming, Endpoint, Link};
+use crate::deliver::endpoint::{Endpoint, Link, PendingConnection};
 use crate::deliver::failure::Failure;
 use crate::deliver::limiter::Demand;
 use crate::deliver::site::Site;
@@ -54,79 +54,71 @@ pub struct Expected {
 /// Opens connections in time for the `expected` attempts. Returns once they are open, or with the failure if the target
 /// is unreachable.
 pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected) -> Result<(), Failure> {
-    let (endpoint, due) = (
-        clients.endpoint(expected.task_id.namespace(), site),
-        clients.now() + expected.due_in,
-    );
-    let until = async |ahead: Duration| sleep(due.saturating_sub(clients.now() + ahead.min(expected.ahead_max))).await;
-    until(expected.ahead_max).await;
+    let namespace = expected.task_id.namespace();
+    let endpoint = clients.endpoint(namespace, site);
+    let due = clients.now() + expected.due_in;
+    let sleep_until_lead = |lead: Duration| sleep(due.saturating_sub(clients.now() + lead.min(expected.ahead_max)));
+
     // Resolve the name first, so that the lookup does not inflate the measured connect time.
-    clients.is_ready(&expected.url, expected.task_id.namespace()).await;
-    let (last, is_recent) = endpoint.connect_time();
+    sleep_until_lead(expected.ahead_max).await;
+    clients.is_ready(&expected.url, namespace).await;
+
     // A test connection can do harm: some receivers, such as `nc -l`, accept only one connection.
-    let may_try = site.has_tls() || endpoint.may_hold() > 0 || expected.ahead_max >= EARLY_WARNING;
-    let is_untried = !is_recent && !may_try;
+    let (mut connect_time, is_reachable) = endpoint.connect_time();
+    let may_test = site.has_tls() || endpoint.may_hold() > 0 || expected.ahead_max >= EARLY_WARNING;
+    let is_untried = !is_reachable && !may_test;
+
     // If the receiver accepts only one connection, closing it before a slightly late attempt would fail the run.
     let may_be_the_only = is_untried && expected.connections == 1;
-    let ahead = Ahead {
+    let opener = Preconnector {
         clients,
         site,
         endpoint: &endpoint,
         due,
         grace: if may_be_the_only { UNUSED } else { MARGIN },
     };
+
     let tries_two = site.has_tls() && endpoint.is_worth_a_trial();
-    let connect_time = if !tries_two && (is_recent || !may_try) {
-        last
-    } else {
-        let began = clients.now();
-        let first = clients.open(site, &endpoint, || ()).await?;
-        let took = clients.now().saturating_sub(began);
-        // Try a second connection, because runs sent one at a time never reveal whether the target serves several.
-        if tries_two && let Ok(Ok(second)) = timeout(2 * took + MARGIN, clients.open(site, &endpoint, || ())).await {
-            endpoint.served_another();
-            second.close();
-        }
-        ahead.offer(
-            endpoint
-                .lacking(1, due + SLACK)
-                .pop()
-                .filter(|_| endpoint.may_hold() > 0),
-            first,
-            Duration::ZERO,
-        );
-        took
-    };
-    let ([limit, most], held) = (
-        endpoint.limits(Demand::ORDINARY),
-        endpoint.may_hold().min(expected.connections),
-    );
-    if held > 0 {
-        let [rounds, count] = [held.div_ceil(limit), held].map(|number| u32::try_from(number).unwrap_or(u32::MAX));
-        until((2 + rounds) * connect_time + MARGIN + HANDSHAKE * count).await;
-        ahead.open(held, limit, connect_time).await?;
+    if tries_two || (may_test && !is_reachable) {
+        connect_time = opener.test_connection(tries_two).await?;
     }
+
+    // Open early as many connections as the target is known to tolerate idle.
+    let [limit, ramped_limit] = endpoint.limits(Demand::ORDINARY);
+    let held = endpoint.may_hold().min(expected.connections);
+    if held > 0 {
+        let rounds = u32::try_from(held.div_ceil(limit)).unwrap_or(u32::MAX);
+        let handshakes = u32::try_from(held).unwrap_or(u32::MAX);
+        sleep_until_lead((2 + rounds) * connect_time + MARGIN + HANDSHAKE * handshakes).await;
+        opener.open(held, limit, connect_time).await?;
+    }
+
     // With TLS, more connections than the current limit may be opened safely. A handshake completes only once the
     // server accepts the connection, so a small server gets no more requests than it has workers.
-    let wave = if site.has_tls() {
-        most.min(limit.max(TLS_WAVE))
+    let wave_max = if site.has_tls() {
+        ramped_limit.min(limit.max(TLS_WAVE))
     } else {
         limit
-    }
-    .min(expected.connections);
-    if (held == 0 || site.has_tls() && held < wave) && (connect_time > SLACK || is_untried) {
-        until(connect_time + SLACK + ahead.handshake_work(wave)).await;
-        let closing = async {
-            sleep((due + ahead.grace).saturating_sub(clients.now())).await;
+    };
+    let wave = wave_max.min(expected.connections);
+
+    // Time the remaining handshakes to finish at the due time.
+    let needs_more = held == 0 || (site.has_tls() && held < wave);
+    let saves_time = connect_time > SLACK || is_untried;
+    if needs_more && saves_time {
+        sleep_until_lead(connect_time + SLACK + opener.handshake_work(wave)).await;
+        let close_unused = async {
+            sleep((due + opener.grace).saturating_sub(clients.now())).await;
             endpoint.close_expired();
             Ok(())
         };
-        tokio::try_join!(ahead.open(wave, wave, connect_time), closing)?;
+        tokio::try_join!(opener.open(wave, wave, connect_time), close_unused)?;
     }
+
     Ok(())
 }
 
-struct Ahead<'a> {
+struct Preconnector<'a> {
     clients: &'a Clients,
     site: &'a Site,
     endpoint: &'a Arc<Endpoint>,
@@ -136,7 +128,7 @@ struct Ahead<'a> {
     grace: Duration,
 }
 
-impl Ahead<'_> {
+impl Preconnector<'_> {
     /// How much longer a wave of `count` connections takes than a single one.
     fn handshake_work(&self, count: usize) -> Duration {
         let further = if self.site.has_tls() {
@@ -149,50 +141,76 @@ impl Ahead<'_> {
 
     /// Opens connections until the target has `count`. Returns an error only if all of them fail.
     async fn open(&self, count: usize, at_once: usize, connect_time: Duration) -> Result<(), Failure> {
-        let Some(left) = self.due.checked_sub(self.clients.now()) else {
+        let Some(until_due) = self.due.checked_sub(self.clients.now()) else {
             return Ok(());
         };
+
         // Reserve pool capacity, to bound the sockets that no attempt owns yet.
-        let lacking = self.endpoint.lacking(count, self.due + SLACK).into_iter();
-        let lacking: Vec<_> = lacking
-            .map_while(|coming| Some((coming, self.clients.pool().place()?)))
-            .collect();
-        let opening = stream::iter(lacking).map(|(coming, place)| async move {
+        let mut planned = Vec::new();
+        for placeholder in self.endpoint.lacking(count, self.due + SLACK) {
+            let Some(reservation) = self.clients.pool().place() else {
+                break;
+            };
+            planned.push((placeholder, reservation));
+        }
+
+        let handshakes = stream::iter(planned).map(|(placeholder, reservation)| async move {
             let began = self.clients.now();
             let connection = self.clients.open(self.site, self.endpoint, || ()).await?;
-            drop(place);
-            self.offer(
-                Some(coming),
-                connection,
-                self.clients.now().saturating_sub(began) + self.handshake_work(count),
-            );
+            drop(reservation);
+
+            let took = self.clients.now().saturating_sub(began);
+            self.offer(Some(placeholder), connection, took + self.handshake_work(count));
             Ok(())
         });
+        let opening = handshakes.buffer_unordered(at_once.max(1)).collect::<Vec<_>>();
+
         // Attempts wait for these connections instead of opening their own. So give up if the connections take much
         // longer than new ones would.
-        let opening = opening.buffer_unordered(at_once.max(1)).collect::<Vec<_>>();
-        let results = timeout(
-            left + connect_time + self.grace + BUSY_FACTOR * self.handshake_work(count),
-            opening,
-        )
-        .await
-        .unwrap_or_default();
+        let time_limit = until_due + connect_time + self.grace + BUSY_FACTOR * self.handshake_work(count);
+        let results = timeout(time_limit, opening).await.unwrap_or_default();
         results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
+    }
+
+    /// Opens one connection to see whether the target is reachable, and returns how long that took.
+    async fn test_connection(&self, tries_two: bool) -> Result<Duration, Failure> {
+        let began = self.clients.now();
+        let first = self.clients.open(self.site, self.endpoint, || ()).await?;
+        let took = self.clients.now().saturating_sub(began);
+
+        // Try a second connection, because runs sent one at a time never reveal whether the target serves several.
+        if tries_two
+            && let Ok(Ok(second)) = timeout(2 * took + MARGIN, self.clients.open(self.site, self.endpoint, || ())).await
+        {
+            self.endpoint.served_another();
+            second.close();
+        }
+
+        // Keep the connection only if the target lacks one, and is not blocked by an idle one.
+        let mut placeholder = self.endpoint.lacking(1, self.due + SLACK).pop();
+        if self.endpoint.may_hold() == 0 {
+            placeholder = None;
+        }
+        self.offer(placeholder, first, Duration::ZERO);
+
+        Ok(took)
     }
 
     /// Pools a connection for the upcoming attempts, or closes it if it might block the target until the due time.
     /// `allowance` is how much earlier than planned the handshake may have finished.
-    fn offer(&self, coming: Option<Coming>, connection: Connection, allowance: Duration) {
-        let (now, may_hold) = (self.clients.now(), self.endpoint.may_hold() > 0);
-        match coming
-            .zip(self.clients.pool().place())
-            .filter(|_| may_hold || now + MARGIN + allowance >= self.due)
+    fn offer(&self, coming: Option<PendingConnection>, connection: Connection, allowance: Duration) {
+        let now = self.clients.now();
+        let may_hold = self.endpoint.may_hold() > 0;
+        let is_nearly_due = now + MARGIN + allowance >= self.due;
+
+        if let Some((coming, reservation)) = coming.zip(self.clients.pool().place())
+            && (may_hold || is_nearly_due)
         {
-            Some((coming, place)) => {
-                let until = now.max(self.due) + if may_hold { UNUSED } else { self.grace };
-                coming.arrived(Link::new(connection, Some(place)), until);
-            }
-            None => connection.close(),
+            let idle_time = if may_hold { UNUSED } else { self.grace };
+            let link = Link::new(connection, Some(reservation));
+            coming.arrived(link, now.max(self.due) + idle_time);
+        } else {
+            connection.close();
         }
     }
 }

@@ -28,25 +28,25 @@ impl ReadBody {
             end = read_into(&mut bytes, response.body_mut(), room) => end,
             () = time => Err(BodyFault::Incomplete),
         };
+
         // Discard a compressed body: secrets in it cannot be redacted, and the request asked for no compression.
-        let mut encodings = response.headers().get_all(CONTENT_ENCODING).into_iter();
+        let headers = response.headers();
+        let mut encodings = headers.get_all(CONTENT_ENCODING).into_iter();
         if !bytes.is_empty() && encodings.any(|name| is_compression(name.as_bytes())) {
-            (bytes, end) = (Vec::new(), Err(BodyFault::Compressed));
+            bytes = Vec::new();
+            end = Err(BodyFault::Compressed);
         }
-        let content_type = response
-            .headers()
-            .get(CONTENT_TYPE)
-            .and_then(|value| value.to_str().ok());
+
+        let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_ascii_lowercase();
         let mut parts = content_type.split(';').map(str::trim);
-        let claims_json = parts
-            .next()
-            .is_some_and(|kind| kind.ends_with("/json") || kind.ends_with("+json"));
-        let charset = parts.find_map(|part| part.strip_prefix("charset="));
+        let media_type = parts.next().unwrap_or_default();
+        let charset = parts.find_map(|part| part.strip_prefix("charset=")).unwrap_or_default();
+
         Self {
-            bytes: in_utf8(bytes, charset.unwrap_or_default().trim_matches('"'), end.is_ok()),
+            bytes: in_utf8(bytes, charset.trim_matches('"'), end.is_ok()),
             end,
-            claims_json,
+            claims_json: media_type.ends_with("/json") || media_type.ends_with("+json"),
         }
     }
 }
@@ -54,22 +54,37 @@ impl ReadBody {
 /// Converts a body to UTF-8 according to its byte order mark or `charset`. If neither identifies an encoding, returns
 /// the bytes unchanged.
 fn in_utf8(bytes: Vec<u8>, charset: &str, is_whole: bool) -> Vec<u8> {
-    // Many servers declare ISO-8859-1 by default, and send UTF-8.
-    let is_utf8 = || {
-        str::from_utf8(&bytes)
-            .err()
-            .is_none_or(|error| !is_whole && error.error_len().is_none())
-    };
-    let declared = Encoding::for_label_no_replacement(charset.as_bytes());
-    let declared =
-        declared.filter(|declared| *declared != encoding_rs::UTF_8 && !(declared.is_single_byte() && is_utf8()));
-    let Some(encoding) = Encoding::for_bom(&bytes).map(|(marked, _)| marked).or(declared) else {
+    let Some(encoding) = source_encoding(&bytes, charset, is_whole) else {
         return bytes;
     };
+
     let mut decoder = encoding.new_decoder();
     let mut text = String::with_capacity(decoder.max_utf8_buffer_length(bytes.len()).unwrap_or_default());
     _ = decoder.decode_to_string(&bytes, &mut text, is_whole);
     text.into_bytes()
+}
+
+/// Returns the encoding from which to convert a body, or `None` if the body should stay as it is.
+fn source_encoding(bytes: &[u8], charset: &str, is_whole: bool) -> Option<&'static Encoding> {
+    if let Some((marked, _)) = Encoding::for_bom(bytes) {
+        return Some(marked);
+    }
+
+    // Many servers declare ISO-8859-1 by default, and send UTF-8.
+    let declared = Encoding::for_label_no_replacement(charset.as_bytes())?;
+    let is_mislabelled = declared.is_single_byte() && is_utf8(bytes, is_whole);
+    if declared == encoding_rs::UTF_8 || is_mislabelled {
+        return None;
+    }
+    Some(declared)
+}
+
+/// Whether a body is valid UTF-8. An incomplete body may end in the middle of a character.
+fn is_utf8(bytes: &[u8], is_whole: bool) -> bool {
+    match str::from_utf8(bytes) {
+        Ok(_) => true,
+        Err(error) => !is_whole && error.error_len().is_none(),
+    }
 }
 
 /// The body of a response from either HTTP client: xcron's own `Connection`, or reqwest.

@@ -99,7 +99,7 @@ impl Reading {
     /// The condition that the body of a response with this status must meet.
     pub fn condition(&self, status: u16) -> Option<&SuccessIf> {
         let applies = self.success.includes(status) && !self.accepts_job(status);
-        self.success_if.as_deref().filter(|_| applies)
+        if applies { self.success_if.as_deref() } else { None }
     }
 
     /// Whether a response is kept for the history.
@@ -132,56 +132,78 @@ impl Reading {
         secrets: &Secrets,
         mut time: Pin<&mut Sleep>,
     ) -> (TargetAnswer, Option<Box<Captured>>) {
-        let status = response.status().as_u16();
-        let condition = self.condition(status);
+        let condition = self.condition(response.status().as_u16());
         let is_checked = condition.is_some() || self.batch.is_some();
-        let room = if is_checked {
+
+        // A check needs the whole body. A capture needs only its start, and the rest of a secret that begins there.
+        let bytes_max = if is_checked {
             ANSWER_BYTES_MAX
         } else {
             ANSWER_BYTES_MAX.min(CAPTURED_BYTES_MAX + secrets.longest())
         };
-        let ReadBody {
-            bytes: body,
-            end,
-            claims_json,
-        } = ReadBody::of(&mut response, room, time.as_mut()).await;
+        let body = ReadBody::of(&mut response, bytes_max, time.as_mut()).await;
+
         if let Some(batch) = &self.batch {
-            batch.receive(end.and_then(|()| batch::readable(&body, claims_json)));
+            batch.receive(body.end.and_then(|()| batch::readable(&body.bytes, body.claims_json)));
         }
-        let rejection = condition.and_then(|condition| end.and_then(|()| condition.check(&body)).err());
-        let captured = self.keeps_response(&response, rejection.is_some()).then(|| {
-            let content_type = response.headers().get(CONTENT_TYPE);
-            let has_failed = rejection.is_some() || !self.is_success(status);
-            let (body, is_truncated) = match response.headers().get(LOCATION) {
-                Some(target) if has_failed && response.status().is_redirection() => {
-                    let target = secret::masked(&String::from_utf8_lossy(target.as_bytes()));
-                    // Keep only valid text. A binary body would be shown in Base64, making the redirect's location
-                    // unreadable too.
-                    let text = body.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-                    let is_whole = end.is_ok() && text.len() == body.len();
-                    secrets.redact(
-                        format!("Location: {target}\n{text}").as_bytes(),
-                        CAPTURED_BYTES_MAX,
-                        is_whole,
-                    )
-                }
-                _ => secrets.redact(&body, CAPTURED_BYTES_MAX, end.is_ok()),
-            };
-            Box::new(Captured::Response {
-                status,
-                content_type: content_type.map(|text| secrets.redact_text(text.as_bytes(), CAPTURED_TYPE_BYTES_MAX)),
-                body: body.into(),
-                is_truncated,
-                rejection,
-            })
-        });
-        if end == Err(BodyFault::TooLarge) && !is_checked {
+        let rejection = match (condition, body.end) {
+            (None, _) => None,
+            (Some(_), Err(fault)) => Some(fault),
+            (Some(condition), Ok(())) => condition.check(&body.bytes).err(),
+        };
+
+        let captured = if self.keeps_response(&response, rejection.is_some()) {
+            Some(Box::new(self.redacted_copy(&response, &body, rejection, secrets)))
+        } else {
+            None
+        };
+
+        // Drain the rest of the body, so that the connection can be reused.
+        if body.end == Err(BodyFault::TooLarge) && !is_checked {
             tokio::select! {
                 biased;
                 () = read_and_drop(response.into_body()) => {}
                 () = time => {}
             }
         }
-        (rejection.map_or(answer, |_| answer.rejected()), captured)
+
+        let answer = if rejection.is_some() { answer.rejected() } else { answer };
+        (answer, captured)
+    }
+
+    /// Builds the copy of a response for the task's history. For a redirect that counts as a failure, the copy begins
+    /// with the redirect's location.
+    fn redacted_copy<B>(
+        &self,
+        response: &Response<B>,
+        body: &ReadBody,
+        rejection: Option<BodyFault>,
+        secrets: &Secrets,
+    ) -> Captured {
+        let status = response.status().as_u16();
+        let has_failed = rejection.is_some() || !self.is_success(status);
+
+        let (redacted, is_truncated) = match response.headers().get(LOCATION) {
+            Some(location) if has_failed && response.status().is_redirection() => {
+                // Keep only valid text. A binary body would be shown in Base64, making the redirect's location
+                // unreadable too.
+                let text = body.bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+                let is_whole = body.end.is_ok() && text.len() == body.bytes.len();
+
+                let location = secret::masked(&String::from_utf8_lossy(location.as_bytes()));
+                let with_location = format!("Location: {location}\n{text}");
+                secrets.redact(with_location.as_bytes(), CAPTURED_BYTES_MAX, is_whole)
+            }
+            _ => secrets.redact(&body.bytes, CAPTURED_BYTES_MAX, body.end.is_ok()),
+        };
+
+        let content_type = response.headers().get(CONTENT_TYPE);
+        Captured::Response {
+            status,
+            content_type: content_type.map(|text| secrets.redact_text(text.as_bytes(), CAPTURED_TYPE_BYTES_MAX)),
+            body: redacted.into(),
+            is_truncated,
+            rejection,
+        }
     }
 }

@@ -71,7 +71,7 @@ impl Clients {
         let parts = Parts {
             options: options.clone(),
             connector,
-            pool: Pool::new((options.idle_per_target, options.idle_total), clock.clone(), entropy),
+            pool: Pool::new(options.idle_per_target, options.idle_total, clock.clone(), entropy),
             clock,
         };
         Self::build(parts)

@@ -83,27 +83,39 @@ impl Connection {
     ) -> Result<Option<Response<&mut Self>>, Failure> {
         self.decoder.begin(is_head_request);
         self.timer.as_mut().reset(deadline);
-        (self.is_written, self.read_bytes) = (false, 0);
-        let (mut is_writing, mut head) = (true, None);
+        self.is_written = false;
+        self.read_bytes = 0;
+
+        // Write and read at the same time, because a target may respond before it has the whole request.
+        let mut is_writing = true;
+        let mut head = None;
         let exchange = poll_fn(|context| {
             if is_writing && let Poll::Ready(result) = self.poll_write(context, &mut request) {
                 // Keep reading after a write error, because the socket may still have a response or a more informative
                 // error.
-                (self.is_written, is_writing) = (result.is_ok(), false);
+                self.is_written = result.is_ok();
+                is_writing = false;
             }
+
             if head.is_none()
-                && let Poll::Ready(read) = self.poll_head(context)
+                && let Poll::Ready(result) = self.poll_head(context)
             {
-                head = Some(read?);
+                head = Some(result?);
             }
+
             // If a success status arrives before the whole request is written, finish writing first. Any other status
             // ends the exchange at once.
-            if (head.as_ref()).is_some_and(|head| !is_writing || !head.status().is_success()) {
+            if let Some(head) = &head
+                && (!is_writing || !head.status().is_success())
+            {
                 return Poll::Ready(Ok(()));
             }
+
             self.timer.as_mut().poll(context).map(Ok::<_, Failure>)
         });
         unconstrained(exchange).await?;
+
+        // The connection itself serves as the response's body.
         Ok(head.map(|head| head.map(|()| self)))
     }
 
@@ -132,16 +144,19 @@ impl Connection {
         if self.read_bytes >= ANSWER_WIRE_BYTES_MAX {
             return Poll::Ready(Err(Failure::new(NoAnswer::BadAnswer, "it is too large")));
         }
+
         self.input.reserve(READ_BYTES);
-        let read = ready!(pin!(self.io.read_buf(&mut self.input)).poll(context));
-        let read = read.map_err(|error| Failure::of(&error, true))?;
-        self.read_bytes += read;
-        let is_cut = read == 0 && !self.decoder.closed();
-        Poll::Ready(if is_cut {
-            Err(Failure::new(NoAnswer::Reset, "end of stream"))
-        } else {
-            Ok(())
-        })
+        let result = ready!(pin!(self.io.read_buf(&mut self.input)).poll(context));
+        let length = result.map_err(|error| Failure::of(&error, true))?;
+        self.read_bytes += length;
+
+        if length == 0 {
+            let is_complete = self.decoder.closed();
+            if !is_complete {
+                return Poll::Ready(Err(Failure::new(NoAnswer::Reset, "end of stream")));
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Shuts down the write side without sending a request, and waits for the target to react.

@@ -45,6 +45,7 @@ impl Connector {
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let host = uri.host().unwrap_or_default();
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+
         let (stream, early) = self.open(host, port, time.as_mut()).await?;
         reached();
         if !early.is_empty() {
@@ -52,9 +53,11 @@ impl Connector {
             let text = "the proxy: it sent data before the request";
             return Err(Failure::caused(Cause::ProxyFailed, text));
         }
+
         if !is_https {
             return Ok(MaybeHttpsStream::Http(stream));
         }
+
         let name = ServerName::try_from(without_brackets(host).to_owned());
         let name = name.map_err(|_| Failure::caused(Cause::CertificateName, "invalid TLS server name"))?;
         let handshake = TlsConnector::from(self.tls).connect(name, TokioIo::new(stream));
@@ -85,38 +88,57 @@ impl Connector {
         if let Ok(address) = without_brackets(host).parse::<IpAddr>() {
             return Ok(vec![(address, port).into()]);
         }
-        let found = self.names.names.addresses(host).await;
-        let found = found.map_err(|error| Failure::of(&error, false))?;
-        Ok(found.iter().map(|address| (*address, port).into()).collect())
+        let resolved = self.names.names.addresses(host).await;
+        let resolved = resolved.map_err(|error| Failure::of(&error, false))?;
+        Ok(resolved.iter().map(|address| (*address, port).into()).collect())
     }
 
     /// Connects to one of `addresses`, directly or through a proxy tunnel. If some of the addresses are exempt from the
     /// proxy, only those are tried.
-    async fn reach(&self, host: &str, addresses: &[SocketAddr], mut time: Pin<&mut Sleep>) -> Result<Opened, Failure> {
+    async fn reach(&self, host: &str, addresses: &[SocketAddr], time: Pin<&mut Sleep>) -> Result<Opened, Failure> {
         let mut direct = addresses.to_vec();
-        direct.retain(|address| (self.proxy.as_ref()).is_none_or(|proxy| proxy.is_exception(host, *address)));
-        let Some(proxy) = self.proxy.as_deref().filter(|_| direct.is_empty()) else {
-            return Ok((race(&direct, time, tcp).await?.1, Bytes::new()));
-        };
+        if let Some(proxy) = &self.proxy {
+            direct.retain(|address| proxy.is_exception(host, *address));
+            if direct.is_empty() {
+                return self.reach_through(proxy, addresses, time).await;
+            }
+        }
+
+        let (_, stream) = race(&direct, time, tcp).await?;
+        Ok((stream, Bytes::new()))
+    }
+
+    /// Connects to the proxy, and asks it for a tunnel to one of `addresses`.
+    async fn reach_through(
+        &self,
+        proxy: &Proxy,
+        addresses: &[SocketAddr],
+        mut time: Pin<&mut Sleep>,
+    ) -> Result<Opened, Failure> {
         let name = proxy.server.host.to_string();
         let unreachable = |failure: Failure| {
             self.names.names.look_up_again_soon(&name);
             failure.at("the proxy", Cause::ProxyUnreachable)
         };
-        let of_proxy = self.addresses(&name, proxy.server.port).await.map_err(unreachable)?;
-        let (reached, stream) = race(&of_proxy, time.as_mut(), tcp).await.map_err(unreachable)?;
-        let mut first = Some(stream);
-        let tunnel = |address| {
-            let open = first.take();
+
+        let proxy_addresses = self.addresses(&name, proxy.server.port).await.map_err(unreachable)?;
+        let (proxy_address, stream) = race(&proxy_addresses, time.as_mut(), tcp).await.map_err(unreachable)?;
+
+        // The first tunnel uses that connection. Each further one needs its own.
+        let mut first_stream = Some(stream);
+        let open_tunnel = |address| {
+            let existing = first_stream.take();
             async move {
-                let stream = match open {
+                let stream = match existing {
                     Some(stream) => stream,
-                    None => tcp(reached).await.map_err(unreachable)?,
+                    None => tcp(proxy_address).await.map_err(unreachable)?,
                 };
                 proxy.tunnel(stream, address).await
             }
         };
-        Ok(race(addresses, time, tunnel).await?.1)
+
+        let (_, tunnel) = race(addresses, time, open_tunnel).await?;
+        Ok(tunnel)
     }
 }
 

@@ -150,7 +150,8 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let (now, mut state) = (self.endpoint.clock.monotonic(), self.endpoint.state.lock());
+        let now = self.endpoint.clock.monotonic();
+        let mut state = self.endpoint.state.lock();
         state.limiter.finish(self.ticket, self.outcome, now);
         self.endpoint.serve(state);
     }
@@ -171,7 +172,8 @@ impl Probe {
 
 impl Drop for Probe {
     fn drop(&mut self) {
-        let (now, mut state) = (self.endpoint.clock.monotonic(), self.endpoint.state.lock());
+        let now = self.endpoint.clock.monotonic();
+        let mut state = self.endpoint.state.lock();
         state.limiter.finish_probe(self.was_taken.then_some(self.position), now);
         self.endpoint.serve(state);
     }
@@ -179,9 +181,9 @@ impl Drop for Probe {
 
 /// Placeholder for a connection being opened in advance. An attempt waits for that connection instead of opening
 /// another.
-pub(super) struct Coming(Arc<Endpoint>);
+pub(super) struct PendingConnection(Arc<Endpoint>);
 
-impl Coming {
+impl PendingConnection {
     /// Makes the opened connection available to attempts. If still unused at `until`, the connection is closed.
     pub(super) fn arrived(self, mut link: Link, until: Duration) {
         link.usable_until = Some(until);
@@ -189,7 +191,7 @@ impl Coming {
     }
 }
 
-impl Drop for Coming {
+impl Drop for PendingConnection {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.coming -= 1;
@@ -265,18 +267,24 @@ impl Endpoint {
 
     /// How long the latest connection took, and whether the target is known to be reachable.
     pub(super) fn connect_time(&self) -> (Duration, bool) {
-        let (now, state) = (self.clock.monotonic(), self.state.lock());
-        (
-            state.connect_times.unwrap_or_default().1,
-            !state.unused.is_empty() || state.reached_at.is_some_and(|at| now < at + REACHED_WITHIN),
-        )
+        let now = self.clock.monotonic();
+        let state = self.state.lock();
+
+        let (_, setup_time) = state.connect_times.unwrap_or_default();
+        let is_reachable = !state.unused.is_empty() || state.reached_at.is_some_and(|at| now < at + REACHED_WITHIN);
+        (setup_time, is_reachable)
     }
 
     /// Takes an open connection without queueing. Returns `None` if there is none, the target's concurrency limit is
     /// reached, or other attempts are waiting.
     pub(super) fn take(self: &Arc<Self>, demand: Demand) -> Option<RequestSlot> {
-        let (now, mut state) = (self.clock.monotonic(), self.state.lock());
-        let link = (state.waiting.is_empty() && state.limiter.has_room(demand, 0)).then(|| state.take(now))??;
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        if !state.waiting.is_empty() || !state.limiter.has_room(demand, 0) {
+            return None;
+        }
+
+        let link = state.take(now)?;
         Some(self.admit(&mut state, demand, Some(link), now))
     }
 
@@ -295,26 +303,18 @@ impl Endpoint {
 
     /// Waits in the queue, which is ordered by precedence and then by age.
     pub(super) async fn wait_for_slot(self: &Arc<Self>, flow: Target, demand: Demand, needs_new: bool) -> RequestSlot {
-        let (slot, mut given) = oneshot::channel();
-        {
-            let mut state = self.state.lock();
-            let index = state
-                .waiting
-                .partition_point(|other| other.demand.precedence >= demand.precedence);
-            state.waiting.insert(
-                index,
-                Waiter {
-                    flow,
-                    demand,
-                    needs_new,
-                    slot,
-                },
-            );
-        }
+        let (sender, mut receiver) = oneshot::channel();
+        self.state.lock().enqueue(Waiter {
+            flow,
+            demand,
+            needs_new,
+            slot: sender,
+        });
+
         loop {
             // Poll periodically, because no event signals that a probe is due.
             self.serve(self.state.lock());
-            if let Ok(slot) = timeout(PROBE_INTERVAL, &mut given).await {
+            if let Ok(slot) = timeout(PROBE_INTERVAL, &mut receiver).await {
                 return slot.expect("only a waiter that has left is dropped");
             }
         }
@@ -325,37 +325,62 @@ impl Endpoint {
         if state.waiting.is_empty() {
             return;
         }
-        let (now, mut slots, mut index) = (self.clock.monotonic(), Vec::new(), 0);
-        let mut coming = state.coming;
+
+        let now = self.clock.monotonic();
+        let mut grants = Vec::new();
+        // The number of waiters that will get one of the connections being opened in advance.
+        let mut promised = 0;
+        let mut index = 0;
+
         while let Some(waiter) = state.waiting.get(index) {
-            let (demand, needs_new) = (waiter.demand, waiter.needs_new);
-            let slot = if waiter.slot.is_closed() {
-                None
-            } else if !state.limiter.has_room(demand, 0) {
-                let probe = (!self.has_tls).then(|| state.limiter.begin_probe(demand, now));
-                let Some(position) = probe.flatten() else { break };
-                Some(RequestSlot::Probe(Probe {
-                    endpoint: self.clone(),
-                    position,
-                    was_taken: false,
-                }))
-            } else if !needs_new && let Some(link) = state.take(now) {
-                Some(self.admit(&mut state, demand, Some(link), now))
-            } else if !needs_new && coming > 0 || !state.limiter.has_room(demand, (state.coming - coming) as u64) {
-                // An attempt that waits for a connection opened in advance keeps its capacity reserved. Otherwise the
-                // connection would arrive and sit unused.
-                (coming, index) = (coming.saturating_sub(usize::from(!needs_new)), index + 1);
+            let Waiter { demand, needs_new, .. } = *waiter;
+            if waiter.slot.is_closed() {
+                state.waiting.remove(index);
                 continue;
+            }
+
+            let slot = if !state.limiter.has_room(demand, 0) {
+                let Some(probe) = self.begin_probe(&mut state, demand, now) else {
+                    break;
+                };
+                RequestSlot::Probe(probe)
+            } else if !needs_new && let Some(link) = state.take(now) {
+                self.admit(&mut state, demand, Some(link), now)
+            } else if !needs_new && promised < state.coming {
+                promised += 1;
+                index += 1;
+                continue;
+            } else if state.limiter.has_room(demand, promised as u64) {
+                self.admit(&mut state, demand, None, now)
             } else {
-                Some(self.admit(&mut state, demand, None, now))
+                // The remaining capacity is reserved for the promised connections, which would otherwise sit unused.
+                index += 1;
+                continue;
             };
-            slots.extend(state.waiting.remove(index).zip(slot));
+
+            let waiter = state.waiting.remove(index).expect("the loop has just read this waiter");
+            grants.push((waiter, slot));
         }
+
         // Unlock first: dropping a slot whose waiter has gone takes the same lock.
         drop(state);
-        for (waiter, slot) in slots {
+        for (waiter, slot) in grants {
             drop(waiter.slot.send(slot));
         }
+    }
+
+    /// Starts a probe if one is due. A target with TLS needs none, because each handshake shows that a worker is free.
+    fn begin_probe(self: &Arc<Self>, state: &mut State, demand: Demand, now: Duration) -> Option<Probe> {
+        if self.has_tls {
+            return None;
+        }
+
+        let position = state.limiter.begin_probe(demand, now)?;
+        Some(Probe {
+            endpoint: self.clone(),
+            position,
+            was_taken: false,
+        })
     }
 
     /// Returns a connection to the pool after a response, or closes it if it cannot be kept. The permit is dropped
@@ -364,34 +389,40 @@ impl Endpoint {
         permit.outcome = Outcome::Response {
             is_new_connection: !link.was_idle(),
         };
-        let (now, is_usable) = (
-            self.clock.monotonic(),
-            link.may_be_kept() && link.connection.is_usable(),
-        );
+        let now = self.clock.monotonic();
+        let is_usable = link.may_be_kept() && link.connection.is_usable();
+
         let mut state = self.state.lock();
         state.reached_at = Some(now);
+        let may_reuse = !matches!(state.reuse, Reuse::Broke(_));
+        // Each keep-alive connection holds a clone of `alive`, and the endpoint holds the original.
+        let kept_alive = Arc::strong_count(&self.alive) - 1;
+
         if link.alive.is_some() {
-            state.limiter.takes_at_once(Arc::strong_count(&self.alive) as u64 - 1);
+            // The target has served a further request on the same connection.
+            state.limiter.takes_at_once(kept_alive as u64);
             if state.reuse == Reuse::Untried {
                 state.reuse = Reuse::Works;
             }
         } else if is_usable {
-            if !matches!(state.reuse, Reuse::Broke(_)) {
-                state.held = state.held.max(Arc::strong_count(&self.alive) - 1);
+            // The target has served a new connection while the others stayed open.
+            if may_reuse {
+                state.held = state.held.max(kept_alive);
             }
-            (link.alive, state.keeps_alive) = (Some(self.alive.clone()), !matches!(state.reuse, Reuse::Broke(_)));
+            link.alive = Some(self.alive.clone());
+            state.keeps_alive = may_reuse;
         } else if link.may_be_kept() {
-            (state.held, state.keeps_alive) = (0, false);
+            state.note_no_keep_alive();
         }
-        let room = if matches!(state.reuse, Reuse::Broke(_)) {
-            1
-        } else {
-            self.idle_max
-        };
-        if is_usable && state.idle.len() < room {
-            link.usable_until = link.place.as_ref().map(|(_, old_at)| (now + IDLE).min(*old_at));
-            return state.idle.push(link);
+
+        // While reuse is disabled, keep one idle connection, to see whether it survives.
+        let idle_max = if may_reuse { self.idle_max } else { 1 };
+        if is_usable && state.idle.len() < idle_max {
+            link.usable_until = link.place.as_ref().map(|(_, retire_at)| (now + IDLE).min(*retire_at));
+            state.idle.push(link);
+            return;
         }
+
         drop(state);
         link.connection.close();
     }
@@ -415,58 +446,87 @@ impl Endpoint {
     }
 
     /// Returns one placeholder for each connection that must be opened for the target to have `count` at `due`.
-    pub(super) fn lacking(self: &Arc<Self>, count: usize, due: Duration) -> Vec<Coming> {
+    pub(super) fn lacking(self: &Arc<Self>, count: usize, due: Duration) -> Vec<PendingConnection> {
         let mut state = self.state.lock();
         state.unused.retain_mut(|link| link.connection.is_usable());
-        let open = state
-            .idle
-            .iter()
-            .chain(&state.unused)
-            .filter(|link| Some(due) < link.usable_until);
-        let lacking = open.count() + state.coming..count.min(self.idle_max);
-        state.coming += lacking.len();
-        lacking.map(|_| Coming(self.clone())).collect()
+
+        let links = state.idle.iter().chain(&state.unused);
+        let open_at_due = links.filter(|link| Some(due) < link.usable_until).count();
+        let missing = count.min(self.idle_max).saturating_sub(open_at_due + state.coming);
+
+        state.coming += missing;
+        (0..missing).map(|_| PendingConnection(self.clone())).collect()
     }
 
+    /// Closes the connections that have been idle or unused for too long.
     pub(super) fn close_expired(&self) {
-        let (now, mut state) = (self.clock.monotonic(), self.state.lock());
-        let is_over = |link: &Link| link.usable_until <= Some(now);
-        let mut over: Vec<Link> = state.idle.extract_if(.., |link| is_over(link)).collect();
-        for link in &mut over {
-            match (state.reuse, link.connection.is_usable()) {
-                (Reuse::Broke(at), true) if now >= at + NO_REUSE_MIN => state.reuse = Reuse::Untried,
-                (Reuse::Untried, false) => (state.held, state.keeps_alive) = (0, false),
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        let is_expired = |link: &Link| link.usable_until <= Some(now);
+
+        // Whether a connection has survived its idle time shows whether the target supports keep-alive.
+        let mut expired_idle: Vec<Link> = state.idle.extract_if(.., |link| is_expired(link)).collect();
+        for link in &mut expired_idle {
+            let has_survived = link.connection.is_usable();
+            match state.reuse {
+                Reuse::Broke(at) if has_survived && now >= at + NO_REUSE_MIN => state.reuse = Reuse::Untried,
+                Reuse::Untried if !has_survived => state.note_no_keep_alive(),
                 _ => {}
             }
         }
-        let (late, others): (VecDeque<_>, _) = state.unused.drain(..).partition(is_over);
-        state.unused = others;
+
+        let (expired_unused, unused): (VecDeque<_>, _) = state.unused.drain(..).partition(is_expired);
+        state.unused = unused;
         drop(state);
-        for link in over.into_iter().chain(late) {
+
+        for link in expired_idle.into_iter().chain(expired_unused) {
             link.connection.close();
         }
     }
 }
 
 impl State {
+    /// Takes a usable open connection, preferring those opened in advance. Closes the unusable ones that it meets.
     fn take(&mut self, now: Duration) -> Option<Link> {
         loop {
-            let may_reuse = !matches!(self.reuse, Reuse::Broke(_));
-            let mut link = self.unused.pop_front().or_else(|| self.idle.pop_if(|_| may_reuse))?;
+            let mut link = match self.unused.pop_front() {
+                Some(link) => link,
+                None if matches!(self.reuse, Reuse::Broke(_)) => return None,
+                None => self.idle.pop()?,
+            };
             link.is_on_trial = link.alive.is_some() && self.reuse == Reuse::Untried;
-            if Some(now) < link.usable_until {
-                if link.connection.is_usable() {
-                    return Some(link);
-                } else if link.is_on_trial {
-                    self.stop_reuse(now);
-                }
+
+            let is_fresh = link.usable_until.is_some_and(|until| now < until);
+            if is_fresh && link.connection.is_usable() {
+                return Some(link);
+            }
+
+            // The target has closed the very first connection that was to be reused.
+            if is_fresh && link.is_on_trial {
+                self.stop_reuse(now);
             }
             link.connection.close();
         }
     }
 
+    /// Queues a waiter behind all those of the same or a higher precedence.
+    fn enqueue(&mut self, waiter: Waiter) {
+        let precedence = waiter.demand.precedence;
+        let index = self
+            .waiting
+            .partition_point(|other| other.demand.precedence >= precedence);
+        self.waiting.insert(index, waiter);
+    }
+
+    /// Records that the target has closed a connection that this node wanted to keep.
+    fn note_no_keep_alive(&mut self) {
+        self.held = 0;
+        self.keeps_alive = false;
+    }
+
     fn stop_reuse(&mut self, now: Duration) {
-        (self.reuse, self.held) = (Reuse::Broke(now), 0);
+        self.reuse = Reuse::Broke(now);
+        self.held = 0;
         self.idle.clear();
     }
 }

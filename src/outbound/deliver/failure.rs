@@ -51,9 +51,12 @@ impl Failure {
             Fault::Failed(after_sending(error))
         } else if let Some(known) = find::<Self>(error).next() {
             return known.clone();
+        } else if let Some(limit) = local_limit(error) {
+            Fault::Lacks(limit)
         } else {
-            local_limit(error).map_or_else(|| Fault::Failed(before_sending(error)), Fault::Lacks)
+            Fault::Failed(before_sending(error))
         };
+
         let text = chain(error);
         Self { fault, text }
     }
@@ -71,7 +74,7 @@ impl Failure {
 
     /// Formats the failure for the task's history: a plain summary, followed by the underlying error messages.
     pub(super) fn in_words(&self) -> String {
-        let what = match self.fault {
+        let summary = match self.fault {
             Fault::Failed(NoAnswer::Dns) => "cannot resolve the host name",
             Fault::Failed(NoAnswer::Refused) => "connection refused",
             Fault::Failed(NoAnswer::Unreachable) | Fault::Lacks(LocalLimit::Route) => "no route to the host",
@@ -80,9 +83,10 @@ impl Failure {
             Fault::Failed(NoAnswer::Caused(cause)) if cause.of() == NoAnswer::Tls => "the TLS handshake failed",
             _ => "",
         };
+
         // Drop the generic prefixes that the HTTP clients add to every error.
         let is_noise = |part: &&str| *part == "error sending request" || part.starts_with("client error (");
-        let parts = [what].into_iter().chain(self.text.split(": "));
+        let parts = [summary].into_iter().chain(self.text.split(": "));
         let parts: Vec<&str> = parts.filter(|part| !part.is_empty() && !is_noise(part)).collect();
         parts.join(": ")
     }
@@ -136,8 +140,10 @@ fn local_limit(error: &AnyError) -> Option<LocalLimit> {
     })
 }
 
+/// Classifies an error from before the first byte of the request was sent, trying the most specific causes first.
 fn before_sending(error: &AnyError) -> NoAnswer {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, HostUnreachable, UnexpectedEof};
+
     if find(error).any(reqwest::Error::is_builder) {
         // The request could not be built, for example because its host is valid in a URL but not in an HTTP request.
         return NoAnswer::BadUrl;
@@ -154,6 +160,7 @@ fn before_sending(error: &AnyError) -> NoAnswer {
     if let Some(tls) = find(error).next() {
         return NoAnswer::Caused(tls_cause(tls));
     }
+
     match find::<io::Error>(error).last().map(io::Error::kind) {
         Some(ConnectionRefused) => NoAnswer::Refused,
         Some(HostUnreachable) => NoAnswer::Unreachable,
@@ -164,17 +171,19 @@ fn before_sending(error: &AnyError) -> NoAnswer {
     }
 }
 
+/// Classifies an error from after the target may have received part of the request.
 fn after_sending(error: &AnyError) -> NoAnswer {
     if is_timeout(error) {
-        NoAnswer::Timeout
-    } else if find(error)
-        .map(tls_cause)
-        .any(|cause| cause == Cause::ClientCertificate)
-    {
-        // A client certificate can be rejected after the request was sent, because a TLS 1.3 client does not wait for
-        // the server's check.
-        NoAnswer::Caused(Cause::ClientCertificate)
-    } else if is_closed(error) {
+        return NoAnswer::Timeout;
+    }
+
+    // A client certificate can be rejected after the request was sent, because a TLS 1.3 client does not wait for the
+    // server's check.
+    if find(error).any(|tls_error| tls_cause(tls_error) == Cause::ClientCertificate) {
+        return NoAnswer::Caused(Cause::ClientCertificate);
+    }
+
+    if is_closed(error) {
         NoAnswer::Reset
     } else if find(error).any(hyper::Error::is_parse) {
         NoAnswer::BadAnswer

@@ -176,25 +176,16 @@ impl Limiter {
     /// [`Self::finish`].
     pub(super) fn admit(&mut self, demand: Demand, now: Duration) -> Ticket {
         if self.in_flight == 0 {
-            if std::mem::take(&mut self.has_queued) {
-                // Start the new burst with low limits. This node may have had the target to itself at the end of the
-                // last burst, but must now share it with the other nodes again.
-                (self.capacity, self.ramp) = (self.capacity.min(CAPACITY_FIRST), RAMP_MIN);
-            }
-            if now >= self.last_finished_at + FORGET_AFTER {
-                self.capacity = self.capacity.max(CAPACITY_FIRST);
-            }
-            self.slow_samples = 0;
-            (self.admitted_since_pause, self.quickest_new) = (0, Duration::MAX);
-            self.next_probe = self.next_probe.max(now + PROBE_INTERVAL);
-            self.begin_round(now);
+            self.begin_burst(now);
         }
+
         if demand.precedence != Precedence::Exempt {
             self.in_flight += 1;
             self.admitted_since_pause += 1;
             self.load += demand.load;
             self.round.peak = self.round.peak.max(self.load);
         }
+
         Ticket {
             demand,
             admitted_at: now,
@@ -203,6 +194,26 @@ impl Limiter {
             is_baseline: self.admitted_since_pause <= 2,
             position: None,
         }
+    }
+
+    /// Resets the measurements for the first request after an idle period.
+    fn begin_burst(&mut self, now: Duration) {
+        if self.has_queued {
+            // Start the new burst with low limits. This node may have had the target to itself at the end of the last
+            // burst, but must now share it with the other nodes again.
+            self.has_queued = false;
+            self.capacity = self.capacity.min(CAPACITY_FIRST);
+            self.ramp = RAMP_MIN;
+        }
+        if now >= self.last_finished_at + FORGET_AFTER {
+            self.capacity = self.capacity.max(CAPACITY_FIRST);
+        }
+
+        self.slow_samples = 0;
+        self.admitted_since_pause = 0;
+        self.quickest_new = Duration::MAX;
+        self.next_probe = self.next_probe.max(now + PROBE_INTERVAL);
+        self.begin_round(now);
     }
 
     /// Records that a request has a connection. Only a TLS handshake raises the slow-start limit, because the kernel
@@ -229,10 +240,12 @@ impl Limiter {
     /// A probe is an empty connection, which a server closes as soon as a worker accepts it. Without TLS, this is the
     /// only way to detect free workers before the first response.
     pub(super) fn begin_probe(&mut self, demand: Demand, now: Duration) -> Option<u64> {
-        (now >= self.next_probe && self.has_capacity(demand, 0)).then(|| {
-            self.next_probe = Duration::MAX;
-            self.connected + 1
-        })
+        if now < self.next_probe || !self.has_capacity(demand, 0) {
+            return None;
+        }
+
+        self.next_probe = Duration::MAX;
+        Some(self.connected + 1)
     }
 
     /// Ends a probe for a free worker, and raises the slow-start limit to reflect the connections that the server
@@ -243,21 +256,27 @@ impl Limiter {
         self.next_probe = now + PROBE_INTERVAL;
     }
 
+    /// Stops counting a request as in flight, and adjusts the limits according to its outcome and response time.
     pub(super) fn finish(&mut self, ticket: Ticket, outcome: Outcome, now: Duration) {
-        let (demand, took) = (ticket.demand, now.saturating_sub(ticket.admitted_at));
-        self.finished += u64::from(ticket.position.is_some());
+        let demand = ticket.demand;
+        if ticket.position.is_some() {
+            self.finished += 1;
+        }
         if demand.precedence == Precedence::Exempt {
             return;
         }
+
         self.last_finished_at = now;
         self.in_flight -= 1;
         self.load -= demand.load;
-        let time = demand.share_of_timeout(took);
+
+        let took = now.saturating_sub(ticket.admitted_at);
+        let response_time = demand.share_of_timeout(took);
         match outcome {
             Outcome::Response { is_new_connection } => {
                 self.round.answered += demand.load;
                 if ticket.is_baseline {
-                    self.baseline = time;
+                    self.baseline = response_time;
                 }
                 if is_new_connection {
                     self.adjust_ramp(ticket, took);
@@ -267,16 +286,23 @@ impl Limiter {
             Outcome::Dropped => return self.lower_ramp(),
             Outcome::Unknown => return,
         }
-        if self.has_queued && time > TIMEOUT / 2 && Some(self.finished) <= ticket.position {
+
+        let is_in_order = ticket.position.is_some_and(|position| self.finished <= position);
+        if self.has_queued && response_time > TIMEOUT / 2 && is_in_order {
             // This request took over half its timeout and no later one overtook it, so the target's queue is too long.
             // Halve the load now, because the regular adjustment would come too late.
             self.capacity = self.capacity.min(ticket.load / 2).max(demand.load);
         }
-        if 4 * ticket.load > 3 * self.round.peak {
-            self.round.quickest = Some(self.round.quickest.map_or(time, |quickest| quickest.min(time)));
+
+        let was_sent_near_peak = 4 * ticket.load > 3 * self.round.peak;
+        if was_sent_near_peak {
+            let quickest = self.round.quickest.unwrap_or(response_time);
+            self.round.quickest = Some(quickest.min(response_time));
             self.round.samples += 1;
         }
-        if self.round.answered + self.round.timed_out >= self.round.peak {
+
+        let is_round_over = self.round.answered + self.round.timed_out >= self.round.peak;
+        if is_round_over {
             self.adjust_capacity(demand, now);
             self.begin_round(now);
         }
@@ -300,51 +326,81 @@ impl Limiter {
         self.ramp = (self.ramp - 1).max(RAMP_MIN);
     }
 
+    /// Sets the capacity from the measurements of the round that has just ended.
     fn adjust_capacity(&mut self, demand: Demand, now: Duration) {
-        let Round {
-            began,
-            peak,
-            answered,
-            timed_out,
-            quickest: Some(quickest),
-            samples,
-        } = self.round
-        else {
-            return;
-        };
-        let length = demand.share_of_timeout(now.saturating_sub(began)).max(1);
-        let finished_within = |time: u64| (answered * time / length).min(8 * peak);
-        let (last_peak, last_quickest) = std::mem::replace(&mut self.last_round, (peak, quickest));
-        let is_unrelieved = 3 * peak <= 2 * last_peak && quickest.abs_diff(last_quickest) <= quickest / 16;
-        if timed_out == 0 && length > TIMEOUT / 3 && (is_unrelieved || quickest <= length / 8) {
-            // Lowering the load did not speed up the responses, or some were fast at full load. So the delay comes from
-            // a slow handler rather than a queue, and becomes the new baseline.
-            (self.baseline, self.has_queued) = (length, false);
+        let Some(quickest) = self.round.quickest else { return };
+        let round_time = demand.share_of_timeout(now.saturating_sub(self.round.began)).max(1);
+
+        self.detect_queue(quickest, round_time);
+        self.capacity = self.next_capacity(demand, quickest, round_time).max(demand.load);
+    }
+
+    /// Decides whether a round's delays come from a queue at the target or from a slow handler. `quickest` is the
+    /// round's shortest response time. Both times are in thousandths of the timeout.
+    fn detect_queue(&mut self, quickest: u64, round_time: u64) {
+        let round = &self.round;
+        let (last_peak, last_quickest) = self.last_round;
+        self.last_round = (round.peak, quickest);
+
+        // If lowering the load did not speed up the responses, or some were fast at full load, the delay comes from a
+        // slow handler. It becomes the new baseline.
+        let load_has_dropped = 3 * round.peak <= 2 * last_peak;
+        let is_unrelieved = load_has_dropped && quickest.abs_diff(last_quickest) <= quickest / 16;
+        let had_fast_response = quickest <= round_time / 8;
+        let is_slow_round = round.timed_out == 0 && round_time > TIMEOUT / 3;
+        if is_slow_round && (is_unrelieved || had_fast_response) {
+            self.baseline = round_time;
+            self.has_queued = false;
         }
 
-        let looks_queued = answered > 0 && quickest > (self.baseline * 9 / 8).max(length / 8).max(TIMEOUT / 16);
-        self.slow_samples = if looks_queued { self.slow_samples + samples } else { 0 };
+        // A queue delays every request, so even the quickest is noticeably slower than the baseline.
+        let queue_threshold = (self.baseline * 9 / 8).max(round_time / 8).max(TIMEOUT / 16);
+        if round.answered > 0 && quickest > queue_threshold {
+            self.slow_samples += round.samples;
+        } else {
+            self.slow_samples = 0;
+        }
         self.has_queued |= self.slow_samples >= QUEUE_EVIDENCE;
 
-        self.baseline = self.baseline.min(quickest.max(length));
-        let next = if self.has_queued && quickest > TIMEOUT / 3 {
-            self.capacity.min(peak / 2).min(finished_within(TIMEOUT / 2))
-        } else if 8 * timed_out > peak {
-            // Many requests timed out, but perhaps not from overload, so do not cut the capacity below its initial
-            // value. The flow's circuit breaker deals with a target that is down.
-            self.capacity.min(CAPACITY_FIRST.max(answered / 2))
-        } else if 2 * peak < self.capacity {
-            self.capacity
-        } else if self.has_queued {
-            finished_within(TIMEOUT / 4).max(self.capacity.min(peak) * 17 / 16)
-        } else if peak >= 8 * demand.load && length <= (quickest * 5 / 4).min(TIMEOUT / 8) {
-            // The target served all requests of this round quickly and in parallel. Raise the capacity to what it can
-            // finish in 80% of the timeout, even without any further worker.
+        self.baseline = self.baseline.min(quickest.max(round_time));
+    }
+
+    /// Chooses the capacity for the next round, so that requests finish well within their timeout.
+    fn next_capacity(&self, demand: Demand, quickest: u64, round_time: u64) -> u64 {
+        let peak = self.round.peak;
+        let answered = self.round.answered;
+        // The load that the target would finish in `time` at this round's throughput, with growth limited to eightfold.
+        let finished_within = |time: u64| (answered * time / round_time).min(8 * peak);
+
+        // The target's queue is dangerously long, so at least halve the load.
+        if self.has_queued && quickest > TIMEOUT / 3 {
+            return self.capacity.min(peak / 2).min(finished_within(TIMEOUT / 2));
+        }
+
+        // Many requests timed out, but perhaps not from overload, so do not cut the capacity below its initial value.
+        // The flow's circuit breaker deals with a target that is down.
+        if 8 * self.round.timed_out > peak {
+            return self.capacity.min(CAPACITY_FIRST.max(answered / 2));
+        }
+
+        // A round that used less than half of the capacity has not tested it.
+        if 2 * peak < self.capacity {
+            return self.capacity;
+        }
+
+        // The queue is tolerable. Follow the target's throughput, and keep growing slightly.
+        if self.has_queued {
+            return finished_within(TIMEOUT / 4).max(self.capacity.min(peak) * 17 / 16);
+        }
+
+        // If the target served all requests quickly and in parallel, allow what it can finish in 80% of the timeout,
+        // even without any further worker. Otherwise grow more carefully.
+        let was_parallel = peak >= 8 * demand.load && round_time <= (quickest * 5 / 4).min(TIMEOUT / 8);
+        if was_parallel {
             finished_within(TIMEOUT * 4 / 5)
         } else {
             finished_within(TIMEOUT / 3).max(peak * 3 / 2)
-        };
-        self.capacity = next.max(demand.load);
+        }
     }
 
     fn begin_round(&mut self, now: Duration) {

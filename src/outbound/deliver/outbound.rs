@@ -24,6 +24,7 @@ impl HttpDeliver {
     /// Posts JSON on a new connection, within the callback timeout.
     pub(crate) async fn post(&self, url: Url, mut headers: HeaderMap, json: Vec<u8>) -> Result<ServiceReply, NotSent> {
         self.check(&url)?;
+
         headers.insert(
             CONTENT_TYPE,
             HeaderValue::from_static("application/json; charset=utf-8"),
@@ -34,6 +35,7 @@ impl HttpDeliver {
             body: Some(json),
             response_bytes_max: CHANNEL_REPLY_BYTES_MAX,
         };
+
         match request.send(&self.0.clients).await {
             // If the body is cut short, the part that arrived is used.
             Ok(response) => Ok(ServiceReply {
@@ -41,8 +43,8 @@ impl HttpDeliver {
                 retry_after_ms: response.retry_after_ms,
                 body: response.body.bytes,
             }),
-            Err((failure, true)) => Err(NotSent::unconfirmed(failure.in_words())),
-            Err((failure, false)) => Err(not_sent(failure)),
+            Err(error) if error.is_sent => Err(NotSent::unconfirmed(error.failure.in_words())),
+            Err(error) => Err(not_sent(error.failure)),
         }
     }
 
@@ -56,10 +58,11 @@ impl HttpDeliver {
             body: None,
             response_bytes_max: 0,
         };
+
         match request.send(&self.0.clients).await {
             Ok(response) if response.status.is_success() => Ok(()),
             Ok(response) => Err(format!("the response was {}", response.status)),
-            Err((failure, _)) => Err(not_sent(failure).cause),
+            Err(error) => Err(not_sent(error.failure).cause),
         }
     }
 
@@ -67,9 +70,11 @@ impl HttpDeliver {
     pub(crate) async fn connect(&self, server: &Url) -> Result<(TcpStream, Bytes), NotSent> {
         self.check(server)?;
         let connector = self.0.clients.connector();
-        let (host, port) = (server.host_str(), server.port_or_known_default());
+        let host = server.host_str().unwrap_or_default();
+        let port = server.port_or_known_default().unwrap_or_default();
+
         let time = pin!(sleep(connector.time));
-        let opened = connector.open(host.unwrap_or_default(), port.unwrap_or_default(), time);
+        let opened = connector.open(host, port, time);
         let (stream, early) = opened.await.map_err(not_sent)?;
         Ok((stream.into_inner(), early))
     }
@@ -84,8 +89,10 @@ impl HttpDeliver {
     }
 
     fn check(&self, url: &Url) -> Result<(), NotSent> {
-        let refusal = || not_sent(Failure::new(NoAnswer::NotAllowed, ""));
-        self.0.clients.permits(url).then_some(()).ok_or_else(refusal)
+        if !self.0.clients.permits(url) {
+            return Err(not_sent(Failure::new(NoAnswer::NotAllowed, "")));
+        }
+        Ok(())
     }
 }
 

@@ -42,7 +42,8 @@ impl fmt::Debug for Pool {
 
 impl Pool {
     pub(super) fn new(
-        (idle_per_target, total): (usize, usize),
+        idle_per_target: usize,
+        total: usize,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Arc<Self> {
@@ -62,24 +63,32 @@ impl Pool {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Returns the endpoint for `key`, creating it if necessary. Also starts the task that closes expired connections.
     pub(super) fn endpoint(self: &Arc<Self>, key: Key) -> Arc<Endpoint> {
         let mut endpoints = self.endpoints.lock();
         if !self.is_sweeping.swap(true, Ordering::Relaxed) {
             tokio::spawn(sweep(Arc::downgrade(self)));
         }
-        if let Some(known) = endpoints.get(&key) {
-            return known.clone();
+
+        if let Some(endpoint) = endpoints.get(&key) {
+            return endpoint.clone();
         }
+
         if endpoints.len().is_multiple_of(WATCHED_FLOWS_MAX) {
             // Keep the endpoints with the highest limits, which took longest to learn, so that a flood of one-off calls
             // does not evict them.
             let mut limits: Vec<usize> = endpoints.values().map(|endpoint| endpoint.limit()).collect();
             limits.sort_unstable();
-            let least = limits.iter().nth_back(WATCHED_FLOWS_MAX / 2).copied();
-            endpoints.retain(|_, endpoint| is_busy(endpoint) || Some(endpoint.limit()) > least);
+            if let Some(&cutoff) = limits.iter().nth_back(WATCHED_FLOWS_MAX / 2) {
+                endpoints.retain(|_, endpoint| is_busy(endpoint) || endpoint.limit() > cutoff);
+            }
         }
-        let new = Endpoint::new(key.1.starts_with("https:"), self.idle_per_target, self.clock.clone());
-        endpoints.entry(key).or_insert(Arc::new(new)).clone()
+
+        let (_, origin, _) = &key;
+        let has_tls = origin.starts_with("https:");
+        let endpoint = Arc::new(Endpoint::new(has_tls, self.idle_per_target, self.clock.clone()));
+        endpoints.insert(key, endpoint.clone());
+        endpoint
     }
 
     /// Counts the attempts that wait for an adaptive limit, by flow.
@@ -113,6 +122,7 @@ async fn sweep(pool: Weak<Pool>) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
         let Some(pool) = pool.upgrade() else { return };
+
         let endpoints = pool.endpoints.lock();
         let busy: Vec<_> = endpoints
             .values()
@@ -120,9 +130,12 @@ async fn sweep(pool: Weak<Pool>) {
             .cloned()
             .collect();
         if busy.is_empty() {
-            return pool.is_sweeping.store(false, Ordering::Relaxed);
+            // Clear the flag under the lock, so that the next user of the pool is sure to start a new sweep.
+            pool.is_sweeping.store(false, Ordering::Relaxed);
+            return;
         }
         drop(endpoints);
+
         for endpoint in busy {
             endpoint.close_expired();
         }

@@ -21,20 +21,24 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
     mut time: Pin<&mut Sleep>,
     mut connect: impl FnMut(SocketAddr) -> F,
 ) -> Result<(SocketAddr, T), Failure> {
-    let silent = |(address, _)| (address, Failure::new(NoAnswer::ConnectTimeout, "timed out"));
-    let mut waiting = interleaved(addresses).into_iter();
-    let (mut running, mut failed) = (Vec::new(), Vec::new());
+    let timed_out = |(address, _)| (address, Failure::new(NoAnswer::ConnectTimeout, "timed out"));
+    let mut untried = interleaved(addresses).into_iter();
+    let mut running = Vec::new();
+    let mut failed = Vec::new();
+
     loop {
-        if let Some(address) = waiting.next() {
+        if let Some(address) = untried.next() {
+            // To bound the number of sockets, give up on the oldest connection attempt.
             if running.len() == ADDRESSES_AT_ONCE_MAX {
-                failed.push(silent(running.remove(0)));
+                failed.push(timed_out(running.remove(0)));
             }
             running.push((address, Box::pin(connect(address))));
         }
         if running.is_empty() {
             return Err(summary(&failed));
         }
-        let ended = poll_fn(|context| {
+
+        let first_result = poll_fn(|context| {
             for (index, (_, connecting)) in running.iter_mut().enumerate() {
                 if let Poll::Ready(result) = Pin::as_mut(connecting).poll(context) {
                     return Poll::Ready((index, result));
@@ -42,17 +46,21 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
             }
             Poll::Pending
         });
+
         tokio::select! {
             biased;
-            (index, result) = ended => match (running.remove(index).0, result) {
-                (address, Ok(connection)) => return Ok((address, connection)),
-                (address, Err(failure)) => failed.push((address, failure)),
-            },
+            (index, result) = first_result => {
+                let (address, _) = running.remove(index);
+                match result {
+                    Ok(connection) => return Ok((address, connection)),
+                    Err(failure) => failed.push((address, failure)),
+                }
+            }
             () = time.as_mut() => {
-                failed.extend(running.into_iter().map(silent));
+                failed.extend(running.into_iter().map(timed_out));
                 return Err(summary(&failed));
             }
-            () = sleep(Duration::from_millis(NEXT_ADDRESS_MS)), if waiting.len() > 0 => {}
+            () = sleep(Duration::from_millis(NEXT_ADDRESS_MS)), if untried.len() > 0 => {}
         }
     }
 }
@@ -82,6 +90,7 @@ fn summary(failed: &[(SocketAddr, Failure)]) -> Failure {
         // Ranks last, because a missing IPv6 route does not matter if another address could be tried.
         Fault::Lacks(_) => 4,
     };
+
     let fault = failed.iter().map(|(_, failure)| failure.fault).min_by_key(rank);
     let texts = failed.iter().map(|(address, failure)| format!("{address}: {failure}"));
     Failure {

@@ -62,20 +62,27 @@ impl Secrets {
     pub(super) fn add_header(&mut self, name: &str, value: &str) {
         let value = value.trim();
         self.add(value);
+
         if name == "cookie" {
             for (_, value) in value.split(';').filter_map(|cookie| cookie.split_once('=')) {
                 self.add_part(value.trim().trim_matches('"'));
             }
-        } else if let Some((scheme, token)) = value.split_once(' ') {
-            self.add_part(token.trim());
-            let login = STANDARD.decode(token.trim()).ok();
-            let login = login
-                .filter(|_| scheme.eq_ignore_ascii_case("basic"))
-                .unwrap_or_default();
-            if let Some((user, password)) = String::from_utf8_lossy(&login).split_once(':') {
-                // Some services take an API key as the user name.
-                self.add_part(if password.is_empty() { user } else { password });
-            }
+            return;
+        }
+
+        // A target may echo the token of `Bearer TOKEN` without its scheme.
+        let Some((scheme, token)) = value.split_once(' ') else {
+            return;
+        };
+        let token = token.trim();
+        self.add_part(token);
+
+        if scheme.eq_ignore_ascii_case("basic")
+            && let Ok(login) = STANDARD.decode(token)
+            && let Some((user, password)) = String::from_utf8_lossy(&login).split_once(':')
+        {
+            // Some services take an API key as the user name.
+            self.add_part(if password.is_empty() { user } else { password });
         }
     }
 
@@ -108,8 +115,11 @@ impl Secrets {
             return;
         }
         self.0.insert(secret.into());
-        self.0
-            .extend(Some(unescaped(secret.as_bytes()).0).filter(|plain| !plain.is_empty()));
+
+        let (plain, _) = unescaped(secret.as_bytes());
+        if !plain.is_empty() {
+            self.0.insert(plain);
+        }
     }
 
     /// Returns how many bytes to read past a truncation point to recognise a secret that starts before it.
@@ -123,31 +133,39 @@ impl Secrets {
         if self.0.is_empty() || text.is_empty() {
             return ends;
         }
+
         // The faster kinds of automaton take longer to build than they save on a single text.
         let automaton = AhoCorasick::builder()
             .kind(Some(AhoCorasickKind::NoncontiguousNFA))
             .dense_depth(1)
-            .build(&self.0);
-        let automaton = automaton.expect("the headers of a request are far below its limits");
-        // A `%` before a secret makes its start look like an escape, so the text is also searched as it is.
-        for (view, starts) in [(text.to_vec(), (0..text.len()).collect()), unescaped(text)] {
-            for found in automaton.find_overlapping_iter(&view) {
-                let end = &mut ends[starts[found.start()]];
-                *end = starts.get(found.end()).map_or(text.len(), |next| *next).max(*end);
+            .build(&self.0)
+            .expect("the headers of a request are far below its limits");
+
+        // A `%` before a secret makes its start look like an escape, so the text is also searched as it is. `offsets`
+        // maps each byte of a view to its offset in `text`.
+        let verbatim: (Vec<u8>, Vec<usize>) = (text.to_vec(), (0..text.len()).collect());
+        for (view, offsets) in [verbatim, unescaped(text)] {
+            for secret in automaton.find_overlapping_iter(&view) {
+                let start = offsets[secret.start()];
+                let end = offsets.get(secret.end()).copied().unwrap_or(text.len());
+                ends[start] = ends[start].max(end);
             }
-            let cuts = [&view[..], without_open_escape(&view)];
-            for at in cuts
-                .into_iter()
-                .filter(|_| !is_whole)
-                .filter_map(|cut| (0..cut.len()).find(|at| self.begins_one(&cut[*at..])))
-            {
-                ends[starts[at]] = text.len();
+            if is_whole {
+                continue;
+            }
+
+            // A truncated text may end in the middle of a secret, and even in the middle of one of its escapes.
+            for truncated in [&view[..], without_open_escape(&view)] {
+                if let Some(at) = (0..truncated.len()).find(|at| self.is_prefix_of_secret(&truncated[*at..])) {
+                    ends[offsets[at]] = text.len();
+                }
             }
         }
+
         ends
     }
 
-    fn begins_one(&self, start: &[u8]) -> bool {
+    fn is_prefix_of_secret(&self, start: &[u8]) -> bool {
         let mut later = self.0.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
         later.next().is_some_and(|secret| secret.starts_with(start))
     }
@@ -155,25 +173,34 @@ impl Secrets {
     /// Returns up to `limit` bytes of `text` with secrets redacted, and whether the result is truncated. If `is_whole`
     /// is false, `text` was already cut, so a partial secret at its end is redacted too.
     pub(super) fn redact(&self, text: &[u8], limit: usize, is_whole: bool) -> (Vec<u8>, bool) {
-        let mut kept = Vec::with_capacity(text.len().min(limit));
+        let mut redacted = Vec::with_capacity(text.len().min(limit));
+
+        // Overlapping secrets are replaced by a single placeholder.
         let mut hidden_until = 0;
-        for (at, end) in self.ends(text, is_whole).into_iter().enumerate().take(limit) {
-            if at >= hidden_until {
-                kept.extend_from_slice(if end > 0 { HIDDEN.as_bytes() } else { &text[at..=at] });
+        for (offset, secret_end) in self.ends(text, is_whole).into_iter().enumerate().take(limit) {
+            if offset >= hidden_until {
+                if secret_end > 0 {
+                    redacted.extend_from_slice(HIDDEN.as_bytes());
+                } else {
+                    redacted.push(text[offset]);
+                }
             }
-            hidden_until = hidden_until.max(end);
+            hidden_until = hidden_until.max(secret_end);
         }
-        let is_cut = !is_whole || text.len() > limit || kept.len() > limit;
-        kept.truncate(limit);
+
+        let is_truncated = !is_whole || text.len() > limit || redacted.len() > limit;
+        redacted.truncate(limit);
+
         // If truncation split a UTF-8 character, remove the partial character. Otherwise the text would be treated as
         // binary.
-        if is_cut
-            && let Err(error) = str::from_utf8(&kept)
+        if is_truncated
+            && let Err(error) = str::from_utf8(&redacted)
             && error.error_len().is_none()
         {
-            kept.truncate(error.valid_up_to());
+            redacted.truncate(error.valid_up_to());
         }
-        (kept, is_cut)
+
+        (redacted, is_truncated)
     }
 
     /// Like [`Self::redact`], but takes a complete text and returns a string.

@@ -46,6 +46,7 @@ impl Reports {
             Fault::Lacks(limit) => return Delivered::NotTried(limit),
             Fault::Failed(NoAnswer::Caused(cause)) => {
                 self.log(url, cause, &failure.text);
+
                 // Record the exact cause only if every node can read it, and otherwise its general kind. Release 0.1.0
                 // would misread the cause as an HTTP status.
                 let is_understood = self
@@ -60,6 +61,7 @@ impl Reports {
             }
             Fault::Failed(kind) => kind,
         };
+
         let answer = TargetAnswer::None { kind };
         Delivered::Ended { answer, is_sent }
     }

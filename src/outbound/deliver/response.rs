@@ -61,7 +61,8 @@ pub(super) struct Decoder {
 impl Decoder {
     /// Prepares to decode the response to a new request.
     pub(super) fn begin(&mut self, is_head_request: bool) {
-        (self.next, self.is_for_head_request) = (Next::Head { searched: 0 }, is_head_request);
+        self.next = Next::Head { searched: 0 };
+        self.is_for_head_request = is_head_request;
     }
 
     /// Whether the response has been read to its end.
@@ -86,48 +87,56 @@ impl Decoder {
     /// is needed.
     pub(super) fn head(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
         while let Next::Head { searched } = self.next {
-            input.advance(input.iter().take_while(|byte| b"\r\n".contains(byte)).count());
+            let leading_line_breaks = input.iter().take_while(|byte| b"\r\n".contains(byte)).count();
+            input.advance(leading_line_breaks);
+
             // Parse only when the head may be complete, so that a trickling head is not parsed again for every byte.
-            let new = &input[searched.saturating_sub(2)..];
-            let may_end = searched == 0 || new.windows(2).any(|two| two == b"\n\n" || two == b"\n\r");
-            let parsed = if may_end && !input.is_empty() {
+            let unsearched = &input[searched.saturating_sub(2)..];
+            let may_be_complete = searched == 0 || unsearched.windows(2).any(|pair| pair == b"\n\n" || pair == b"\n\r");
+            let head = if may_be_complete && !input.is_empty() {
                 self.parse(input)?
             } else {
                 None
             };
-            if parsed.is_none() {
+            if head.is_none() {
                 self.next = Next::Head { searched: input.len() };
                 break;
             }
-            if !matches!(self.next, Next::Head { .. }) {
-                return Ok(parsed);
+
+            // Another head follows an interim response, such as `100 Continue`.
+            let is_interim = matches!(self.next, Next::Head { .. });
+            if !is_interim {
+                return Ok(head);
             }
         }
+
         Ok(None)
     }
 
     /// Takes a head from `input`, if it is complete, and notes what follows it.
     fn parse(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
-        let mut room = [MaybeUninit::uninit(); ANSWER_HEADERS_MAX];
+        let mut header_storage = [MaybeUninit::uninit(); ANSWER_HEADERS_MAX];
         let mut parsed = httparse::Response::new(&mut []);
-        let found = httparse::ParserConfig::default()
+        let progress = httparse::ParserConfig::default()
             // Tolerate malformed headers, because the status alone decides the outcome.
             .allow_obsolete_multiline_headers_in_responses(true)
             .allow_spaces_after_header_name_in_responses(true)
             .ignore_invalid_headers_in_responses(true)
-            .parse_response_with_uninit_headers(&mut parsed, input, &mut room)?;
-        let Status::Complete(length) = found else {
+            .parse_response_with_uninit_headers(&mut parsed, input, &mut header_storage)?;
+        let Status::Complete(length) = progress else {
             return Ok(None);
         };
+
         let status = StatusCode::from_u16(parsed.code.unwrap_or(0)).map_err(|_| Malformed::Part("status"))?;
-        let (headers, is_http_10) = (&*parsed.headers, parsed.version == Some(0));
-        if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
+        let headers = &*parsed.headers;
+        let is_http_10 = parsed.version == Some(0);
+
+        let is_interim = status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS;
+        if is_interim {
             self.next = Next::Head { searched: 0 };
         } else {
-            let says = |wanted: &[u8]| list(headers, CONNECTION).any(|token| token.eq_ignore_ascii_case(wanted));
-            let has = |name| values(headers, name).next().is_some();
-            self.is_last |= status.is_informational() || says(b"close") || is_http_10 && !says(b"keep-alive");
-            self.is_last |= has(TRANSFER_ENCODING) && has(CONTENT_LENGTH);
+            self.is_last |= status == StatusCode::SWITCHING_PROTOCOLS || forbids_reuse(headers, is_http_10);
+
             let has_body = !self.is_for_head_request && !matches!(status.as_u16(), 101 | 204 | 304);
             self.next = if has_body {
                 framing(headers, is_http_10)?
@@ -135,6 +144,7 @@ impl Decoder {
                 Next::Nothing
             };
         }
+
         let head = head_of(status, headers)?;
         input.advance(length);
         Ok(Some(head))
@@ -144,12 +154,14 @@ impl Decoder {
     /// done](Self::is_done).
     pub(super) fn body(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, Malformed> {
         while !input.is_empty() {
-            let (length, next) = match self.next {
+            match self.next {
                 Next::Nothing | Next::Head { .. } => break,
                 Next::BodyUntilClose => return Ok(Some(input.split().freeze())),
                 Next::Body { left } | Next::Chunk { left } => {
-                    let data = input.split_to(input.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
-                    self.next = match (self.next, left - data.len() as u64) {
+                    let length = input.len().min(usize::try_from(left).unwrap_or(usize::MAX));
+                    let data = input.split_to(length);
+
+                    self.next = match (self.next, left - length as u64) {
                         (Next::Body { .. }, 0) => Next::Nothing,
                         (Next::Body { .. }, left) => Next::Body { left },
                         (_, 0) => Next::ChunkEnd,
@@ -157,33 +169,51 @@ impl Decoder {
                     };
                     return Ok(Some(data.freeze()));
                 }
+                // These lines only frame the chunks, so consume them and continue.
                 Next::ChunkSize | Next::ChunkEnd | Next::Trailer => {
                     let Some(line) = line(input)? else { break };
-                    (line.len(), after_line(self.next, line)?)
+                    let length = line.len();
+                    self.next = after_line(self.next, line)?;
+                    input.advance(length);
                 }
-            };
-            input.advance(length);
-            self.next = next;
+            }
         }
+
         Ok(None)
     }
+}
+
+/// Whether a response's headers rule out a further request on its connection.
+fn forbids_reuse(headers: &[Header<'_>], is_http_10: bool) -> bool {
+    let has_option = |option: &[u8]| list(headers, CONNECTION).any(|token| token.eq_ignore_ascii_case(option));
+    if has_option(b"close") || (is_http_10 && !has_option(b"keep-alive")) {
+        return true;
+    }
+
+    // With both headers, it is doubtful where the response ends.
+    values(headers, TRANSFER_ENCODING).next().is_some() && values(headers, CONTENT_LENGTH).next().is_some()
 }
 
 fn head_of(status: StatusCode, headers: &[Header<'_>]) -> Result<Response<()>, Malformed> {
     let mut head = Response::new(());
     *head.status_mut() = status;
+
     for name in READ_HEADERS {
         for value in values(headers, name) {
-            let unfolded = |_| {
-                let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-                HeaderValue::from_bytes(&lines.collect::<Vec<_>>().join(&b' '))
-            };
-            let value = HeaderValue::from_bytes(value).or_else(unfolded);
-            head.headers_mut()
-                .append(name, value.map_err(|_| Malformed::Part("header"))?);
+            head.headers_mut().append(name, header_value(value)?);
         }
     }
     Ok(head)
+}
+
+/// Validates a header's value, joining its lines if it is folded over several.
+fn header_value(bytes: &[u8]) -> Result<HeaderValue, Malformed> {
+    if let Ok(value) = HeaderValue::from_bytes(bytes) {
+        return Ok(value);
+    }
+
+    let lines: Vec<_> = bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect();
+    HeaderValue::from_bytes(&lines.join(&b' ')).map_err(|_| Malformed::Part("header"))
 }
 
 fn values<'a>(headers: &'a [Header<'a>], name: &'static str) -> impl Iterator<Item = &'a [u8]> {
@@ -206,22 +236,27 @@ fn framing(headers: &[Header<'_>], is_http_10: bool) -> Result<Next, Malformed> 
         Some(_) => return Ok(Next::BodyUntilClose),
         None => {}
     }
-    let number = |digits: &[u8]| {
-        str::from_utf8(digits)
-            .ok()
-            .filter(|text| !text.starts_with('+'))?
-            .parse()
-            .ok()
-    };
-    let mut lengths = list(headers, CONTENT_LENGTH).map(number);
+
+    let mut lengths = list(headers, CONTENT_LENGTH).map(parse_length);
     let Some(first) = lengths.next() else {
         return Ok(Next::BodyUntilClose);
     };
-    match first.filter(|_| lengths.all(|other| other == first)) {
-        Some(0) => Ok(Next::Nothing),
-        Some(left) => Ok(Next::Body { left }),
-        None => Err(Malformed::Part("content-length")),
+
+    // The length may be repeated, but only with the same value.
+    let all_agree = lengths.all(|other| other == first);
+    match first {
+        Some(0) if all_agree => Ok(Next::Nothing),
+        Some(left) if all_agree => Ok(Next::Body { left }),
+        _ => Err(Malformed::Part("content-length")),
     }
+}
+
+/// Parses a `content-length`. Rust accepts a leading `+` in a number, but HTTP does not.
+fn parse_length(digits: &[u8]) -> Option<u64> {
+    if digits.starts_with(b"+") {
+        return None;
+    }
+    str::from_utf8(digits).ok()?.parse().ok()
 }
 
 /// Returns the first line including its CR LF, or `None` if the line is incomplete.
@@ -256,19 +291,27 @@ type Read = Option<(StatusCode, HeaderMap, Option<Vec<u8>>)>;
 /// Decodes a response for tests and fuzzing: feeds `wire` to the decoder in pieces of `step` bytes, and then ends the
 /// stream. Returns the response, and whether the connection could have been reused for another request.
 pub fn decoded(wire: &[u8], step: usize, is_head_request: bool) -> (Read, bool) {
-    let (mut decoder, mut input, mut head, mut body) = (Decoder::default(), BytesMut::new(), None, Vec::new());
+    let mut decoder = Decoder::default();
     decoder.begin(is_head_request);
-    let is_valid = wire.chunks(step).try_for_each(|piece| {
+
+    let mut input = BytesMut::new();
+    let mut head = None;
+    let mut body = Vec::new();
+    let result = wire.chunks(step).try_for_each(|piece| {
         input.extend_from_slice(piece);
-        head = head.take().or(decoder.head(&mut input)?);
+        if let Some(decoded_head) = decoder.head(&mut input)? {
+            head = Some(decoded_head);
+        }
         while let Some(data) = decoder.body(&mut input)? {
             body.extend(data);
         }
         Ok::<_, Malformed>(())
     });
-    let is_kept = decoder.allows_request() && input.is_empty();
-    let body = (is_valid.is_ok() && decoder.closed()).then_some(body);
-    (head.map(|head| (head.status(), head.headers().clone(), body)), is_kept)
+
+    let is_reusable = decoder.allows_request() && input.is_empty();
+    let is_complete = result.is_ok() && decoder.closed();
+    let response = head.map(|head| (head.status(), head.headers().clone(), is_complete.then_some(body)));
+    (response, is_reusable)
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ pub(super) struct Sender {
 }
 
 /// A response's result, and its captured content if that is to be stored.
-type Answered = (TargetAnswer, Option<Box<Captured>>);
+type ResponseResult = (TargetAnswer, Option<Box<Captured>>);
 
 /// An attempt with the credentials of its target.
 struct Sending<'a> {
@@ -87,66 +87,88 @@ impl Sender {
                 if !is_sent && failure.doubts_the_address() {
                     self.clients.look_up_again_soon(&attempt.url);
                 }
-                let (fire_id, failed, error) = (attempt.fire_id, failure.fault, failure.text.as_str());
-                tracing::debug!(%fire_id, ?failed, error, "callback attempt got no response");
+
+                tracing::debug!(
+                    fire_id = %attempt.fire_id,
+                    failed = ?failure.fault,
+                    error = failure.text.as_str(),
+                    "callback attempt got no response"
+                );
+
                 let is_kept = extras.reading.capture != Capture::Never;
                 let captured = is_kept.then(|| Box::new(self.error(&attempt, &extras, &failure)));
                 (self.reports.failed(&attempt.url, &failure, is_sent), captured)
             }
         };
+
         (exchanged, progress.learned)
     }
 
     /// Builds the redacted error stored in the history for an attempt that got no response.
     fn error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Captured {
         let secrets = secrets(attempt, extras, None, None);
-        Captured::Error {
-            message: secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX),
-            address: failure
-                .is_of_the_target()
-                .then(|| self.clients.addresses_of(&attempt.url))
-                .flatten(),
-        }
+        let message = secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX);
+        let address = if failure.is_of_the_target() {
+            self.clients.addresses_of(&attempt.url)
+        } else {
+            None
+        };
+
+        Captured::Error { message, address }
     }
 
     /// Opens connections and fetches any OAuth token ahead of the due time. Returns `Some` with the reason if the
     /// target was unreachable.
     pub(super) async fn connect_ahead(self: Arc<Self>, expected: Expected) -> Option<TargetAnswer> {
-        let connected = async {
-            let site = self.site(&expected.url)?;
-            let credential = self.credentials.find(&site.url, expected.task_id.namespace());
-            let own = credential.as_ref().and_then(|credential| credential.clients.as_ref());
-            let connect = ahead::connect(own.unwrap_or(&self.clients), &site, &expected);
-            let token = async {
-                // Fetch the OAuth token in advance. A failure is ignored, because the attempt fetches the token again
-                // and reports the error.
-                if let Some(tokens) = credential.as_ref().and_then(|credential| credential.tokens.as_ref()) {
-                    drop(tokio::time::timeout(expected.due_in, tokens.token()).await);
-                }
-            };
-            tokio::join!(connect, token).0
-        };
-        match self.reports.failed(&expected.url, &connected.await.err()?, false) {
+        let failure = self.prepare_target(&expected).await.err()?;
+
+        match self.reports.failed(&expected.url, &failure, false) {
             Delivered::Ended { answer, .. } => Some(answer),
             Delivered::Withdrawn | Delivered::NotTried(_) => None,
         }
     }
 
+    /// Connects to the target of the `expected` attempts, and meanwhile fetches its OAuth token, if it needs one.
+    async fn prepare_target(&self, expected: &Expected) -> Result<(), Failure> {
+        let site = self.site(&expected.url)?;
+        let credential = self.credentials.find(&site.url, expected.task_id.namespace());
+        let target_clients = credential.as_ref().and_then(|credential| credential.clients.as_ref());
+        let tokens = credential.as_ref().and_then(|credential| credential.tokens.as_ref());
+
+        let connect = ahead::connect(target_clients.unwrap_or(&self.clients), &site, expected);
+        let fetch_token = async {
+            // A failure is ignored, because the attempt fetches the token again and reports the error.
+            if let Some(tokens) = tokens {
+                drop(tokio::time::timeout(expected.due_in, tokens.token()).await);
+            }
+        };
+
+        let (connected, ()) = tokio::join!(connect, fetch_token);
+        connected
+    }
+
+    /// Tests whether this node can connect to the URL's host. Returns `None` if the test proves nothing.
     pub(super) async fn probe(self: Arc<Self>, namespace: String, url: String) -> Option<bool> {
         let site = self.site(&url).ok()?;
+
         // Resolve the host through `is_ready`, so that the probe counts towards the namespace's share of DNS lookups,
         // as an attempt does.
         while !self.clients.is_ready(&url, &namespace).await {
             tokio::time::sleep(LOOKUP_POLL_INTERVAL).await;
         }
-        let connected = self.clients.connector().clone().connect(site.uri.clone(), || ()).await;
-        match connected.err().map(|failure| failure.fault) {
-            None => Some(true),
+
+        let connector = self.clients.connector().clone();
+        let Err(failure) = connector.connect(site.uri.clone(), || ()).await else {
+            return Some(true);
+        };
+
+        match failure.fault {
             // A TLS failure still proves that the target is reachable. The target may just want a client certificate,
             // which probes do not have.
-            Some(Fault::Failed(NoAnswer::Caused(cause))) if cause.of() == NoAnswer::Tls => Some(true),
-            Some(Fault::Failed(kind)) => kind.is_connect_failure().then_some(false),
-            Some(Fault::Lacks(limit)) => (limit == LocalLimit::Route).then_some(false),
+            Fault::Failed(NoAnswer::Caused(cause)) if cause.of() == NoAnswer::Tls => Some(true),
+            Fault::Failed(kind) if kind.is_connect_failure() => Some(false),
+            Fault::Lacks(LocalLimit::Route) => Some(false),
+            Fault::Failed(_) | Fault::Lacks(_) => None,
         }
     }
 
@@ -168,29 +190,38 @@ impl Sender {
         may_send: &MaySend,
         pacing: Pacing,
         progress: &mut Progress,
-    ) -> Result<Option<Answered>, Failure> {
+    ) -> Result<Option<ResponseResult>, Failure> {
         let time = match attempt.timeout_ms {
             0 => self.clients.attempt_time(),
-            own => Duration::from_millis(own),
+            timeout_ms => Duration::from_millis(timeout_ms),
         };
         #[expect(clippy::disallowed_methods, reason = "it only sets timers of the runtime")]
         let deadline = Instant::now() + time;
-        let (site, mut headers) = (self.site(&attempt.url)?, task_headers(&attempt.headers));
+
+        let site = self.site(&attempt.url)?;
+        let mut headers = task_headers(&attempt.headers);
+
+        // The credentials file may give the target more headers, its own TLS settings and an OAuth token.
         let credential = self.credentials.find(&site.url, attempt.task_id.namespace());
-        let (mut clients, mut token) = (&self.clients, None);
+        let mut clients = &self.clients;
+        let mut token = None;
         if let Some(credential) = &credential {
             let headers = Arc::make_mut(&mut headers);
             credential.apply(headers);
             clients = credential.clients.as_ref().unwrap_or(clients);
+
             if let Some(tokens) = &credential.tokens
                 && !headers.contains_key(AUTHORIZATION)
             {
-                let late = |_| Failure::caused(Cause::TokenFailed, "timed out waiting for an access token");
-                let got = Box::pin(timeout_at(deadline, tokens.token())).await.map_err(late)??;
-                headers.insert(AUTHORIZATION, got.header.clone());
-                token = Some(got);
+                let timed_out = |_| Failure::caused(Cause::TokenFailed, "timed out waiting for an access token");
+                let fetched = Box::pin(timeout_at(deadline, tokens.token()))
+                    .await
+                    .map_err(timed_out)??;
+                headers.insert(AUTHORIZATION, fetched.header.clone());
+                token = Some(fetched);
             }
         }
+
         let mut sending = Sending {
             attempt,
             extras,
@@ -205,6 +236,7 @@ impl Sender {
         };
         let endpoint = clients.endpoint(attempt.task_id.namespace(), &site);
         let answered = sending.exchange(&endpoint, &site, &headers, progress).await;
+
         progress.learned.connect_limit = Some(endpoint.limits(sending.demand)[0]);
         // The deadline was extended by exactly the time that the attempt spent in the target's queue.
         progress.learned.waited = sending.deadline - deadline;
@@ -213,9 +245,11 @@ impl Sender {
 }
 
 impl Sending<'_> {
+    /// Serialises the signed request. Unless the connection `may_be_kept`, the request asks the target to close it.
     fn request(&self, site: &Site, headers: &HeaderMap, may_be_kept: bool) -> Result<(Vec<u8>, &[u8]), Failure> {
         let attempt = self.attempt;
         let path = path_of(&attempt.url).ok_or_else(bad_url)?;
+
         let mut request = RequestBytes::new(attempt.method, &path, headers, &attempt.body);
         own_headers(attempt, self.extras, self.secret, |name, value| {
             request.header(name, value.as_bytes());
@@ -225,6 +259,7 @@ impl Sending<'_> {
             let left = self.deadline.saturating_duration_since(Instant::now());
             request.header(webhook::TIMEOUT, format!("{:.3}", left.as_secs_f64()).as_bytes());
         }
+
         for (name, value) in DEFAULTS.iter().filter(|(name, _)| !headers.contains_key(name)) {
             request.header(name.as_str(), value.as_bytes());
         }
@@ -232,36 +267,35 @@ impl Sending<'_> {
         if !may_be_kept {
             request.header("connection", b"close");
         }
+
         Ok(request.finish())
     }
 
+    /// Gets a connection, sends the request and reads the response. `None` means that nothing was sent.
     async fn exchange(
         &mut self,
         endpoint: &Arc<Endpoint>,
         site: &Site,
         headers: &HeaderMap,
         progress: &mut Progress,
-    ) -> Result<Option<Answered>, Failure> {
-        let (demand, needs_new) = (self.demand, self.attempt.needs_own_connection);
-        let acquired = match (!needs_new).then(|| endpoint.take(demand)).flatten() {
+    ) -> Result<Option<ResponseResult>, Failure> {
+        let needs_new = self.attempt.needs_own_connection;
+        let ready_slot = if needs_new { None } else { endpoint.take(self.demand) };
+        let acquired = match ready_slot {
             Some(RequestSlot::Send(link, permit)) if !link.is_on_trial => Some((link, permit)),
-            taken => {
-                let (clients, deadline) = (self.clients, &mut self.deadline);
+            slot => {
+                let acquiring = Acquiring {
+                    clients: self.clients,
+                    endpoint,
+                    site,
+                    flow: self.pacing.flow,
+                    demand: self.demand,
+                    needs_new,
+                    deadline: &mut self.deadline,
+                };
                 // Box this slow path, so that it does not enlarge the future of every attempt that finds an open
                 // connection.
-                Box::pin(
-                    Acquiring {
-                        clients,
-                        endpoint,
-                        site,
-                        flow: self.pacing.flow,
-                        demand,
-                        needs_new,
-                        deadline,
-                    }
-                    .run(taken),
-                )
-                .await?
+                Box::pin(acquiring.run(slot)).await?
             }
         };
         let Some((mut link, permit)) = acquired else {
@@ -269,12 +303,14 @@ impl Sending<'_> {
             return Ok(None);
         };
         let (start, rest) = self.request(site, headers, link.may_be_kept())?;
+
         // There must be no await between this check and writing the first byte. Otherwise the node could lose the right
         // to send in between, for example by losing its Raft leadership.
         if !(self.may_send)() {
             endpoint.give_back(link);
             return Ok(None);
         }
+
         progress.is_sent = true;
         let sent_at = self.clients.now();
         let is_head_request = self.attempt.method == task::Method::Head;
@@ -331,7 +367,7 @@ impl Sending<'_> {
         summary(response, self.attempt.now_ms)
     }
 
-    async fn read(&self, response: Response<impl ResponseBody>) -> Answered {
+    async fn read(&self, response: Response<impl ResponseBody>) -> ResponseResult {
         let answer = self.answer(&response);
         if self.extras.reading.needs_body(&response) {
             let token = self.token.as_ref().map(|token| &token.header);
@@ -358,16 +394,23 @@ fn secrets(
     token: Option<&HeaderValue>,
 ) -> Secrets {
     let mut secrets = Secrets::default();
+
     for (name, value) in attempt.headers.iter() {
         if task::is_secret(name) || extras.reading.secret_headers.contains(name) {
             secrets.add_header(name, value);
         }
     }
-    let of_file = credential.into_iter().flat_map(|credential| &credential.headers);
-    let of_file = of_file.map(|(name, value)| (name.as_str(), value));
-    for (name, value) in of_file.chain(token.map(|token| ("authorization", token))) {
-        secrets.add_header(name, &String::from_utf8_lossy(value.as_bytes()));
+
+    // Every header from the credentials file counts as secret.
+    if let Some(credential) = credential {
+        for (name, value) in &credential.headers {
+            secrets.add_header(name.as_str(), &String::from_utf8_lossy(value.as_bytes()));
+        }
     }
+    if let Some(token) = token {
+        secrets.add_header("authorization", &String::from_utf8_lossy(token.as_bytes()));
+    }
+
     secrets.add_query(&attempt.url);
     if let Some(report_to) = &extras.report_to {
         secrets.add_report_url(&report_to.url);

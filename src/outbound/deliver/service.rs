@@ -31,46 +31,86 @@ pub(super) struct ServiceResponse {
     pub(super) body: ReadBody,
 }
 
-impl ServiceRequest<'_> {
-    /// Sends the request within the callback timeout. The bool in an error is `true` if the service may have received
-    /// the request.
-    pub(super) async fn send(mut self, clients: &Clients) -> Result<ServiceResponse, (Failure, bool)> {
-        add_defaults(&mut self.headers);
-        let time = sleep(clients.attempt_time());
-        let late = || {
-            (
-                Failure::new(NoAnswer::Timeout, "timed out waiting for a response"),
-                true,
-            )
-        };
-        if clients.connector().proxy.is_none() {
-            let request = match self.body.take() {
-                Some(body) => clients.services.post(self.url.clone()).body(body),
-                None => clients.services.get(self.url.clone()),
-            };
-            let sent = timeout_at(time.deadline(), request.headers(self.headers.clone()).send()).await;
-            let response = sent.map_err(|_| late())?.map_err(|error| {
-                let is_sent = !error.is_connect() && !error.is_builder();
-                (Failure::of(&error.without_url(), is_sent), is_sent)
-            })?;
-            return Ok(self.read(Response::from(response), clients, time).await);
+pub(super) struct ServiceError {
+    pub(super) failure: Failure,
+    /// Whether the service may have received the request.
+    pub(super) is_sent: bool,
+}
+
+impl ServiceError {
+    fn unsent(failure: Failure) -> Self {
+        Self {
+            failure,
+            is_sent: false,
         }
-        // With a proxy, use xcron's own client. reqwest would give the proxy a host name, which the proxy might resolve
-        // to an address that the node's rules for targets forbid.
-        let parts = Site::of(self.url.as_str()).zip(path_of(self.url.as_str()));
-        let (site, path) = parts.ok_or_else(|| (Failure::new(NoAnswer::BadUrl, "invalid URL"), false))?;
-        let opened = Box::pin(Connection::open(clients.connector().clone(), site.uri.clone(), || ())).await;
-        let mut connection = opened.map_err(|failure| (failure, false))?;
+    }
+
+    fn timed_out() -> Self {
+        Self {
+            failure: Failure::new(NoAnswer::Timeout, "timed out waiting for a response"),
+            is_sent: true,
+        }
+    }
+}
+
+impl ServiceRequest<'_> {
+    /// Sends the request within the callback timeout.
+    pub(super) async fn send(mut self, clients: &Clients) -> Result<ServiceResponse, ServiceError> {
+        add_defaults(&mut self.headers);
+
+        if clients.connector().proxy.is_some() {
+            self.send_with_proxy(clients).await
+        } else {
+            self.send_directly(clients).await
+        }
+    }
+
+    async fn send_directly(mut self, clients: &Clients) -> Result<ServiceResponse, ServiceError> {
+        let timer = sleep(clients.attempt_time());
+        let request = match self.body.take() {
+            Some(body) => clients.services.post(self.url.clone()).body(body),
+            None => clients.services.get(self.url.clone()),
+        };
+
+        let sending = request.headers(self.headers.clone()).send();
+        let response = match timeout_at(timer.deadline(), sending).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => {
+                let is_sent = !error.is_connect() && !error.is_builder();
+                // The URL may contain a secret, such as the token of a chat's webhook.
+                let failure = Failure::of(&error.without_url(), is_sent);
+                return Err(ServiceError { failure, is_sent });
+            }
+            Err(_) => return Err(ServiceError::timed_out()),
+        };
+
+        Ok(self.read(Response::from(response), clients, timer).await)
+    }
+
+    /// Sends the request with xcron's own client. reqwest would give the proxy a host name, which the proxy might
+    /// resolve to an address that the node's rules for targets forbid.
+    async fn send_with_proxy(self, clients: &Clients) -> Result<ServiceResponse, ServiceError> {
+        let timer = sleep(clients.attempt_time());
+        let url = self.url.as_str();
+        let Some((site, path)) = Site::of(url).zip(path_of(url)) else {
+            return Err(ServiceError::unsent(Failure::new(NoAnswer::BadUrl, "invalid URL")));
+        };
+
+        let opening = Box::pin(Connection::open(clients.connector().clone(), site.uri.clone(), || ()));
+        let mut connection = opening.await.map_err(ServiceError::unsent)?;
+
         let method = if self.body.is_some() { Method::Post } else { Method::Get };
         let mut request = RequestBytes::new(method, &path, &self.headers, self.body.as_deref().unwrap_or_default());
         request.header("host", site.host.as_bytes());
         request.header("connection", b"close");
         let (start, rest) = request.finish();
-        let response = connection
-            .send([&start, rest], false, time.deadline())
-            .await
-            .map_err(|failure| (failure, true))?;
-        Ok(self.read(response.ok_or_else(late)?, clients, time).await)
+
+        let response = match connection.send([&start, rest], false, timer.deadline()).await {
+            Ok(Some(response)) => response,
+            Ok(None) => return Err(ServiceError::timed_out()),
+            Err(failure) => return Err(ServiceError { failure, is_sent: true }),
+        };
+        Ok(self.read(response, clients, timer).await)
     }
 
     async fn read(&self, mut response: Response<impl ResponseBody>, clients: &Clients, time: Sleep) -> ServiceResponse {

@@ -21,19 +21,23 @@ pub(super) fn tls(
     files: [Option<&[u8]>; 2],
     identity: Option<Identity>,
 ) -> Result<Arc<ClientConfig>, DeliverBuildError> {
-    let mut given = Vec::new();
+    let mut extra_roots = Vec::new();
     for pem in files.into_iter().flatten() {
-        given.extend(certificates_in(pem).ok_or(DeliverBuildError::ExtraRoots(None))?);
+        extra_roots.extend(certificates_in(pem).ok_or(DeliverBuildError::ExtraRoots(None))?);
     }
-    let has_given = !given.is_empty();
-    let shipped = || Arc::new(crypto::ring::default_provider());
-    let provider = CryptoProvider::get_default().map_or_else(shipped, Arc::clone);
+    let has_extra_roots = !extra_roots.is_empty();
+
+    let provider = match CryptoProvider::get_default() {
+        Some(installed) => Arc::clone(installed),
+        None => Arc::new(crypto::ring::default_provider()),
+    };
     let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(DeliverBuildError::Tls)?;
-    let config = match Trust::new(given, provider) {
+
+    let config = match Trust::new(extra_roots, provider) {
         Ok(trust) => config.dangerous().with_custom_certificate_verifier(Arc::new(trust)),
-        Err(error) if has_given => return Err(DeliverBuildError::ExtraRoots(Some(Box::new(error)))),
+        Err(error) if has_extra_roots => return Err(DeliverBuildError::ExtraRoots(Some(Box::new(error)))),
         Err(error) => {
             tracing::warn!(
                 error = %chain(&error),
@@ -43,10 +47,12 @@ pub(super) fn tls(
             config.with_root_certificates(RootCertStore::empty())
         }
     };
-    Ok(Arc::new(match identity {
+
+    let config = match identity {
         None => config.with_no_client_auth(),
         Some((chain, key)) => config
             .with_client_auth_cert(chain, key)
             .map_err(DeliverBuildError::Tls)?,
-    }))
+    };
+    Ok(Arc::new(config))
 }

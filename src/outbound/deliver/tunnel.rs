@@ -60,10 +60,12 @@ impl Proxy {
             request = request.header(PROXY_AUTHORIZATION, authorization);
         }
         let request = request.body(Empty::<Bytes>::new())?;
+
         let mut builder = http1::Builder::new();
         // Some proxies recognise header names only in title case.
         builder.title_case_headers(true).max_buf_size(PROXY_ANSWER_BYTES_MAX);
         let (mut sender, connection) = builder.handshake(stream).await?;
+
         let asking = async {
             let response = sender.send_request(request).await?;
             if !response.status().is_success() {
@@ -73,11 +75,14 @@ impl Proxy {
             let parts = parts.map_err(|_| "the tunnel is not a TCP connection")?;
             Ok(Ok((parts.io, parts.read_buf)))
         };
+
+        // hyper makes progress on the request only while its connection is polled.
         let driving = async {
             // A connection error can be ignored here, because the request fails with it too.
             drop(connection.with_upgrades().await);
             std::future::pending().await
         };
+
         tokio::select! {
             asked = asking => asked,
             never = driving => never,

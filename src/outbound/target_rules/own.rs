@@ -38,7 +38,9 @@ impl OwnAddresses {
             self.until = now + Duration::from_millis(OWN_ADDRESSES_MS);
             self.networks = read().ok().or(self.networks.take());
         }
-        let (networks, address) = (self.networks.as_ref()?, address.to_canonical());
+
+        let networks = self.networks.as_ref()?;
+        let address = address.to_canonical();
         Some(networks.iter().any(|network| network.contains(&address)))
     }
 }

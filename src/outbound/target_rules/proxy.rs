@@ -45,6 +45,7 @@ impl ProxyUrl {
         if self.0.is_empty() {
             return Ok(None);
         }
+
         let url = Url::parse(&self.0).map_err(|_| NotAProxy::Form)?;
         let host = url.host().ok_or(NotAProxy::Form)?.to_owned();
         if url.scheme() != "http" {
@@ -53,6 +54,7 @@ impl ProxyUrl {
         if url.path() != "/" || url.query().is_some() || url.fragment().is_some() {
             return Err(NotAProxy::Form);
         }
+
         let authorization = match (url.username(), url.password()) {
             ("", None) => None,
             (HIDDEN, None) => return Err(NotAProxy::Hidden),

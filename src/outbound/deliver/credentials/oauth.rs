@@ -78,7 +78,7 @@ pub(in crate::deliver) struct Token {
     until: Duration,
 }
 
-type Fetched = Result<Arc<Token>, Failure>;
+type TokenResult = Result<Arc<Token>, Failure>;
 
 /// Fetches and caches the access token for one entry of the credentials file.
 pub(in crate::deliver) struct Tokens {
@@ -92,7 +92,7 @@ pub(in crate::deliver) struct Tokens {
 #[derive(Default)]
 struct State {
     token: Option<Arc<Token>>,
-    running: Option<watch::Receiver<Option<Fetched>>>,
+    running: Option<watch::Receiver<Option<TokenResult>>>,
     /// No token request begins before this monotonic time. Otherwise a callback target that rejects every token would
     /// make this node flood the token endpoint.
     next: Duration,
@@ -109,23 +109,25 @@ impl fmt::Debug for Tokens {
 impl Tokens {
     /// Validates the `oauth2` settings and prepares the token request. The error describes the invalid setting.
     pub(super) fn new(grant: &Grant, clients: Clients) -> Result<Arc<Self>, String> {
-        let is_safe = |url: &Url| url.scheme() == "https" || url.host().is_some_and(|h| is_this_machine(&h.to_owned()));
-        let url = Url::parse(&grant.token_url).ok().filter(is_callable).filter(is_safe);
-        let url = url
+        let url = safe_token_url(&grant.token_url)
             .ok_or("`token_url` must be an https URL without user and password; http is allowed only for localhost")?;
-        if let Some(own) = OWN_PARAMETERS.iter().find(|own| grant.parameters.contains_key(**own)) {
-            return Err(format!("`parameters` must not contain `{own}`: xcron sets it"));
+        if let Some(name) = OWN_PARAMETERS.iter().find(|name| grant.parameters.contains_key(**name)) {
+            return Err(format!("`parameters` must not contain `{name}`: xcron sets it"));
         }
+
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
         headers.insert(
             CONTENT_TYPE,
             HeaderValue::from_static("application/x-www-form-urlencoded"),
         );
+
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.append_pair("grant_type", "client_credentials");
         form.extend_pairs(grant.scope.iter().map(|scope| ("scope", scope)));
         form.extend_pairs(&grant.parameters);
+
+        // The client's id and secret go either in a header or in the form (RFC 6749, 2.3.1).
         match grant.auth {
             Auth::Basic => {
                 let encoded = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
@@ -137,6 +139,7 @@ impl Tokens {
                 form.append_pair("client_secret", &grant.client_secret);
             }
         }
+
         Ok(Arc::new(Self {
             url,
             headers,
@@ -148,37 +151,40 @@ impl Tokens {
 
     /// Returns a valid token, fetching one if necessary. If the caller is cancelled, the fetch continues for other
     /// waiters.
-    pub(in crate::deliver) async fn token(self: &Arc<Self>) -> Fetched {
-        let mut running = {
+    pub(in crate::deliver) async fn token(self: &Arc<Self>) -> TokenResult {
+        let mut request = {
             let now = self.clients.now();
             let mut state = self.state.lock();
-            if let Some(token) = state.token.as_ref().filter(|token| now < token.until) {
+            if let Some(token) = &state.token
+                && now < token.until
+            {
                 return Ok(token.clone());
             }
-            let pause = state.next.saturating_sub(now);
+
             // If the backoff before the next token request is long, return the last failure now. Waiting would end in a
             // timeout that hides the real cause.
-            if let Some((_, failure)) = state
-                .failed
-                .as_ref()
-                .filter(|_| pause > self.clients.attempt_time() / 2)
+            let pause = state.next.saturating_sub(now);
+            if let Some((_, failure)) = &state.failed
+                && pause > self.clients.attempt_time() / 2
             {
                 return Err(failure.clone());
             }
+
             // Share the token request that is in progress, unless its Tokio task has panicked and so will never give a
             // result.
-            let running = state.running.take().filter(|running| running.has_changed().is_ok());
-            state
-                .running
-                .insert(running.unwrap_or_else(|| self.begin(pause)))
-                .clone()
+            let request = match state.running.take() {
+                Some(running) if running.has_changed().is_ok() => running,
+                _ => self.begin(pause),
+            };
+            state.running = Some(request.clone());
+            request
         };
-        let fetched = running
-            .wait_for(Option::is_some)
-            .await
-            .ok()
-            .and_then(|ended| ended.clone());
-        fetched.unwrap_or_else(|| Err(Failure::caused(Cause::TokenFailed, "the token request was cancelled")))
+
+        let result = match request.wait_for(Option::is_some).await {
+            Ok(result) => result.clone(),
+            Err(_) => None,
+        };
+        result.unwrap_or_else(|| Err(Failure::caused(Cause::TokenFailed, "the token request was cancelled")))
     }
 
     /// The last token that was fetched, even if it has expired.
@@ -191,31 +197,36 @@ impl Tokens {
         self.state.lock().token.take_if(|token| Arc::ptr_eq(token, refused));
     }
 
-    fn begin(self: &Arc<Self>, pause: Duration) -> watch::Receiver<Option<Fetched>> {
+    /// Requests a token in the background after `pause`, and returns the channel that will have the result.
+    fn begin(self: &Arc<Self>, pause: Duration) -> watch::Receiver<Option<TokenResult>> {
         let (sender, receiver) = watch::channel(None);
         let tokens = self.clone();
+
         tokio::spawn(async move {
             sleep(pause).await;
             let began = tokens.clients.now();
             let response = tokens.exchange().await;
-            let asked_ms = response.as_ref().ok().and_then(|response| response.retry_after_ms);
-            let fetched = tokens.read(response, began).map(Arc::new);
+            let retry_after_ms = response.as_ref().ok().and_then(|response| response.retry_after_ms);
+            let result = tokens.read(response, began).map(Arc::new);
+
             let mut state = tokens.state.lock();
-            let failures = state.failed.as_ref().map_or(0, |(count, _)| *count);
-            *state = State {
-                token: fetched.clone().ok(),
-                running: None,
-                next: match fetched {
-                    Ok(_) => began + Duration::from_millis(OAUTH_PAUSE_MS),
-                    Err(_) => tokens.clients.now() + backoff(failures, asked_ms),
-                },
-                failed: fetched
-                    .clone()
-                    .err()
-                    .map(|failure| (failures.saturating_add(1), failure)),
-            };
-            sender.send_replace(Some(fetched));
+            state.running = None;
+            match &result {
+                Ok(token) => {
+                    state.token = Some(token.clone());
+                    state.next = began + Duration::from_millis(OAUTH_PAUSE_MS);
+                    state.failed = None;
+                }
+                Err(failure) => {
+                    let earlier_failures = state.failed.as_ref().map_or(0, |(count, _)| *count);
+                    state.token = None;
+                    state.next = tokens.clients.now() + backoff(earlier_failures, retry_after_ms);
+                    state.failed = Some((earlier_failures.saturating_add(1), failure.clone()));
+                }
+            }
+            sender.send_replace(Some(result));
         });
+
         receiver
     }
 
@@ -234,13 +245,15 @@ impl Tokens {
         if !self.clients.permits(&self.url) {
             return Err(Failure::new(NoAnswer::NotAllowed, "address is always blocked"));
         }
+
         let request = ServiceRequest {
             url: &self.url,
             headers: self.headers.clone(),
             body: Some(self.form.clone().into()),
             response_bytes_max: OAUTH_ANSWER_BYTES_MAX,
         };
-        let response = request.send(&self.clients).await.map_err(|(failure, _)| failure)?;
+        let response = request.send(&self.clients).await.map_err(|error| error.failure)?;
+
         if response.status.is_success() && response.body.end == Err(BodyFault::TooLarge) {
             return Err(Failure::new(
                 NoAnswer::BadAnswer,
@@ -264,33 +277,60 @@ fn backoff(failures: u32, asked_ms: Option<u64>) -> Duration {
 /// endpoint returned instead.
 fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), (Cause, String)> {
     let json: Value = serde_json::from_str(&String::from_utf8_lossy(body)).unwrap_or_default();
+
     if !status.is_success() {
-        let is_refused = matches!(status.as_u16(), 400 | 401 | 403);
-        let cause = if is_refused {
-            Cause::TokenRefused
-        } else {
-            Cause::TokenFailed
+        let cause = match status.as_u16() {
+            400 | 401 | 403 => Cause::TokenRefused,
+            _ => Cause::TokenFailed,
         };
-        let error = ERRORS.iter().find(|error| json["error"] == **error);
-        let error = error.map(|error| format!(": {error}")).unwrap_or_default();
-        return Err((cause, format!("returned {status}{error}")));
+        // Quote only a standard error code, because other text may echo the secret.
+        let description = match ERRORS.iter().find(|code| json["error"] == **code) {
+            Some(code) => format!("returned {status}: {code}"),
+            None => format!("returned {status}"),
+        };
+        return Err((cause, description));
     }
-    let unusable = |what: &str| (Cause::TokenFailed, format!("returned {what}"));
-    let token = json["access_token"].as_str();
-    let token = token.filter(|token| !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()));
-    let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
-    let mut header = header.ok_or_else(|| unusable("no JSON with an `access_token` that is valid in a header"))?;
-    header.set_sensitive(true);
+
+    let unusable = |content: &str| (Cause::TokenFailed, format!("returned {content}"));
+    let Some(header) = json["access_token"].as_str().and_then(bearer_header) else {
+        return Err(unusable("no JSON with an `access_token` that is valid in a header"));
+    };
+
     // Apigee sends `BearerToken` as the type.
-    let is_bearer = |kind: &str| kind.eq_ignore_ascii_case("bearer") || kind.eq_ignore_ascii_case("BearerToken");
-    if !json["token_type"].as_str().is_none_or(is_bearer) {
+    if let Some(kind) = json["token_type"].as_str()
+        && !kind.eq_ignore_ascii_case("bearer")
+        && !kind.eq_ignore_ascii_case("BearerToken")
+    {
         return Err(unusable("a `token_type` other than Bearer"));
     }
-    // Some servers send `expires_in` as a string instead of a number.
-    let seconds = &json["expires_in"];
-    let seconds = seconds.as_f64().or_else(|| seconds.as_str()?.parse().ok());
-    let life = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds.min(LIFE_MAX.as_secs_f64())).ok());
-    Ok((header, life.unwrap_or(LIFE_UNTOLD)))
+
+    Ok((header, lifetime(&json["expires_in"]).unwrap_or(LIFE_UNTOLD)))
+}
+
+fn bearer_header(token: &str) -> Option<HeaderValue> {
+    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return None;
+    }
+
+    let mut header = HeaderValue::try_from(format!("Bearer {token}")).ok()?;
+    header.set_sensitive(true);
+    Some(header)
+}
+
+fn lifetime(expires_in: &Value) -> Option<Duration> {
+    // Some servers send a string instead of a number.
+    let seconds: f64 = match expires_in {
+        Value::String(text) => text.parse().ok()?,
+        other => other.as_f64()?,
+    };
+    Duration::try_from_secs_f64(seconds.min(LIFE_MAX.as_secs_f64())).ok()
+}
+
+/// Parses the URL of a token endpoint. The client's secret is sent there, so it must use TLS or stay on this machine.
+fn safe_token_url(text: &str) -> Option<Url> {
+    let url = Url::parse(text).ok().filter(is_callable)?;
+    let is_safe = url.scheme() == "https" || url.host().is_some_and(|host| is_this_machine(&host.to_owned()));
+    is_safe.then_some(url)
 }
 
 #[cfg(test)]

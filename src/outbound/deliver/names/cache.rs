@@ -41,10 +41,14 @@ impl<T: Default> Cache<T> {
     /// Returns the entry for `name`. A missing entry is created, pinned and charged to `namespace`.
     pub(super) fn entry(&mut self, name: &str, namespace: &str) -> &mut T {
         if !self.entries.contains_key(name) {
-            let (value, owner) = (T::default(), namespace.into());
-            let rank = None;
-            self.insert(name.into(), Entry { value, owner, rank });
+            let entry = Entry {
+                value: T::default(),
+                owner: namespace.into(),
+                rank: None,
+            };
+            self.insert(name.into(), entry);
         }
+
         self.get_mut(name).expect("it is there now")
     }
 

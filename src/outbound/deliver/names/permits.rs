@@ -54,19 +54,22 @@ impl Permits {
 
     /// Waits for a permit and runs the lookup. Returns `None` if the lookup was slow and another one preempted it.
     pub(super) async fn run<T>(&self, namespace: Arc<str>, lookup: impl Future<Output = T>) -> Option<T> {
+        // The first notification grants the permit, and a second takes it away.
         let signal = Arc::new(Notify::new());
         let ticket = self.ticket(namespace);
         ticket.change(|share| share.waiting.insert(ticket.number, signal.clone()));
         signal.notified().await;
-        let give_way = async {
+
+        let preempted = async {
             sleep(Duration::from_millis(LOOKUP_PROMPT_MS)).await;
             ticket.change(|share| share.slow.insert(ticket.number, signal.clone()));
             signal.notified().await;
         };
+
         tokio::select! {
             biased;
-            answer = lookup => Some(answer),
-            () = give_way => None,
+            result = lookup => Some(result),
+            () = preempted => None,
         }
     }
 
@@ -118,11 +121,12 @@ impl State {
         if self.free == 0 {
             return false;
         }
+
+        // Choose the namespace that holds the fewest permits. The oldest lookup breaks a tie.
         let waiting = self.shares.values_mut().filter(|share| !share.waiting.is_empty());
-        let Some(share) = waiting.min_by_key(|share| (share.running.len(), share.waiting.keys().next().copied()))
-        else {
-            return false;
-        };
+        let neediest = waiting.min_by_key(|share| (share.running.len(), share.waiting.keys().next().copied()));
+        let Some(share) = neediest else { return false };
+
         let (number, signal) = share.waiting.pop_first().expect("it has a waiting lookup");
         share.running.insert(number);
         self.free -= 1;
@@ -133,20 +137,22 @@ impl State {
     /// Preempts a slow lookup if a waiting one is entitled to its permit. Returns whether a permit was freed.
     fn stop_one(&mut self) -> bool {
         let waiting = self.shares.values().filter(|share| !share.waiting.is_empty());
-        let Some(fewest) = waiting.map(|share| share.running.len()).min() else {
+        let Some(fewest_held) = waiting.map(|share| share.running.len()).min() else {
             return false;
         };
-        let most = self.shares.values().map(|share| share.running.len()).max();
+        let most_held = self.shares.values().map(|share| share.running.len()).max().unwrap_or(0);
+
         // A difference of one permit counts as fair. Otherwise the permit would move back and forth.
-        let gives_way = |share: &&mut Share| {
-            let has = share.running.len();
-            let is_needed = has > fewest + 1 || !share.waiting.is_empty();
-            !share.slow.is_empty() && is_needed && Some(has + 1) >= most
-        };
-        let slow = self.shares.values_mut().filter(gives_way);
-        let Some(share) = slow.max_by_key(|share| share.running.len()) else {
+        let candidates = self.shares.values_mut().filter(|share| {
+            let held = share.running.len();
+            let is_needed = held > fewest_held + 1 || !share.waiting.is_empty();
+            let is_among_largest = held + 1 >= most_held;
+            !share.slow.is_empty() && is_needed && is_among_largest
+        });
+        let Some(share) = candidates.max_by_key(|share| share.running.len()) else {
             return false;
         };
+
         let (number, signal) = share.slow.pop_first().expect("it has a slow lookup");
         share.running.remove(&number);
         self.free += 1;

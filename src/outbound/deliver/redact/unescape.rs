@@ -18,62 +18,91 @@ const NAMED: [(&str, char); 10] = [
 
 /// Returns the unescaped bytes, and the offset in `text` that each came from.
 pub(super) fn unescaped(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
-    let (mut plain, mut starts) = (Vec::with_capacity(text.len()), Vec::with_capacity(text.len()));
-    for (at, byte) in text.iter().enumerate() {
+    let mut plain = Vec::with_capacity(text.len());
+    let mut offsets = Vec::with_capacity(text.len());
+
+    for (offset, byte) in text.iter().enumerate() {
         plain.push(*byte);
-        starts.push(at);
-        while let Some((length, meant)) = last_escape(&plain) {
-            let from = plain.len() - length;
-            plain.splice(from.., meant);
-            starts.truncate(from + 1);
-            starts.resize(plain.len(), starts[from]);
+        offsets.push(offset);
+
+        // Decoding one escape may complete another. All decoded bytes get the offset of the escape's first byte.
+        while let Some((length, decoded)) = last_escape(&plain) {
+            let start = plain.len() - length;
+            plain.splice(start.., decoded);
+            offsets.truncate(start + 1);
+            offsets.resize(plain.len(), offsets[start]);
         }
     }
-    let (mut kept, mut backslash) = ((Vec::new(), Vec::new()), None);
-    for (byte, start) in plain.into_iter().zip(starts) {
+
+    normalised(plain, offsets)
+}
+
+/// Drops backslashes, and replaces `+` by a space. A byte after backslashes takes the offset of the first of them.
+fn normalised(bytes: Vec<u8>, offsets: Vec<usize>) -> (Vec<u8>, Vec<usize>) {
+    let mut kept_bytes = Vec::new();
+    let mut kept_offsets = Vec::new();
+    let mut first_backslash = None;
+
+    for (byte, offset) in bytes.into_iter().zip(offsets) {
         if byte == b'\\' {
-            backslash = backslash.or(Some(start));
+            first_backslash.get_or_insert(offset);
         } else {
-            kept.0.push(if byte == b'+' { b' ' } else { byte });
-            kept.1.push(backslash.take().unwrap_or(start));
+            kept_bytes.push(if byte == b'+' { b' ' } else { byte });
+            kept_offsets.push(first_backslash.take().unwrap_or(offset));
         }
     }
-    kept
+
+    (kept_bytes, kept_offsets)
 }
 
 /// If `text` ends with an escape sequence, returns its length and decoded bytes.
 fn last_escape(text: &[u8]) -> Option<(usize, Vec<u8>)> {
-    let number = |digits: &[u8], radix| {
-        digits.iter().try_fold(0_u32, |sum, digit| {
-            sum.checked_mul(radix)?.checked_add(char::from(*digit).to_digit(radix)?)
-        })
-    };
+    // Reads the hexadecimal digits between two distances from the end of the text.
     let hex = |from: usize, to: usize| number(&text[text.len() - from..text.len() - to], 16);
-    let (length, code) = match text {
-        [.., b'%', _, _] if hex(2, 0).is_some() => return Some((3, vec![hex(2, 0)?.try_into().ok()?])),
-        [.., b'\\', b'x', _, _] => return Some((4, vec![hex(2, 0)?.try_into().ok()?])),
-        [.., b';'] => {
-            let length = 1 + text
-                .iter()
-                .rev()
-                .take(ESCAPE_BYTES_MAX)
-                .position(|byte| *byte == b'&')?;
-            match &text[text.len() - length + 1..text.len() - 1] {
-                [b'#', b'x' | b'X', digits @ ..] => (length, number(digits, 16)?),
-                [b'#', digits @ ..] => (length, number(digits, 10)?),
-                name => (
-                    length,
-                    NAMED.iter().find(|(known, _)| known.as_bytes() == name)?.1.into(),
-                ),
-            }
-        }
+    let last_byte = || u8::try_from(hex(2, 0)?).ok();
+
+    let (length, code_point) = match text {
+        // `%2F` and `\x2F` stand for one byte, and the other escapes for one character.
+        [.., b'%', _, _] if last_byte().is_some() => return Some((3, vec![last_byte()?])),
+        [.., b'\\', b'x', _, _] => return Some((4, vec![last_byte()?])),
+        [.., b';'] => last_html_entity(text)?,
         [.., b'\\', b'u', _, _, _, _, b'\\', b'u', _, _, _, _] => {
-            (12, 0x1_0000 + ((hex(10, 6)? & 0x3ff) << 10) + (hex(4, 0)? & 0x3ff))
+            let high_surrogate = hex(10, 6)? & 0x3ff;
+            let low_surrogate = hex(4, 0)? & 0x3ff;
+            (12, 0x1_0000 + (high_surrogate << 10) + low_surrogate)
         }
         [.., b'\\', b'u', _, _, _, _] => (6, hex(4, 0)?),
         _ => return None,
     };
-    Some((length, char::from_u32(code)?.to_string().into_bytes()))
+
+    let character = char::from_u32(code_point)?;
+    Some((length, character.to_string().into_bytes()))
+}
+
+/// For a text that ends with `;`, returns the length and code point of the entity that ends there, such as `&#47;`.
+fn last_html_entity(text: &[u8]) -> Option<(usize, u32)> {
+    let mut backwards = text.iter().rev().take(ESCAPE_BYTES_MAX);
+    let length = 1 + backwards.position(|byte| *byte == b'&')?;
+    let content = &text[text.len() - length + 1..text.len() - 1];
+
+    let code_point = match content {
+        [b'#', b'x' | b'X', digits @ ..] => number(digits, 16)?,
+        [b'#', digits @ ..] => number(digits, 10)?,
+        name => {
+            let (_, character) = NAMED.iter().find(|(known, _)| known.as_bytes() == name)?;
+            u32::from(*character)
+        }
+    };
+    Some((length, code_point))
+}
+
+fn number(digits: &[u8], radix: u32) -> Option<u32> {
+    let mut value = 0_u32;
+    for digit in digits {
+        let digit = char::from(*digit).to_digit(radix)?;
+        value = value.checked_mul(radix)?.checked_add(digit)?;
+    }
+    Some(value)
 }
 
 /// Strips a possibly incomplete escape from the end of a truncated text. Searches for `u` rather than `\u`, because

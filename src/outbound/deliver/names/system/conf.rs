@@ -45,12 +45,14 @@ impl Conf {
             dots: 1,
             ..Self::default()
         };
+
         let mut search = None;
         for line in text(file).lines() {
             // A keyword begins in the first column, and only whole lines are comments.
             let Some((keyword, rest)) = line.split_once([' ', '\t']) else {
                 continue;
             };
+
             let mut words = rest.split_ascii_whitespace();
             match (keyword, words.clone().next()) {
                 ("domain", Some(first)) => search = Some(vec![first.to_owned()]),
@@ -61,6 +63,8 @@ impl Conf {
             }
         }
         conf.servers.truncate(SERVERS_MAX);
+
+        // The environment overrides the file, and the machine's own domain is the last resort.
         conf.set_options(environment.options.as_deref().unwrap_or_default());
         let search = environment.domains.as_deref().map(local_domains).or(search);
         let search = search.unwrap_or_else(|| own_domain.into_iter().collect());
@@ -104,6 +108,7 @@ pub(super) fn hosts(file: &[u8]) -> HashMap<Box<str>, Vec<IpAddr>> {
         let Some(address) = words.next().and_then(|word| word.parse().ok()) else {
             continue;
         };
+
         for name in words {
             let addresses = hosts.entry(name.to_ascii_lowercase().into()).or_default();
             if !addresses.contains(&address) {
