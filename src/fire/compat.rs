@@ -14,8 +14,11 @@ use xcron_types::id::DEFAULT;
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Adds an item of the namespace `default`, without a named flow.
     pub fn push(&mut self, target: K, item: T) {
-        let (namespace, host) = (DEFAULT.into(), target);
-        self.push_for(target, &FlowOwner { namespace, host }, item);
+        let owner = FlowOwner {
+            namespace: DEFAULT.into(),
+            host: target,
+        };
+        self.push_for(target, &owner, item);
     }
 
     /// Like [`Self::pop_at`], but without the current time, so it suits only queues that have no rate limits.

@@ -13,8 +13,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::batch::{BatchBytes, Waiting};
-use self::outcomes::Pending;
+use self::batch::{BatchBytes, QueuedRun};
+use self::outcomes::PendingOutcome;
 use self::throttle::Throttle;
 use crate::features::jobs::{JobCounts, ReportUrls};
 use crate::flows::followers::LimitedQueue;
@@ -188,8 +188,8 @@ struct Inner {
     searches: Searches,
     /// When this dispatcher was created, by the monotonic clock.
     started_ms: u64,
-    queues: Mutex<Queues<Target, Waiting>>,
-    outbox: Mutex<Outbox<Pending>>,
+    queues: Mutex<Queues<Target, QueuedRun>>,
+    outbox: Mutex<Outbox<PendingOutcome>>,
     /// Notified when held outcomes have been recorded.
     written: Notify,
     batch_bytes: Mutex<BatchBytes>,

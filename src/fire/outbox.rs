@@ -22,7 +22,7 @@ const HELD_MAX: Duration = Duration::from_millis(OUTCOME_HELD_MS_MAX);
 pub(crate) struct Outbox<T> {
     /// Outcomes to write without delay. A group stays in the map until its writer takes them.
     ready: BTreeMap<GroupId, Vec<T>>,
-    held: BTreeMap<GroupId, Held<T>>,
+    held: BTreeMap<GroupId, HeldOutcomes<T>>,
     held_count: usize,
     /// Number of held outcomes handed to writers but not yet recorded.
     writing: usize,
@@ -37,7 +37,7 @@ pub(crate) struct Outbox<T> {
 }
 
 #[derive(Debug)]
-struct Held<T> {
+struct HeldOutcomes<T> {
     outcomes: VecDeque<(Duration, T)>,
     /// Number of outcomes at the front of the queue that must be written now, because a caller is waiting for them.
     hurried: usize,
@@ -81,7 +81,7 @@ impl<T> Outbox<T> {
     /// Holds an outcome for a later write. The caller must have checked [`Self::has_room`]. Returns `true` if the
     /// caller must start the loop that calls [`Self::tick`].
     pub(crate) fn hold(&mut self, group: GroupId, outcome: T, has_backlog: bool, now: Duration) -> bool {
-        let held = self.held.entry(group).or_insert_with(|| Held {
+        let held = self.held.entry(group).or_insert_with(|| HeldOutcomes {
             outcomes: VecDeque::new(),
             hurried: 0,
         });
@@ -112,14 +112,21 @@ impl<T> Outbox<T> {
         if self.writing >= WRITING_MAX && !self.has_turn {
             return None;
         }
-        let rank = |(group, held): (&GroupId, &Held<T>)| Some((held.hurried == 0, held.outcomes.front()?.0, *group));
-        let (is_unhurried, since, group) = self.held.iter().filter_map(rank).min()?;
+
+        // Groups for which a caller is waiting go first, and then the group with the oldest outcome.
+        let rank = |(group, held): (&GroupId, &HeldOutcomes<T>)| {
+            let (held_since, _) = held.outcomes.front()?;
+            Some((held.hurried == 0, *held_since, *group))
+        };
+        let (may_wait, held_since, group) = self.held.iter().filter_map(rank).min()?;
+
         // Start writing outcomes when the buffer is three quarters full, so that callbacks can still be sent, and their
         // outcomes held, during the write.
         let is_full = self.held_count > self.unrecorded_max / 4 * 3;
-        if is_unhurried && !self.is_calm && !is_full && now < since + HELD_MAX {
+        if may_wait && !self.is_calm && !is_full && now < held_since + HELD_MAX {
             return None;
         }
+
         let held = self.held.get_mut(&group)?;
         let count = held.outcomes.len().min(ENTRY_OPS_MAX);
         let outcomes = held.outcomes.drain(..count).map(|(_, outcome)| outcome).collect();
@@ -127,7 +134,10 @@ impl<T> Outbox<T> {
         if held.outcomes.is_empty() {
             self.held.remove(&group);
         }
-        (self.held_count, self.writing, self.has_turn) = (self.held_count - count, self.writing + count, false);
+
+        self.held_count -= count;
+        self.writing += count;
+        self.has_turn = false;
         Some(outcomes)
     }
 

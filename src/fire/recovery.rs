@@ -204,14 +204,14 @@ impl Recovery {
         Ok(())
     }
 
+    /// Whether this node is still going to make the attempt for which it has woken the run.
     fn will_attempt(&self, run: &ParkedRun) -> Result<bool, StoreError> {
-        let Some(group) = self
-            .groups
-            .get(self.group_of(run))
-            .filter(|group| group.leads().is_some())
-        else {
+        let Some(group) = self.groups.get(self.group_of(run)) else {
             return Ok(false);
         };
+        if group.leads().is_none() {
+            return Ok(false);
+        }
         let Some(state) = group.store().state(run.key)? else {
             return Ok(false);
         };
@@ -220,6 +220,7 @@ impl Recovery {
         Ok(live.is_some_and(|live| live.attempts == run.attempts && !state.must_stay(live)))
     }
 
+    /// Chooses the parked run that tests the route's receiver in this round, if the cohort needs one.
     async fn choose_probe(
         &self,
         listed: &ListedRoute,
@@ -257,6 +258,7 @@ impl Recovery {
         futures_util::future::join_all(commits).await;
     }
 
+    /// Makes the runs due at `at_ms` with one log entry, and stops expecting results from those that were not woken.
     async fn wake_in_group(&self, group: GroupId, runs: &[ParkedRun], at_ms: u64) {
         let mut ops = EncodedOps::default();
         for &run in runs {
@@ -264,16 +266,20 @@ impl Recovery {
         }
         let replies = self.commit(group, ops).await.unwrap_or_default();
 
-        for (place, run) in runs.iter().enumerate() {
-            let reply = replies.get(place);
-            if reply != Some(&Reply::Done)
-                && let Some(watched) = self.watched(run.route)
-            {
-                let mut backlog = watched.backlog.lock();
-                backlog.forget(run);
-                if reply.is_none() {
-                    backlog.note_missed_runs();
-                }
+        for (index, run) in runs.iter().enumerate() {
+            let reply = replies.get(index);
+            if reply == Some(&Reply::Done) {
+                continue;
+            }
+            let Some(watched) = self.watched(run.route) else {
+                continue;
+            };
+
+            let mut backlog = watched.backlog.lock();
+            backlog.forget(run);
+            if reply.is_none() {
+                // The entry may not have been committed, so a later sweep must return to this run.
+                backlog.note_missed_runs();
             }
         }
     }

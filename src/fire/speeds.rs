@@ -38,10 +38,10 @@ pub(crate) struct Responded {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Speeds(FastMap<Target, Flow>);
+pub(crate) struct Speeds(FastMap<Target, FlowMeasurements>);
 
 #[derive(Debug, Default)]
-struct Flow {
+struct FlowMeasurements {
     namespace: Box<str>,
     used: Duration,
     speed: Option<Speed>,
@@ -54,21 +54,31 @@ struct Flow {
 }
 
 impl Speeds {
+    /// Updates the flow's average response time and, while the flow has a backlog, its throughput.
     pub(crate) fn note_response(&mut self, target: Target, namespace: &str, response: Responded) {
-        let Responded { began, took, runs, .. } = response;
-        let flow = self.flow(target, namespace, began + took);
-        (flow.unreachable, flow.connect_limit) = (None, response.connect_limit);
+        let ended = response.began + response.took;
+        let flow = self.flow(target, namespace, ended);
+        flow.unreachable = None;
+        flow.connect_limit = response.connect_limit;
+
+        let took_us = micros(response.took);
         let speed = flow.speed.get_or_insert(Speed {
-            response_us: micros(took),
+            response_us: took_us,
             runs_per_s: None,
         });
-        speed.response_us = (speed.response_us * (SMOOTHING - 1) + micros(took)) / SMOOTHING;
-        let burst = flow
-            .burst
-            .map_or((began, runs), |(since, before)| (since, before + runs));
-        flow.burst = response.is_saturated.then_some(burst);
-        if let Some((since, runs @ BURST_RUNS_MIN..)) = flow.burst {
-            speed.runs_per_s = (runs * 1_000_000).checked_div(micros((began + took).saturating_sub(since)));
+        speed.response_us = (speed.response_us * (SMOOTHING - 1) + took_us) / SMOOTHING;
+
+        // Without a backlog, the throughput says nothing about how fast the target could be.
+        if !response.is_saturated {
+            flow.burst = None;
+            return;
+        }
+
+        let (burst_began, burst_runs) = flow.burst.get_or_insert((response.began, 0));
+        *burst_runs += response.runs;
+        if *burst_runs >= BURST_RUNS_MIN {
+            let elapsed_us = micros(ended.saturating_sub(*burst_began));
+            speed.runs_per_s = (*burst_runs * 1_000_000).checked_div(elapsed_us);
         }
     }
 
@@ -86,13 +96,7 @@ impl Speeds {
 
     /// Handles a 413 response by limiting the flow's batches to half the rejected size. If the batch had only one run,
     /// makes the existing limit expire soon instead.
-    pub(crate) fn note_too_large(
-        &mut self,
-        target: Target,
-        namespace: &str,
-        (runs, bytes): (usize, usize),
-        now: Duration,
-    ) {
+    pub(crate) fn note_too_large(&mut self, target: Target, namespace: &str, runs: usize, bytes: usize, now: Duration) {
         let known = self.batch_bytes(target, now);
         self.flow(target, namespace, now).batch_bytes = match runs {
             1 => known.map(|known| (known, now + BATCH_SIZE_DOUBTED)),
@@ -125,13 +129,13 @@ impl Speeds {
         unreachable.count()
     }
 
-    fn flow(&mut self, target: Target, namespace: &str, now: Duration) -> &mut Flow {
+    fn flow(&mut self, target: Target, namespace: &str, now: Duration) -> &mut FlowMeasurements {
         if self.0.len() >= WATCHED_FLOWS_MAX && !self.0.contains_key(&target) {
             self.make_room();
         }
-        let flow = self.0.entry(target).or_insert_with(|| Flow {
+        let flow = self.0.entry(target).or_insert_with(|| FlowMeasurements {
             namespace: namespace.into(),
-            ..Flow::default()
+            ..FlowMeasurements::default()
         });
         flow.used = now;
         flow
@@ -139,21 +143,24 @@ impl Speeds {
 
     /// Evicts an eighth of the flows, starting with the least recently used flows of the namespaces that have the most.
     fn make_room(&mut self) {
-        let mut flows: Vec<_> = self
+        let mut by_last_use: Vec<_> = self
             .0
             .iter()
             .map(|(target, flow)| (flow.used, *target, &*flow.namespace))
             .collect();
-        flows.sort_unstable();
-        let mut newer = BTreeMap::<&str, usize>::new();
-        let ranked = flows.into_iter().rev().map(|(used, target, namespace)| {
-            let newer = newer.entry(namespace).or_default();
-            *newer += 1;
-            (std::cmp::Reverse(*newer), used, target)
-        });
-        let mut ranked: Vec<_> = ranked.collect();
-        ranked.sort_unstable();
-        for (.., target) in ranked.into_iter().take(WATCHED_FLOWS_MAX / 8) {
+        by_last_use.sort_unstable();
+
+        // Number each namespace's flows from the most recently used. The highest numbers are evicted first.
+        let mut counts = BTreeMap::<&str, usize>::new();
+        let mut eviction_order = Vec::with_capacity(by_last_use.len());
+        for (used, target, namespace) in by_last_use.into_iter().rev() {
+            let count = counts.entry(namespace).or_default();
+            *count += 1;
+            eviction_order.push((std::cmp::Reverse(*count), used, target));
+        }
+        eviction_order.sort_unstable();
+
+        for (.., target) in eviction_order.into_iter().take(WATCHED_FLOWS_MAX / 8) {
             self.0.remove(&target);
         }
     }

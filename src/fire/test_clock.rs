@@ -63,7 +63,7 @@ pub enum Goal {
 
 /// Snapshot of all groups: due timers, running jobs and the next due time.
 #[derive(Default)]
-struct Outlook {
+struct WorkSnapshot {
     due: BTreeSet<Timer>,
     jobs: BTreeSet<TaskKey>,
     next_ms: Option<u64>,
@@ -81,17 +81,23 @@ impl TestClock {
         wait: Duration,
         events: mpsc::Sender<AdvanceEvent>,
     ) -> Result<(), StoreError> {
-        let (mut stuck, _recording) = (self.stuck.lock().await, self.observed.record());
+        let mut stuck = self.stuck.lock().await;
+        let _recording = self.observed.record();
+
+        let began_ms = self.clock.wall_ms();
         let end_ms = match goal {
-            Goal::By(ms) => self.clock.wall_ms().saturating_add(ms),
+            Goal::By(ms) => began_ms.saturating_add(ms),
             Goal::To(ms) => ms,
         };
-        let began_ms = self.clock.wall_ms();
         self.finish_moves(&events).await?;
-        let (mut silent, mut next_search_ms) = (BTreeSet::new(), 0);
+
+        let mut silent = BTreeSet::new();
+        let mut next_search_ms = 0;
         loop {
             let is_last = self.clock.wall_ms() >= end_ms;
-            let next_ms = self.settle((&mut stuck, &mut silent), wait, is_last, &events).await?;
+            let next_due_ms = self.settle(&mut stuck, &mut silent, wait, is_last, &events).await?;
+
+            // Starting a period or waking a parked run makes more work due at the present time.
             let (has_changed, alert_ms) = check_now(&self.groups, self.clock.wall_ms()).await?;
             if has_changed {
                 continue;
@@ -100,25 +106,28 @@ impl TestClock {
             if recovery_ms == Some(self.clock.wall_ms()) && !events.is_closed() {
                 continue;
             }
-            let mut next_ms = next_ms
-                .into_iter()
-                .chain(alert_ms)
-                .chain(recovery_ms)
-                .fold(end_ms, u64::min);
+
+            // The clock's next stop is the earliest time at which anything happens.
+            let upcoming = [next_due_ms, alert_ms, recovery_ms];
+            let mut next_ms = upcoming.into_iter().flatten().fold(end_ms, u64::min);
             if is_last || next_ms >= next_search_ms {
                 let now_ms = self.clock.wall_ms();
-                let overdue_ms = report_now(&self.groups, &self.surveys, now_ms, next_ms.max(now_ms))
-                    .await?
-                    .unwrap_or(u64::MAX);
-                (next_ms, next_search_ms) = (next_ms.min(overdue_ms), overdue_ms.min(now_ms + OVERDUE_SEARCH_MS));
+                let overdue_ms = report_now(&self.groups, &self.surveys, now_ms, next_ms.max(now_ms)).await?;
+                let overdue_ms = overdue_ms.unwrap_or(u64::MAX);
+                next_ms = next_ms.min(overdue_ms);
+                next_search_ms = overdue_ms.min(now_ms + OVERDUE_SEARCH_MS);
             }
-            let Some(frozen) = self.clock.frozen().filter(|_| !is_last && !events.is_closed()) else {
-                let at = Timestamp::from_millis(self.clock.wall_ms());
-                drop(events.send(AdvanceEvent::Done { at }).await);
-                return Ok(());
-            };
+
+            if is_last || events.is_closed() {
+                break;
+            }
+            let Some(frozen) = self.clock.frozen() else { break };
             frozen.advance_to(next_ms);
         }
+
+        let at = Timestamp::from_millis(self.clock.wall_ms());
+        drop(events.send(AdvanceEvent::Done { at }).await);
+        Ok(())
     }
 
     /// Runs `work` while no advance is under way, so that it sees no run that is due but not attempted yet.
@@ -144,93 +153,115 @@ impl TestClock {
     /// `is_last`.
     async fn settle(
         &self,
-        (stuck, silent): (&mut BTreeSet<Timer>, &mut BTreeSet<TaskKey>),
+        stuck: &mut BTreeSet<Timer>,
+        silent: &mut BTreeSet<TaskKey>,
         wait: Duration,
         is_last: bool,
         events: &mpsc::Sender<AdvanceEvent>,
     ) -> Result<Option<u64>, StoreError> {
-        let (mut changed_at, mut before) = (self.clock.monotonic(), Outlook::default());
+        let mut changed_at = self.clock.monotonic();
+        let mut previous = WorkSnapshot::default();
+
         loop {
-            let mut outlook = Outlook::default();
+            let mut current = WorkSnapshot::default();
             for group in self.groups.with_tasks() {
                 self.windows.of(group.id()).wake();
-                self.look_at(&group, is_last, &mut outlook)?;
+                self.add_timers(&group, is_last, &mut current)?;
+                current.add_jobs(&group)?;
             }
+
             // Check whether the dispatcher is active only after reading the due index. A run is removed from the index
             // only while the dispatcher is active, so this order misses no run.
-            let is_active = self.dispatcher.idle().now_or_never().is_none();
+            let is_idle = self.dispatcher.idle().now_or_never().is_some();
             let attempts = self.observed.take();
-            if is_active || !attempts.is_empty() || (&outlook.due, &outlook.jobs) != (&before.due, &before.jobs) {
+            let is_quiet = is_idle && attempts.is_empty();
+            if !is_quiet || current.due != previous.due || current.jobs != previous.jobs {
                 changed_at = self.clock.monotonic();
             }
-            let is_quiet = !is_active && attempts.is_empty();
+
             for attempt in attempts {
                 drop(events.send(AdvanceEvent::Attempt(attempt)).await);
             }
-            let unchanged = self.clock.monotonic().saturating_sub(changed_at);
-            if unchanged > STUCK_AFTER {
-                stuck.clone_from(&outlook.due);
+
+            // Stop waiting for timers and jobs that make no progress.
+            let unchanged_for = self.clock.monotonic().saturating_sub(changed_at);
+            if unchanged_for > STUCK_AFTER {
+                stuck.clone_from(&current.due);
             }
-            if unchanged > wait {
-                silent.clone_from(&outlook.jobs);
+            if unchanged_for > wait {
+                silent.clone_from(&current.jobs);
             }
-            silent.retain(|key| outlook.jobs.contains(key));
+            silent.retain(|key| current.jobs.contains(key));
+
             // Trust the next due time only if two consecutive snapshots agree on it, because a write may have been
             // committed while the first was being taken.
-            let is_stable = outlook.next_ms == before.next_ms && (!outlook.is_taking || unchanged > STUCK_AFTER);
-            if events.is_closed()
-                || is_quiet && is_stable && outlook.due.is_subset(stuck) && outlook.jobs.is_subset(silent)
-            {
-                return Ok(outlook.next_ms);
+            let is_stable = current.next_ms == previous.next_ms && (!current.is_taking || unchanged_for > STUCK_AFTER);
+            let is_settled = is_quiet && is_stable && current.due.is_subset(stuck) && current.jobs.is_subset(silent);
+            if is_settled || events.is_closed() {
+                return Ok(current.next_ms);
             }
-            before = outlook;
+
+            previous = current;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn look_at(&self, group: &Group, has_expiry: bool, outlook: &mut Outlook) -> Result<(), StoreError> {
-        let (store, now_ms) = (group.store(), self.clock.wall_ms());
+    /// Adds the group's due timers and its next due time to the snapshot. Timers that remove expired tasks count only
+    /// with `awaits_expiry`, and only once they are due.
+    fn add_timers(&self, group: &Group, awaits_expiry: bool, snapshot: &mut WorkSnapshot) -> Result<(), StoreError> {
+        let store = group.store();
+        let now_ms = self.clock.wall_ms();
+
         // Ask the window (the group's in-memory timers) as well as the stored due index, because only the window knows
         // the new times of postponed runs.
-        let mut next_ms = self
-            .windows
-            .of(group.id())
-            .with(|window| window.next_due_ms())
-            .flatten();
-        outlook.is_taking |= next_ms.take_if(|at_ms| *at_ms <= now_ms).is_some();
-        let mut from = Some((store.low_water_ms(), TaskKey([0; 16])));
-        while let Some(position) = from {
-            let page = store.dues_bounded(position, u64::MAX, PAGE + 1)?;
-            from = page
-                .found
-                .get(PAGE)
-                .map(|(at_ms, key, _)| (*at_ms, *key))
-                .or(page.stopped_at);
+        let window = self.windows.of(group.id());
+        match window.with(|window| window.next_due_ms()).flatten() {
+            Some(at_ms) if at_ms <= now_ms => snapshot.is_taking = true,
+            Some(at_ms) => snapshot.note_due_time(at_ms),
+            None => {}
+        }
+
+        let mut next_page = Some((store.low_water_ms(), TaskKey([0; 16])));
+        while let Some(from) = next_page {
+            let page = store.dues_bounded(from, u64::MAX, PAGE + 1)?;
+            let extra_row = page.found.get(PAGE).map(|(at_ms, key, _)| (*at_ms, *key));
+            next_page = extra_row.or(page.stopped_at);
+
             for (at_ms, key, entry) in page.found {
-                match entry.kind {
-                    TimerKind::Expire if at_ms > now_ms || !has_expiry => {}
-                    _ if at_ms <= now_ms => drop(outlook.due.insert((at_ms, key))),
-                    _ => {
-                        (next_ms, from) = (next_ms.into_iter().chain([at_ms]).min(), None);
-                        break;
-                    }
+                let is_future = at_ms > now_ms;
+                if entry.kind == TimerKind::Expire && (is_future || !awaits_expiry) {
+                    continue;
                 }
+                if is_future {
+                    snapshot.note_due_time(at_ms);
+                    return Ok(());
+                }
+                snapshot.due.insert((at_ms, key));
             }
         }
-        outlook.next_ms = outlook.next_ms.into_iter().chain(next_ms).min();
-        let mut from = Some(Vec::new());
-        while let Some(page) = from
-            .take()
-            .map(|from| store.with_facet_bounded(Facet::Running, &from, PAGE + 1))
-            .transpose()?
-            .flatten()
-        {
-            outlook.jobs.extend(page.found.iter().map(|(_, key)| *key));
-            from = page
-                .found
-                .get(PAGE)
-                .map(|(position, _)| position.clone())
-                .or(page.stopped_at);
+
+        Ok(())
+    }
+}
+
+impl WorkSnapshot {
+    fn note_due_time(&mut self, at_ms: u64) {
+        if self.next_ms.is_none_or(|next_ms| at_ms < next_ms) {
+            self.next_ms = Some(at_ms);
+        }
+    }
+
+    /// Adds the group's tasks that have running jobs.
+    fn add_jobs(&mut self, group: &Group) -> Result<(), StoreError> {
+        let mut from = Vec::new();
+        while let Some(page) = group.store().with_facet_bounded(Facet::Running, &from, PAGE + 1)? {
+            self.jobs.extend(page.found.iter().map(|(_, key)| *key));
+
+            let extra_row = page.found.get(PAGE).map(|(position, _)| position.clone());
+            let Some(next) = extra_row.or(page.stopped_at) else {
+                break;
+            };
+            from = next;
         }
         Ok(())
     }

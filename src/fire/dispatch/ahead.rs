@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use crate::dispatch::{Dispatcher, until_next_second};
-use crate::window::UpcomingFires;
 use xcron_core::apply::View;
 use xcron_core::target::{Target, target_in};
 use xcron_core::task::Delivery;
@@ -23,13 +22,13 @@ const ROUND_MS: u64 = 1_100;
 const INSTANTS_MAX: usize = 8;
 
 /// A flow's number of upcoming fires at each due time, and one sample task from which its URL is read.
-struct Flow {
+struct FlowForecast {
     task: (GroupId, TaskKey),
     instants: BTreeMap<u64, usize>,
 }
 
 /// The number of upcoming requests to one host at each due time, summed over all flows of one namespace.
-struct Host {
+struct HostForecast {
     task_id: TaskId,
     url: String,
     flows: Vec<Target>,
@@ -41,57 +40,75 @@ impl Dispatcher {
     /// node.
     pub(crate) async fn look_ahead(self) {
         let parts = &self.0.parts;
-        // `announced` counts the connections already requested for each due time and host.
-        let (mut connecting, mut announced) = (JoinSet::new(), BTreeMap::<(u64, Target), usize>::new());
+        let mut connecting = JoinSet::new();
+        // The number of connections already requested for each due time and host.
+        let mut requested = BTreeMap::<(u64, Target), usize>::new();
+
         loop {
             tokio::time::sleep(until_next_second(parts.clock.as_ref())).await;
             while connecting.try_join_next().is_some() {}
-            let Some(now_ms) = parts.trusted_clock.wall_ms().filter(|_| self.may_begin()) else {
+
+            let Some(now_ms) = parts.trusted_clock.wall_ms() else {
                 continue;
             };
-            let (now, flows) = (parts.clock.monotonic(), self.upcoming(now_ms));
-            let due = |at_ms: u64| now + Duration::from_millis(at_ms - now_ms);
-            self.expect(&flows, due);
-            announced = announced.split_off(&(now_ms, Target::default()));
-            let hosts = match self.hosts(flows).await {
+            if !self.may_begin() {
+                continue;
+            }
+            let now = parts.clock.monotonic();
+            let to_monotonic = |at_ms: u64| now + Duration::from_millis(at_ms - now_ms);
+
+            let flows = self.upcoming_flows(now_ms);
+            self.announce_to_limiter(&flows, to_monotonic);
+
+            // Forget the due times that have passed.
+            requested = requested.split_off(&(now_ms, Target::default()));
+
+            let hosts = match self.group_by_host(flows).await {
                 Ok(hosts) => hosts,
                 Err(fault) => return parts.failure.report(fault.to_string()),
             };
+
             // One namespace may open connections for at most half of the node's in-flight limit.
-            let mut left = BTreeMap::<&str, usize>::new();
+            let mut budgets = BTreeMap::<&str, usize>::new();
             for (target, host) in &hosts {
                 let namespace = host.task_id.namespace();
-                let left = left.entry(namespace).or_insert(parts.limits.in_flight_max.div_ceil(2));
-                let most = self.0.queues.lock().in_flight_max(namespace).min(*left);
-                *left -= host.instants.values().max().map_or(0, |count| most.min(*count));
-                for (at_ms, count) in waves(&host.instants) {
-                    let (count, promised) = (count.min(most), announced.entry((at_ms, *target)).or_default());
-                    if count > *promised {
-                        *promised = count;
-                        connecting.spawn(self.connect(host, count, due(at_ms)));
+                let budget = budgets
+                    .entry(namespace)
+                    .or_insert(parts.limits.in_flight_max.div_ceil(2));
+                let connections_max = self.0.queues.lock().in_flight_max(namespace).min(*budget);
+                let peak_requests = host.instants.values().copied().max().unwrap_or(0);
+                *budget -= peak_requests.min(connections_max);
+
+                for (at_ms, requests) in waves(&host.instants) {
+                    let connections = requests.min(connections_max);
+                    let already_requested = requested.entry((at_ms, *target)).or_default();
+                    if connections > *already_requested {
+                        *already_requested = connections;
+                        connecting.spawn(self.connect(host, connections, to_monotonic(at_ms)));
                     }
                 }
             }
         }
     }
 
-    fn upcoming(&self, now_ms: u64) -> BTreeMap<Target, Flow> {
-        let (parts, mut flows) = (&self.0.parts, BTreeMap::<Target, Flow>::new());
+    /// Counts the fires that are due in the next few seconds, by flow and due time, in all groups that this node leads.
+    fn upcoming_flows(&self, now_ms: u64) -> BTreeMap<Target, FlowForecast> {
+        let parts = &self.0.parts;
         let to_ms = now_ms + parts.bursts.preconnect_ms + ROUND_MS;
+
+        let mut flows = BTreeMap::<Target, FlowForecast>::new();
         for (group, shared) in parts.windows.all_from(GroupId(0)) {
             let upcoming = shared.with(|window| window.upcoming(now_ms, to_ms));
-            for UpcomingFires {
-                lane,
-                at_ms,
-                count,
-                key,
-            } in upcoming.unwrap_or_default()
-            {
-                if flows.len() < WATCHED_FLOWS_MAX || flows.contains_key(&lane) {
-                    let (task, instants) = ((group, key), BTreeMap::new());
-                    let flow = flows.entry(lane).or_insert(Flow { task, instants });
-                    *flow.instants.entry(at_ms).or_default() += count;
+            for fires in upcoming.unwrap_or_default() {
+                if flows.len() >= WATCHED_FLOWS_MAX && !flows.contains_key(&fires.lane) {
+                    continue;
                 }
+
+                let flow = flows.entry(fires.lane).or_insert(FlowForecast {
+                    task: (group, fires.key),
+                    instants: BTreeMap::new(),
+                });
+                *flow.instants.entry(fires.at_ms).or_default() += fires.count;
             }
         }
         flows
@@ -99,7 +116,7 @@ impl Dispatcher {
 
     /// Stores the upcoming due times of each flow that has limits, and wakes the loop that enforces those limits, so
     /// that it can request rate-limit slots early. `due` converts a wall-clock time in milliseconds to monotonic time.
-    fn expect(&self, flows: &BTreeMap<Target, Flow>, due: impl Fn(u64) -> Duration) {
+    fn announce_to_limiter(&self, flows: &BTreeMap<Target, FlowForecast>, due: impl Fn(u64) -> Duration) {
         let limited = self.0.flow_connections.lock();
         for (target, flow) in flows.iter().filter(|(target, _)| limited.contains_key(target)) {
             let instants = flow.instants.iter().map(|(at_ms, count)| (due(*at_ms), *count));
@@ -121,64 +138,81 @@ impl Dispatcher {
 
     /// Groups upcoming requests by namespace and host, reading one sample task per flow. At-most-once tasks are
     /// skipped, because they cannot use a pooled connection.
-    async fn hosts(&self, flows: BTreeMap<Target, Flow>) -> Result<BTreeMap<Target, Host>, StoreError> {
-        let (parts, mut hosts) = (&self.0.parts, BTreeMap::<Target, Host>::new());
-        for (read, (lane, flow)) in flows.into_iter().enumerate() {
-            if read % 64 == 63 {
+    async fn group_by_host(
+        &self,
+        flows: BTreeMap<Target, FlowForecast>,
+    ) -> Result<BTreeMap<Target, HostForecast>, StoreError> {
+        let parts = &self.0.parts;
+        let mut hosts = BTreeMap::<Target, HostForecast>::new();
+
+        for (index, (lane, flow)) in flows.into_iter().enumerate() {
+            // Reading tasks blocks this thread, which also sends callbacks.
+            if index % 64 == 63 {
                 tokio::task::yield_now().await;
             }
-            let most = self.0.flow_connections.lock().get(&lane).copied().unwrap_or(usize::MAX);
-            let group = parts
-                .groups
-                .get(flow.task.0)
-                .filter(|_| parts.bursts.preconnect_ms > 0 && most > 0);
-            let task = group
-                .map(|group| group.store().task(flow.task.1))
-                .transpose()?
-                .flatten();
-            let Some(task) = task.filter(|task| task.definition.delivery != Delivery::AtMostOnce) else {
+
+            let connections_max = self.0.flow_connections.lock().get(&lane).copied().unwrap_or(usize::MAX);
+            if parts.bursts.preconnect_ms == 0 || connections_max == 0 {
+                continue;
+            }
+
+            let (group_id, key) = flow.task;
+            let Some(group) = parts.groups.get(group_id) else {
                 continue;
             };
+            let Some(task) = group.store().task(key)? else { continue };
+            if task.definition.delivery == Delivery::AtMostOnce {
+                continue;
+            }
+
             let callback = task.definition.callback;
-            let per_request = usize::from(callback.batch_max().unwrap_or(1).max(1));
-            let target = target_in(Some(task.id.namespace()).filter(|name| *name != DEFAULT), &callback.url);
-            let host = hosts.entry(target).or_insert(Host {
+            let runs_per_request = usize::from(callback.batch_max().unwrap_or(1).max(1));
+            let namespace = task.id.namespace();
+            let target = target_in((namespace != DEFAULT).then_some(namespace), &callback.url);
+
+            let host = hosts.entry(target).or_insert(HostForecast {
                 task_id: task.id,
                 url: callback.url,
                 flows: Vec::new(),
                 instants: BTreeMap::new(),
             });
             host.flows.push(lane);
-            for (at_ms, count) in flow.instants {
-                *host.instants.entry(at_ms).or_default() += count.div_ceil(per_request).min(most);
+            for (at_ms, runs) in flow.instants {
+                let requests = runs.div_ceil(runs_per_request);
+                *host.instants.entry(at_ms).or_default() += requests.min(connections_max);
             }
         }
+
         Ok(hosts)
     }
 
     /// Opens connections to the host in time for `due`, and records for each of its flows whether the host was
     /// reachable.
-    fn connect(&self, host: &Host, connections: usize, due: Duration) -> impl Future<Output = ()> + use<> {
-        let (dispatcher, flows, task_id) = (self.clone(), host.flows.clone(), host.task_id.clone());
+    fn connect(&self, host: &HostForecast, connections: usize, due: Duration) -> impl Future<Output = ()> + use<> {
         let connecting = self.0.parts.deliver.connect_ahead(Expected {
-            task_id: task_id.clone(),
+            task_id: host.task_id.clone(),
             url: host.url.as_str().into(),
             connections,
             due_in: due.saturating_sub(self.0.parts.clock.monotonic()),
             ahead_max: Duration::from_millis(self.0.parts.bursts.preconnect_ms),
         });
+
+        let dispatcher = self.clone();
+        let flows = host.flows.clone();
+        let task_id = host.task_id.clone();
         async move {
-            let (reason, parts) = (connecting.await.map(|answer| answer.reason()), &dispatcher.0.parts);
-            if let Some(reason) = reason {
+            let parts = &dispatcher.0.parts;
+            let mut failure = None;
+            if let Some(error) = connecting.await {
+                let reason = error.reason();
                 parts.metrics.preconnect_failures.inc(reason.label());
+                failure = Some((parts.trusted_clock.best_ms(), reason));
             }
-            let (failed, now) = (
-                reason.map(|reason| (parts.trusted_clock.best_ms(), reason)),
-                parts.clock.monotonic(),
-            );
+
+            let now = parts.clock.monotonic();
             let mut speeds = dispatcher.0.speeds.lock();
             for flow in flows {
-                speeds.note_connection(flow, task_id.namespace(), failed, now);
+                speeds.note_connection(flow, task_id.namespace(), failure, now);
             }
         }
     }
@@ -188,18 +222,24 @@ impl Dispatcher {
 /// requests of earlier due times will leave open. `instants` and the result pair each due time with its number of
 /// requests.
 fn waves(instants: &BTreeMap<u64, usize>) -> impl Iterator<Item = (u64, usize)> {
-    let (mut open, mut last_ms) = (0, 0);
-    let needs_more = move |&(at_ms, count): &(u64, usize)| {
-        if at_ms - std::mem::replace(&mut last_ms, at_ms) >= KEPT_CONNECTION_IDLE_MS / 2 {
-            open = 0;
+    let mut open_connections = 0;
+    let mut previous_ms = 0;
+
+    let needs_more = move |&(at_ms, requests): &(u64, usize)| {
+        // After a long gap, the idle connections may have been closed.
+        if at_ms - previous_ms >= KEPT_CONNECTION_IDLE_MS / 2 {
+            open_connections = 0;
         }
-        let had = open;
-        open = count.max(open);
-        count > had
+        previous_ms = at_ms;
+
+        let lacks_connections = requests > open_connections;
+        open_connections = requests.max(open_connections);
+        lacks_connections
     };
+
     instants
         .iter()
-        .map(|(at_ms, count)| (*at_ms, *count))
+        .map(|(at_ms, requests)| (*at_ms, *requests))
         .filter(needs_more)
         .take(INSTANTS_MAX)
 }

@@ -28,16 +28,16 @@ const RUNS_OF_A_BURST: usize = 64;
 
 /// A fire (a due run) that waits in its flow's queue, with what is known about the batches that it can join.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Waiting {
+pub(super) struct QueuedRun {
     pub(super) fire: Queued,
     /// When the fire became due, in milliseconds since the Unix epoch.
     pub(super) due_ms: u64,
-    joins: Joins,
+    joins: BatchKind,
 }
 
 /// Which batch a fire can join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Joins {
+enum BatchKind {
     /// The fire's task has not been read yet.
     Unknown,
     None,
@@ -45,9 +45,13 @@ enum Joins {
     Only(u64),
 }
 
-impl Waiting {
+impl QueuedRun {
     pub(super) fn new(fire: Queued, due_ms: u64) -> Self {
-        let joins = if fire.is_result { Joins::None } else { Joins::Unknown };
+        let joins = if fire.is_result {
+            BatchKind::None
+        } else {
+            BatchKind::Unknown
+        };
         Self { fire, due_ms, joins }
     }
 }
@@ -64,10 +68,14 @@ impl Fired {
         )
     }
 
-    fn joins(&self) -> Joins {
+    fn joins(&self) -> BatchKind {
+        if self.batch_max.is_none() {
+            return BatchKind::None;
+        }
+
         let mut hasher = DefaultHasher::new();
         self.shared().hash(&mut hasher);
-        self.batch_max.map_or(Joins::None, |_| Joins::Only(hasher.finish()))
+        BatchKind::Only(hasher.finish())
     }
 }
 
@@ -82,12 +90,15 @@ impl BatchBytes {
     /// Reserves `bytes` for a namespace. Returns `false` if it would then hold more than half of the budget that other
     /// namespaces leave.
     fn take(&mut self, namespace: &Arc<str>, bytes: usize) -> bool {
-        let own = self.namespaces.entry(namespace.clone()).or_default();
-        let has_room = *own + bytes <= BATCHED_BYTES_IN_FLIGHT_MAX.saturating_sub(self.all - *own) / 2;
-        if has_room {
-            (*own, self.all) = (*own + bytes, self.all + bytes);
+        let used = self.namespaces.entry(namespace.clone()).or_default();
+        let left_by_others = BATCHED_BYTES_IN_FLIGHT_MAX.saturating_sub(self.all - *used);
+        if *used + bytes > left_by_others / 2 {
+            return false;
         }
-        has_room
+
+        *used += bytes;
+        self.all += bytes;
+        true
     }
 
     fn give_back(&mut self, namespace: &str, bytes: usize) {
@@ -100,7 +111,7 @@ impl BatchBytes {
 }
 
 /// A batch that is being gathered.
-struct Gathered {
+struct OpenBatch {
     members: Vec<Member>,
     /// The lowest `batch.max` among the tasks in the batch.
     runs_max: usize,
@@ -113,131 +124,166 @@ struct Gathered {
 }
 
 impl Dispatcher {
-    /// Takes enough candidate runs to fill the batch whose first task is `first`, and which already contains `has`
+    /// Takes enough candidate runs to fill the batch whose first task is `first`, and which already contains `size`
     /// runs. Candidates come from the flow's queue, then from each Raft group's window (its in-memory timers), which
     /// may hold due runs that are not queued yet.
-    pub(super) fn candidates(&self, fire: Queued, first: &Fired, has: usize) -> Vec<Waiting> {
-        let (parts, own) = (&self.0.parts, first.joins());
-        let most = usize::from(first.batch_max.unwrap_or(0)).saturating_sub(has);
-        let may_join = |waiting: &Waiting| waiting.joins == Joins::Unknown || waiting.joins == own;
-        let mut found = self.0.queues.lock().take_for_batch(fire.target, most, may_join);
-        let Some(now_ms) = parts.trusted_clock.wall_ms().filter(|_| found.len() < most) else {
-            return found;
+    pub(super) fn candidates(&self, fire: Queued, first: &Fired, size: usize) -> Vec<QueuedRun> {
+        let parts = &self.0.parts;
+        let batch_kind = first.joins();
+        let room = usize::from(first.batch_max.unwrap_or(0)).saturating_sub(size);
+
+        let may_join = |run: &QueuedRun| run.joins == BatchKind::Unknown || run.joins == batch_kind;
+        let mut candidates = self.0.queues.lock().take_for_batch(fire.target, room, may_join);
+        let Some(now_ms) = parts.trusted_clock.wall_ms() else {
+            return candidates;
         };
-        let (quota, namespace) = (self.per_group_max(fire.target), Arc::from(first.id.namespace()));
+        if candidates.len() >= room {
+            return candidates;
+        }
+
+        let quota = self.per_group_max(fire.target);
+        let namespace = Arc::from(first.id.namespace());
+
         // Start with the first fire's group, so that no group is always served last.
         for (group, shared) in parts.windows.all_from(fire.group) {
-            let take = |window: &mut Window| {
-                let taken = window.take_due_of(fire.target, now_ms, most - found.len(), quota);
+            let take_due = |window: &mut Window| {
+                let tickets = window.take_due_of(fire.target, now_ms, room - candidates.len(), quota);
                 window.admit(fire.target, &namespace);
-                taken
+                tickets
             };
-            let taken = shared.with(take).unwrap_or_default();
-            if !taken.is_empty() {
+            let tickets = shared.with(take_due).unwrap_or_default();
+            if !tickets.is_empty() {
                 // Wake the group's loop, which may need to load more of this flow's timers from the due index.
                 shared.wake();
             }
-            found.extend(
-                taken
-                    .into_iter()
-                    .map(|ticket| Waiting::new(Queued::new(group, ticket), now_ms)),
-            );
-            if found.len() >= most {
+
+            let fires = tickets.into_iter().map(|ticket| Queued::new(group, ticket));
+            candidates.extend(fires.map(|fire| QueuedRun::new(fire, now_ms)));
+            if candidates.len() >= room {
                 break;
             }
         }
-        found
+
+        candidates
     }
 
     /// Sends one batch request containing `first`, which holds the concurrency permit, and the fires in `others` that
     /// fit.
-    pub(super) async fn batch(&self, begun: Begun, first: Box<Fired>, others: Vec<Waiting>) {
-        let (fire, namespace) = (begun.fire, Arc::<str>::from(first.id.namespace()));
-        let learned = self
-            .0
-            .speeds
-            .lock()
-            .batch_bytes(fire.target, self.0.parts.clock.monotonic());
-        let mut batch = Gathered {
+    pub(super) async fn batch(&self, begun: Begun, first: Box<Fired>, others: Vec<QueuedRun>) {
+        let fire = begun.fire;
+        let namespace = Arc::<str>::from(first.id.namespace());
+        let now = self.0.parts.clock.monotonic();
+        let learned_bytes_max = self.0.speeds.lock().batch_bytes(fire.target, now);
+
+        let mut batch = OpenBatch {
             members: Vec::with_capacity(1 + others.len()),
             runs_max: first.batch_max.unwrap_or(1).into(),
             first_bytes: item_bytes(&first.id, &first.body),
             bytes: 0,
-            bytes_max: learned.unwrap_or(BATCHED_BYTES_MAX),
+            bytes_max: learned_bytes_max.unwrap_or(BATCHED_BYTES_MAX),
             is_full: false,
         };
         let model = first.clone();
         batch.members.extend(self.member(begun, first).await);
-        let (mut others, mut left, mut read) = (others, Vec::new(), 0);
-        while !others.is_empty() {
-            let was_left = left.len();
-            for waiting in others {
-                left.extend(self.join(&mut batch, (&model, &namespace), waiting).await);
-                read += 1;
-                if read % READ_AT_ONCE == 0 && !batch.is_full {
-                    tokio::task::yield_now().await;
-                }
-            }
-            let goes_on = left.len() > was_left && !batch.is_full && read < READ_MAX;
-            others = if goes_on {
-                self.candidates(fire, &model, batch.members.len())
-            } else {
-                Vec::new()
-            };
-        }
-        if !left.is_empty() {
-            self.0.queues.lock().put_first(fire.target, left);
+
+        let rejected = self.fill_batch(&mut batch, fire, &model, &namespace, others).await;
+        if !rejected.is_empty() {
+            self.0.queues.lock().put_first(fire.target, rejected);
             self.0.wanted.notify_one();
             self.start_allowed();
         }
-        let ended = self.send_batch(fire, batch.members).await;
+
+        let reports = self.send_batch(fire, batch.members).await;
         self.0.batch_bytes.lock().give_back(&namespace, batch.bytes);
-        let own = if ended.len() >= RUNS_OF_A_BURST {
+
+        // A large batch is a burst in itself, so recording its outcomes may wait.
+        let batch_pressure = if reports.len() >= RUNS_OF_A_BURST {
             Pressure::Backlog
         } else {
             Pressure::Calm
         };
-        let pressure = self.finish(fire).max(own);
-        for (begun, report) in ended {
+        let pressure = self.finish(fire).max(batch_pressure);
+        for (begun, report) in reports {
             self.end(begun, Ok(report), pressure);
         }
     }
 
-    /// Adds a fire to the batch if it fits. Returns `Some` with the fire if it must go back to the queue.
-    async fn join(
+    /// Adds the candidates that can share a request with `model`, the task of the batch's first `fire`. Returns the
+    /// others, which must go back to their queue.
+    async fn fill_batch(
         &self,
-        batch: &mut Gathered,
-        (model, namespace): (&Fired, &Arc<str>),
-        waiting: Waiting,
-    ) -> Option<Waiting> {
-        let fire = waiting.fire;
-        if batch.is_full || waiting.joins == Joins::None {
-            return Some(waiting);
+        batch: &mut OpenBatch,
+        fire: Queued,
+        model: &Fired,
+        namespace: &Arc<str>,
+        mut candidates: Vec<QueuedRun>,
+    ) -> Vec<QueuedRun> {
+        let mut rejected = Vec::new();
+        let mut tasks_read = 0;
+
+        while !candidates.is_empty() {
+            let rejected_before = rejected.len();
+            for candidate in candidates {
+                if let Some(run) = self.try_join(batch, model, namespace, candidate).await {
+                    rejected.push(run);
+                }
+
+                tasks_read += 1;
+                if tasks_read % READ_AT_ONCE == 0 && !batch.is_full {
+                    tokio::task::yield_now().await;
+                }
+            }
+
+            // Look for more candidates only to replace those that were just rejected.
+            if rejected.len() == rejected_before || batch.is_full || tasks_read >= READ_MAX {
+                break;
+            }
+            candidates = self.candidates(fire, model, batch.members.len());
         }
-        let task = (self.0.parts.groups.get(fire.group)).and_then(|group| self.read(&group, fire).ok().flatten());
+
+        rejected
+    }
+
+    /// Adds a fire to the batch if it fits. Returns `Some` with the fire if it must go back to the queue.
+    async fn try_join(
+        &self,
+        batch: &mut OpenBatch,
+        model: &Fired,
+        namespace: &Arc<str>,
+        mut candidate: QueuedRun,
+    ) -> Option<QueuedRun> {
+        if batch.is_full || candidate.joins == BatchKind::None {
+            return Some(candidate);
+        }
+
         // An unreadable task is left to the unbatched path, which handles deleted tasks and read errors.
-        let Some(task) = task else {
-            return Some(Waiting {
-                joins: Joins::None,
-                ..waiting
-            });
+        let fire = candidate.fire;
+        let group = self.0.parts.groups.get(fire.group);
+        let Some(task) = group.and_then(|group| self.read(&group, fire).ok().flatten()) else {
+            candidate.joins = BatchKind::None;
+            return Some(candidate);
         };
+
         let runs_max = batch.runs_max.min(task.batch_max.unwrap_or(0).into());
         if batch.members.len() >= runs_max || task.shared() != model.shared() {
-            return Some(Waiting {
-                joins: task.joins(),
-                ..waiting
-            });
+            // Remember which batches suit this task, so that the others need not read it again.
+            candidate.joins = task.joins();
+            return Some(candidate);
         }
+
         let bytes = item_bytes(&task.id, &task.body);
         let fits = batch.first_bytes + batch.bytes + bytes <= batch.bytes_max;
         if !fits || !self.0.batch_bytes.lock().take(namespace, bytes) {
             batch.is_full = true;
-            return Some(waiting);
+            return Some(candidate);
         }
-        (batch.bytes, batch.runs_max) = (batch.bytes + bytes, runs_max);
-        batch.members.extend(self.member(self.begin(fire)?, task).await);
-        batch.is_full = batch.members.len() >= runs_max;
+        batch.bytes += bytes;
+        batch.runs_max = runs_max;
+
+        if let Some(begun) = self.begin(fire) {
+            batch.members.extend(self.member(begun, task).await);
+            batch.is_full = batch.members.len() >= runs_max;
+        }
         None
     }
 
@@ -248,17 +294,20 @@ impl Dispatcher {
             Step::Due { attempt, is_last } => {
                 // A task's attempts never overlap, so its next one joins a later batch.
                 let next_step = if is_last { NextStep::Nothing } else { NextStep::Defer(0) };
-                let Some(reason) = attempt.skip else {
+                let Some(skip_reason) = attempt.skip else {
                     return Some(Member::new(begun, task, attempt, next_step));
                 };
+
+                let skipped = self.skip(begun.fire, &task, attempt, skip_reason);
                 AttemptReport {
-                    settle: Some(self.skip(begun.fire, &task, attempt, reason).into()),
+                    settle: Some(skipped.into()),
                     ..AttemptReport::nothing(next_step)
                 }
             }
             Step::Again => AttemptReport::nothing(NextStep::Defer(0)),
             Step::Done(report) => report,
         };
+
         self.end(begun, Ok(report), Pressure::Calm);
         None
     }

@@ -33,6 +33,7 @@ struct Sample {
     seconds: BTreeMap<u64, f64>,
     /// The first and last task found, used to estimate the batch size.
     tasks: Option<[(Group, TaskKey); 2]>,
+    groups_read: u32,
     rows: usize,
     is_cut: bool,
 }
@@ -50,70 +51,117 @@ impl Dispatcher {
         (rows_max, only_slow): (usize, bool),
         language: Language,
     ) -> Result<Option<Burst>, StoreError> {
-        let (parts, lane) = (&self.0.parts, target_of_flow(flow_key));
-        let mut groups: Vec<Group> = parts.groups.with_tasks().collect();
-        groups.sort_by_cached_key(|group| group.leads().is_none());
-        let (all, led) = (
-            parts.windows.count(),
-            groups.partition_point(|group| group.leads().is_some()),
-        );
+        let parts = &self.0.parts;
+        let lane = target_of_flow(flow_key);
+
         // With `only_slow`, read only the Raft groups that this node leads. Reading any other group first applies its
         // pending log entries, and a request that creates a task should not wait for that.
-        groups.truncate(if only_slow { led } else { all });
+        let mut groups: Vec<Group> = parts.groups.with_tasks().collect();
+        groups.sort_by_cached_key(|group| group.leads().is_none());
+        let group_count = parts.windows.count();
+        let led_count = groups.partition_point(|group| group.leads().is_some());
+        groups.truncate(if only_slow { led_count } else { group_count });
+
         let mut capacity = Capacity {
             pace: common_pace(directory, &[flow_key.to_owned()]),
             quota: directory.fire_quota(parts_of(flow_key).0),
             speed: self.0.speeds.lock().speed(lane),
-            nodes: ((all + led / 2) / led.max(1)) as u64,
+            nodes: ((group_count + led_count / 2) / led_count.max(1)) as u64,
             in_flight_per_node: parts.limits.in_flight_per_target_max as u64,
             batch_max: 1,
         };
+
+        // The faster the flow, the more runs a slow burst has, and the fewer empty groups it takes to rule one out.
         let run_ns = match capacity.run_ns() {
             _ if !only_slow => u64::MAX,
             Some((run_ns, _)) => run_ns,
             None => return Ok(None),
         };
-        let probed = run_ns
-            .saturating_mul(EXPECTED_RUNS * all as u64)
+        let empty_groups_max = run_ns
+            .saturating_mul(EXPECTED_RUNS * group_count as u64)
             .div_ceil(1_000_000_000);
-        let (mut sample, mut read) = (Sample::default(), 0_u32);
-        for group in &groups {
-            // If reading all groups would far exceed `rows_max`, read only a quarter of `rows_max`. The result is an
-            // estimate anyway, and the smaller sample is nearly as accurate.
-            let is_large = sample.rows * groups.len() > 2 * rows_max * read as usize && !only_slow;
-            let enough = if is_large { rows_max / 4 } else { rows_max };
-            if sample.rows >= enough || sample.tasks.is_none() && u64::from(read) >= probed.max(1) {
-                break;
-            }
-            if group.leads().is_some() || group.is_readable().await {
-                sample.add(group, lane, &span_ms, rows_max).await?;
-                read += 1;
-            }
-        }
+
+        let search = BurstSearch {
+            groups,
+            lane,
+            span_ms,
+            rows_max,
+            only_slow,
+        };
+        let sample = search.sample_span(empty_groups_max).await?;
         capacity.batch_max = sample.batch_max()?;
         if let Some(keys) = sample.governing_flow_keys()? {
             capacity.pace = common_pace(directory, &keys);
         }
-        let all = u32::try_from(all).unwrap_or(u32::MAX);
-        let mut counted = sample.scaled(read, all);
+
+        let mut counted = sample.scaled(group_count);
         if !only_slow || counted.seconds.is_empty() {
             return Ok(pick(WhichBurst::Largest, flow_key, &counted, &capacity, language));
         }
-        let (mut earlier, mut read) = (Sample::default(), 0);
-        for group in &groups {
-            if earlier.rows < rows_max {
-                let from_ms = (span_ms.start.saturating_sub(EARLIER_MS)).max(group.store().low_water_ms());
-                earlier.add(group, lane, &(from_ms..span_ms.start), rows_max).await?;
-                read += 1;
-            }
-        }
-        let (earlier, now_ms) = (earlier.scaled(read, all), parts.trusted_clock.best_ms() / 1_000 * 1_000);
+
+        let earlier = search.sample_earlier().await?.scaled(group_count);
+        let now_ms = parts.trusted_clock.best_ms() / 1_000 * 1_000;
         for (at_ms, runs) in earlier.seconds {
             // Overdue runs still have to be sent, so count them as due now.
-            *counted.seconds.entry(at_ms.max(now_ms).min(span_ms.start)).or_default() += runs;
+            let second_ms = at_ms.max(now_ms).min(search.span_ms.start);
+            *counted.seconds.entry(second_ms).or_default() += runs;
             counted.is_estimate |= earlier.is_estimate;
         }
         Ok(pick(WhichBurst::Last, flow_key, &counted, &capacity, language))
+    }
+}
+
+/// The groups in which [`Dispatcher::burst`] looks for a flow's runs, and the bounds of that search.
+struct BurstSearch {
+    groups: Vec<Group>,
+    lane: Target,
+    span_ms: Range<u64>,
+    rows_max: usize,
+    only_slow: bool,
+}
+
+impl BurstSearch {
+    /// Samples the runs that are due within the span. Gives up if the first `empty_groups_max` groups have none.
+    async fn sample_span(&self, empty_groups_max: u64) -> Result<Sample, StoreError> {
+        let mut sample = Sample::default();
+
+        for group in &self.groups {
+            // If reading all groups would far exceed `rows_max`, read only a quarter of `rows_max`. The result is an
+            // estimate anyway, and the smaller sample is nearly as accurate.
+            let is_large = sample.rows * self.groups.len() > 2 * self.rows_max * sample.groups_read as usize;
+            let enough_rows = if is_large && !self.only_slow {
+                self.rows_max / 4
+            } else {
+                self.rows_max
+            };
+            let is_ruled_out = sample.tasks.is_none() && u64::from(sample.groups_read) >= empty_groups_max.max(1);
+            if sample.rows >= enough_rows || is_ruled_out {
+                break;
+            }
+
+            if group.leads().is_some() || group.is_readable().await {
+                sample.add(group, self.lane, &self.span_ms, self.rows_max).await?;
+            }
+        }
+
+        Ok(sample)
+    }
+
+    /// Samples the runs that are due before the span, and could still be queued when it begins.
+    async fn sample_earlier(&self) -> Result<Sample, StoreError> {
+        let to_ms = self.span_ms.start;
+        let mut sample = Sample::default();
+
+        for group in &self.groups {
+            if sample.rows >= self.rows_max {
+                break;
+            }
+
+            let from_ms = to_ms.saturating_sub(EARLIER_MS).max(group.store().low_water_ms());
+            sample.add(group, self.lane, &(from_ms..to_ms), self.rows_max).await?;
+        }
+
+        Ok(sample)
     }
 }
 
@@ -150,15 +198,18 @@ impl Sample {
         let Some((first, last)) = first?.zip(last?) else {
             return Ok(1);
         };
-        let (first, last) = (first.definition.callback, last.definition.callback);
-        let is_shared = (&first.url, &first.headers) == (&last.url, &last.headers);
-        Ok(first
-            .batch_max()
-            .min(last.batch_max())
-            .filter(|_| is_shared)
-            .unwrap_or(1))
+
+        let first = first.definition.callback;
+        let last = last.definition.callback;
+        let can_share_request = first.url == last.url && first.headers == last.headers;
+        if !can_share_request {
+            return Ok(1);
+        }
+
+        Ok(first.batch_max().min(last.batch_max()).unwrap_or(1))
     }
 
+    /// Counts one group's runs of the flow `lane` within `span_ms`, reading about `rows_max` index entries at most.
     async fn add(
         &mut self,
         group: &Group,
@@ -166,53 +217,72 @@ impl Sample {
         span_ms: &Range<u64>,
         rows_max: usize,
     ) -> Result<(), StoreError> {
-        let (mut from, mut rows) = ((span_ms.start, TaskKey([0; 16])), 0);
-        let mut instants = BTreeMap::<u64, f64>::new();
+        let mut from = (span_ms.start, TaskKey([0; 16]));
+        let mut rows_read = 0;
+        let mut runs_by_time = BTreeMap::<u64, f64>::new();
+
         loop {
             // Read one extra row, which is not counted here but gives the position at which the next scan starts.
-            let mut scanned = group.store().dues_bounded(from, span_ms.end, SCAN_ROWS + 1)?;
-            let last = scanned.found.drain(SCAN_ROWS.min(scanned.found.len())..).next();
-            for (at_ms, key, entry) in &scanned.found {
+            let page = group.store().dues_bounded(from, span_ms.end, SCAN_ROWS + 1)?;
+            for (at_ms, key, entry) in page.found.iter().take(SCAN_ROWS) {
                 if entry.kind == TimerKind::Fire && entry.target == lane {
-                    *instants.entry(*at_ms).or_default() += 1.0;
-                    let task = || (group.clone(), *key);
-                    self.tasks.get_or_insert_with(|| [task(), task()])[1] = task();
+                    *runs_by_time.entry(*at_ms).or_default() += 1.0;
+                    self.note_task(group, *key);
                 }
             }
-            let Some(next) = last.map(|(at_ms, key, _)| (at_ms, key)).or(scanned.stopped_at) else {
-                rows += scanned.found.len();
+
+            let extra_row = page.found.get(SCAN_ROWS).map(|(at_ms, key, _)| (*at_ms, *key));
+            let Some((next_ms, next_key)) = extra_row.or(page.stopped_at) else {
+                rows_read += page.found.len();
                 break;
             };
-            (from, rows) = (next, rows + SCAN_ROWS);
-            if rows >= rows_max {
+            from = (next_ms, next_key);
+            rows_read += SCAN_ROWS;
+
+            if rows_read >= rows_max {
                 // The scan stops partway through one due time, so extrapolate that time's run count. Its task keys are
                 // hashes in sorted order, so the key reached shows what fraction has been read.
-                instants.entry(from.0).and_modify(|runs| *runs /= share_below(from.1));
+                if let Some(runs) = runs_by_time.get_mut(&next_ms) {
+                    *runs /= share_below(next_key);
+                }
                 self.is_cut = true;
                 break;
             }
             tokio::task::yield_now().await;
         }
-        self.rows += rows;
-        for (at_ms, runs) in instants {
+
+        self.groups_read += 1;
+        self.rows += rows_read;
+        for (at_ms, runs) in runs_by_time {
             *self.seconds.entry(at_ms / 1_000 * 1_000).or_default() += runs;
         }
+
         tokio::task::consume_budget().await;
         Ok(())
     }
 
-    /// Extrapolates the run counts from the `read` sampled groups to `all` groups.
+    fn note_task(&mut self, group: &Group, key: TaskKey) {
+        let task = (group.clone(), key);
+        match &mut self.tasks {
+            Some([_, last]) => *last = task,
+            None => self.tasks = Some([task.clone(), task]),
+        }
+    }
+
+    /// Extrapolates the run counts from the sampled groups to all groups.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "the cast saturates, and nothing is negative"
     )]
-    fn scaled(&self, read: u32, all: u32) -> Counted {
-        let factor = f64::from(all) / f64::from(read.max(1));
-        let scaled = |(at_ms, runs): (&u64, &f64)| (*at_ms, (runs * factor).round() as u64);
+    fn scaled(&self, group_count: usize) -> Counted {
+        let group_count = u32::try_from(group_count).unwrap_or(u32::MAX);
+        let factor = f64::from(group_count) / f64::from(self.groups_read.max(1));
+        let scale = |(at_ms, runs): (&u64, &f64)| (*at_ms, (runs * factor).round() as u64);
+
         Counted {
-            seconds: self.seconds.iter().map(scaled).collect(),
-            is_estimate: self.is_cut || read < all,
+            seconds: self.seconds.iter().map(scale).collect(),
+            is_estimate: self.is_cut || self.groups_read < group_count,
         }
     }
 }

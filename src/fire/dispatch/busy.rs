@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::dispatch::batch::Waiting;
+use crate::dispatch::batch::QueuedRun;
 use crate::dispatch::fired::Fired;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::queues::{LoadSignal, Reaction};
@@ -68,7 +68,7 @@ impl Dispatcher {
         self.0
             .queues
             .lock()
-            .put_first(fire.target, vec![Waiting::new(fire, due_ms)]);
+            .put_first(fire.target, vec![QueuedRun::new(fire, due_ms)]);
         true
     }
 }

@@ -1,6 +1,5 @@
 //! Checks before each attempt that a task has the present version of its calendar (doc/design/schedules.md#calendars).
 
-use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::fired::Fired;
 use crate::dispatch::read::Step;
 use crate::dispatch::{Dispatcher, Queued};
@@ -24,40 +23,44 @@ impl Dispatcher {
     /// Brings the task up to date with its calendar, and returns the step to take instead of an attempt. `None` means
     /// that the attempt may proceed: no later calendar version can change what is due at `now_ms`.
     pub(super) async fn follow_calendar(&self, group: &Group, fire: Queued, task: &Fired, now_ms: u64) -> Option<Step> {
-        let (seen, later) = (task.calendar()?, || {
-            Some(Step::Done(AttemptReport::nothing(NextStep::Requeue)))
-        });
+        let seen = task.calendar()?;
+
         // Look for a calendar change that is proposed in the Raft log before reading the stored calendar. A change
         // counts as proposed until it is stored, so this order cannot miss one.
-        let proposed = group.proposed_calendar(seen.id, fire.generation, now_ms);
+        let proposed_version = group.proposed_calendar(seen.id, fire.generation, now_ms);
         let Ok(Some(CalendarCopy { calendar, .. })) = CalendarCopy::read(group.store().as_ref(), seen.id) else {
-            return later();
+            return Some(Step::requeue());
         };
-        if proposed > Some(calendar.version) {
-            return later();
+        if proposed_version > Some(calendar.version) {
+            return Some(Step::requeue());
         }
         if calendar.since_ms != seen.since_ms {
             return Some(Step::Again);
         }
-        let (key, expire_ms) = (fire.key, now_ms.saturating_add(task.retention_ms));
+
+        // Recompute the next due time. There is no result if the task is already up to date.
+        let key = fire.key;
+        let expire_ms = now_ms.saturating_add(task.retention_ms);
         let compute =
             move |table: &Option<Timetable>, state: &TaskState| catch_up(key, table.as_ref()?, state, expire_ms);
         let input = (&task.rules.timetable, &task.state);
         let moved = self.searches().patiently(task.id.namespace(), input, compute).await?;
+
         // Most calendar changes leave the task's next due time as it is. The attempt can then proceed without waiting
         // for a write to the Raft log.
-        let stays = (moved.next_due_ms, moved.moved_from_ms) == (task.state.next_due_ms, task.state.moved_from_ms);
-        if stays && task.state.pause.is_none() {
+        let is_unchanged =
+            moved.next_due_ms == task.state.next_due_ms && moved.moved_from_ms == task.state.moved_from_ms;
+        if is_unchanged && task.state.pause.is_none() {
             return None;
         }
+
         let op = Op::Calendar(Box::new(CalendarOp::Move {
             seen,
             moves: vec![moved],
         }));
-        if group.propose_waiting(&op).await.is_ok() {
-            Some(Step::Again)
-        } else {
-            later()
+        match group.propose_waiting(&op).await {
+            Ok(_) => Some(Step::Again),
+            Err(_) => Some(Step::requeue()),
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use crate::dispatch::batch::Waiting;
+use crate::dispatch::batch::QueuedRun;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::queues::FlowOwner;
 use crate::window::Next;
@@ -30,10 +30,14 @@ impl Dispatcher {
         for (target, fire) in fires {
             by_group.entry(fire.group).or_default().push(Queued { target, ..fire });
         }
+
         for (id, fires) in by_group {
             // If this node no longer has a replica of the Raft group, the group's in-memory timers are gone too, so its
             // fires can be discarded.
-            if let Some(Err(fault)) = self.0.parts.groups.get(id).map(|group| self.queue_of(&group, fires)) {
+            let Some(group) = self.0.parts.groups.get(id) else {
+                continue;
+            };
+            if let Err(fault) = self.queue_of(&group, fires) {
                 self.0.parts.failure.report(fault.to_string());
             }
         }
@@ -51,44 +55,64 @@ impl Dispatcher {
         group: &Group,
         fires: impl Iterator<Item = (Queued, u64)>,
     ) -> Result<(), StoreError> {
-        let mut fires: Vec<_> = fires.map(|(fire, due_ms)| Waiting::new(fire, due_ms)).collect();
-        let (window, now_ms) = (
-            self.0.parts.windows.of(group.id()),
-            self.0.parts.trusted_clock.best_ms(),
-        );
+        let mut runs: Vec<_> = fires.map(|(fire, due_ms)| QueuedRun::new(fire, due_ms)).collect();
+        let window = self.0.parts.windows.of(group.id());
+        let now_ms = self.0.parts.trusted_clock.best_ms();
+
+        // Find each flow's owner. That may need a task to be read, which may turn out to be deleted.
         let mut flows = BTreeMap::new();
-        let mut gone = Vec::new();
-        for Waiting { fire, .. } in &fires {
-            if let Entry::Vacant(vacant) = flows.entry(fire.target) {
-                let known = self.known_facts(fire.target);
-                match known.map_or_else(|| read_facts(group, fire), |known| Ok(Some(known)))? {
-                    Some(owner) => _ = vacant.insert(owner),
-                    None => gone.push(*fire),
-                }
+        let mut deleted = Vec::new();
+        for QueuedRun { fire, .. } in &runs {
+            let Entry::Vacant(entry) = flows.entry(fire.target) else {
+                continue;
+            };
+            if let Some(facts) = self.flow_facts(group, fire)? {
+                entry.insert(facts);
+            } else {
+                deleted.push(*fire);
             }
         }
-        for fire in &gone {
+
+        for fire in &deleted {
             window.released(&fire.ticket(), Next::Nothing, now_ms);
         }
-        fires.retain(|waiting| !gone.contains(&waiting.fire));
-        let over_share: Option<Vec<_>> = window.with(|window| {
-            let refused = |(target, facts): &(&Target, &FlowFacts)| !window.admit(**target, &facts.owner.namespace);
-            flows.iter().filter(refused).collect()
+        runs.retain(|run| !deleted.contains(&run.fire));
+
+        let mut over_share = Vec::new();
+        window.with(|window| {
+            for (target, facts) in &flows {
+                if !window.admit(*target, &facts.owner.namespace) {
+                    over_share.push((*target, &facts.owner.namespace));
+                }
+            }
         });
-        self.push(&fires, &flows);
+
+        self.push(&runs, &flows);
         self.start_allowed();
-        for (target, FlowFacts { owner, .. }) in over_share.unwrap_or_default() {
-            let waiting = self
+
+        // A flow beyond its namespace's share of the window may start fires, but not keep any waiting in memory.
+        // They remain in the due index, from which they are read again.
+        for (target, namespace) in over_share {
+            let withdrawn = self
                 .0
                 .queues
                 .lock()
-                .withdraw(*target, |waiting| waiting.fire.group == group.id());
-            for Waiting { fire, .. } in waiting {
-                window.with(|window| window.drop_waiting(&fire.ticket(), &owner.namespace));
+                .withdraw(target, |run| run.fire.group == group.id());
+            for QueuedRun { fire, .. } in withdrawn {
+                window.with(|window| window.drop_waiting(&fire.ticket(), namespace));
                 window.released(&fire.ticket(), Next::Nothing, now_ms);
             }
         }
+
         Ok(())
+    }
+
+    /// Takes the facts from the flow's queue if it has one, and otherwise from the fire's task.
+    fn flow_facts(&self, group: &Group, fire: &Queued) -> Result<Option<FlowFacts>, StoreError> {
+        match self.known_facts(fire.target) {
+            Some(facts) => Ok(Some(facts)),
+            None => read_facts(group, fire),
+        }
     }
 
     fn known_facts(&self, flow: Target) -> Option<FlowFacts> {
@@ -99,18 +123,24 @@ impl Dispatcher {
         })
     }
 
-    fn push(&self, fires: &[Waiting], flows: &BTreeMap<Target, FlowFacts>) {
+    /// Appends each fire to its flow's queue, and wakes the loop that enforces flow limits if any fire needs a permit.
+    fn push(&self, fires: &[QueuedRun], flows: &BTreeMap<Target, FlowFacts>) {
         let mut queues = self.0.queues.lock();
         let mut throttled = 0;
+
         for &waiting in fires {
             let target = waiting.fire.target;
             let facts = &flows[&target];
             queues.push_for(target, &facts.owner, waiting);
+
             if let Some(timers) = facts.timers {
                 queues.follow(target, timers);
             }
-            throttled += u64::from(queues.needs_permit(target));
+            if queues.needs_permit(target) {
+                throttled += 1;
+            }
         }
+
         if throttled > 0 {
             self.0.parts.metrics.throttled.add(throttled);
             self.0.wanted.notify_one();
@@ -121,25 +151,33 @@ impl Dispatcher {
 /// Reads from the fire's task the namespace and host whose share of the concurrency permits the fire's flow uses.
 /// Returns `None` if the task was deleted.
 fn read_facts(group: &Group, fire: &Queued) -> Result<Option<FlowFacts>, StoreError> {
-    Ok(group.store().task(fire.key)?.map(|task| {
-        let namespace = task.id.namespace();
-        let host = if task.definition.flow.is_some() && !fire.is_result {
-            let other = Some(namespace).filter(|name| *name != Namespace::default().as_str());
-            target_in(other, &task.definition.callback.url)
-        } else {
-            fire.target
-        };
+    let Some(task) = group.store().task(fire.key)? else {
+        return Ok(None);
+    };
+    let namespace = task.id.namespace();
 
-        let flow = if fire.is_result {
-            None
-        } else {
-            task.definition.flow.as_deref()
-        };
-        let timers = flow.and_then(timers_flow_of);
-        let namespace = namespace.into();
-        FlowFacts {
-            owner: FlowOwner { namespace, host },
-            timers: timers.map(|name| target_of_flow(&flow_key_of(&task.id, Some(name), ""))),
-        }
+    // A result notification goes to its own URL, and is not part of the task's named flow.
+    let named_flow = if fire.is_result {
+        None
+    } else {
+        task.definition.flow.as_deref()
+    };
+
+    // Without a named flow, the fire's target already identifies the host.
+    let host = if named_flow.is_some() {
+        let is_default = namespace == Namespace::default().as_str();
+        let scope = if is_default { None } else { Some(namespace) };
+        target_in(scope, &task.definition.callback.url)
+    } else {
+        fire.target
+    };
+
+    let timers_flow = named_flow.and_then(timers_flow_of);
+    Ok(Some(FlowFacts {
+        owner: FlowOwner {
+            namespace: namespace.into(),
+            host,
+        },
+        timers: timers_flow.map(|name| target_of_flow(&flow_key_of(&task.id, Some(name), ""))),
     }))
 }

@@ -30,7 +30,9 @@ impl Dispatcher {
         attempt: DueAttempt,
         now_ms: u64,
     ) -> Option<Box<ReportTo>> {
+        let parts = &self.0.parts;
         let terms = task.job?;
+
         let ticket = JobTicket {
             key: fire.key,
             revision: task.state.revision,
@@ -43,15 +45,14 @@ impl Dispatcher {
             terms,
             expire_ms: now_ms.saturating_add(task.timeout_ms + terms.timeout_ms + REPORT_LATE_MS_MAX),
         };
-        let is_understood = self.0.parts.groups.get(fire.group).is_some_and(|group| {
-            group.store().has_started_tracking() || self.0.parts.nodes.must_start_tracking(&group)
-        });
-        Some(Box::new(
-            self.0
-                .parts
-                .report_urls
-                .headers_in(is_understood.then(|| task.id.namespace()), &ticket),
-        ))
+
+        // Any node may receive the report, and older releases cannot read a token that contains the namespace.
+        let group = parts.groups.get(fire.group);
+        let all_nodes_read_namespace =
+            group.is_some_and(|group| group.store().has_started_tracking() || parts.nodes.must_start_tracking(&group));
+        let namespace = all_nodes_read_namespace.then(|| task.id.namespace());
+
+        Some(Box::new(parts.report_urls.headers_in(namespace, &ticket)))
     }
 
     /// Times out the task's overdue jobs, or extends their deadlines. Returns the task's remaining job timer in the due
@@ -62,24 +63,33 @@ impl Dispatcher {
         key: TaskKey,
         watch: JobWatch,
     ) -> Result<Option<(u64, DueEntry)>, StoreError> {
-        let store = group.store();
         // A node without the Raft group's leader lease rejects the reports of jobs. It must not time jobs out then,
         // because a job may have tried to report in time.
-        if let (true, Some(state), Some(task)) = (group.may_act(), store.state(key)?, store.task(key)?) {
+        let has_lease = group.may_act();
+        let store = group.store();
+
+        if let (Some(state), Some(task)) = (store.state(key)?, store.task(key)?)
+            && has_lease
+        {
             let view = TaskView { task, state };
             if let Some(op) = decide_release(&view, watch) {
                 // A failed proposal can be ignored: the job's timer stays in the due index and triggers another try.
                 let _ = group.propose_waiting(&Op::Tracking(Box::new(op))).await;
             }
+
             for op in decide_overdue(&view, watch, self.defaults(group)) {
                 if let JobOp::TimeOut { job, .. } = &op {
                     self.save_output(group, &view, job.fire).await;
                 }
-                if let Ok(Reply::Done) = group.propose_waiting(&Op::Job(Box::new(op.clone()))).await {
+
+                let reply = group.propose_waiting(&Op::Job(Box::new(op.clone()))).await;
+                if let Ok(Reply::Done) = reply {
                     self.recorded(group, &op);
                 }
             }
         }
+
+        // Read the state again, because those operations have moved or removed the timer.
         let timers = store.state(key)?.as_ref().map(timers_of).unwrap_or_default();
         Ok(timers.into_iter().find(|(_, entry)| entry.kind == TimerKind::Job))
     }
@@ -97,15 +107,21 @@ impl Dispatcher {
     }
 
     /// Counts a failed job in the metrics. Unless the job will be rerun, also logs it, rate-limited per target.
-    fn note_failed(&self, group: &Group, (key, fire): (TaskKey, FireKey), reason: Reason, will_rerun: bool) {
+    fn note_failed(&self, group: &Group, key: TaskKey, fire: FireKey, reason: Reason, will_rerun: bool) {
         let parts = &self.0.parts;
         parts.metrics.job_failures.inc(reason.label());
         if will_rerun {
-            return parts.metrics.retries.inc();
+            parts.metrics.retries.inc();
+            return;
         }
-        let (Ok(Some(task)), Ok(Some(state))) = (group.store().task(key), group.store().state(key)) else {
+
+        let Ok(Some(task)) = group.store().task(key) else {
             return;
         };
+        let Ok(Some(state)) = group.store().state(key) else {
+            return;
+        };
+
         if let Some(left_out) = self.0.failed.admit(state.target, parts.clock.monotonic_ms()) {
             tracing::warn!(
                 task = task.id.as_str(),
@@ -159,25 +175,29 @@ impl JobHost for Dispatcher {
         }
     }
 
+    /// Follows up on a committed job operation: frees live output, counts failures, and publishes the run's events.
     fn recorded(&self, group: &Group, op: &JobOp) {
-        let tell = |of: (TaskKey, FireKey), expected_ms, when| {
+        let publish = |key, fire, expected_ms, at_ms, reason| {
             if self.0.events.is_heard() {
-                self.tell(group, of, expected_ms, when);
+                self.tell(group, (key, fire), expected_ms, (at_ms, reason));
             }
         };
+
         match op {
             // If the receiver's 202 was not recorded yet, this heartbeat has recorded the job's acceptance, and with it
             // the skipping of earlier due times. So publish the task's events here too.
             JobOp::Heartbeat { ticket, report } if ticket.expected_ms < ticket.fire.due_ms => {
-                tell((ticket.key, ticket.fire), ticket.expected_ms, (report.at_ms, None));
+                publish(ticket.key, ticket.fire, ticket.expected_ms, report.at_ms, None);
             }
             JobOp::Finish { ticket, report, ending } => {
                 self.0.live_outputs.forget(ticket.key, ticket.fire);
-                let (of, reason) = ((ticket.key, ticket.fire), reason_of(report));
+
+                let reason = reason_of(report);
                 if reason == Some(Reason::JobFailed) {
-                    self.note_failed(group, of, Reason::JobFailed, ending.retry_ms.is_some());
+                    let will_rerun = ending.retry_ms.is_some();
+                    self.note_failed(group, ticket.key, ticket.fire, Reason::JobFailed, will_rerun);
                 }
-                tell(of, ticket.expected_ms, (report.at_ms, reason));
+                publish(ticket.key, ticket.fire, ticket.expected_ms, report.at_ms, reason);
             }
             JobOp::TimeOut {
                 job,
@@ -186,22 +206,22 @@ impl JobHost for Dispatcher {
                 ending,
             } => {
                 self.0.live_outputs.forget(job.key, job.fire);
-                self.note_failed(group, (job.key, job.fire), *reason, ending.retry_ms.is_some());
-                tell((job.key, job.fire), job.fire.due_ms, (*at_ms, Some(*reason)));
+
+                let will_rerun = ending.retry_ms.is_some();
+                self.note_failed(group, job.key, job.fire, *reason, will_rerun);
+                publish(job.key, job.fire, job.fire.due_ms, *at_ms, Some(*reason));
             }
             JobOp::Cancel { key, fires, stamp, .. } => {
                 for fire in fires {
                     self.0.live_outputs.forget(*key, *fire);
-                    tell((*key, *fire), fire.due_ms, (stamp.at_ms, Some(Reason::Cancelled)));
+                    publish(*key, *fire, fire.due_ms, stamp.at_ms, Some(Reason::Cancelled));
                 }
             }
             // A report that arrived late may have ended a run that was waiting to be rerun, so publish the run's
             // events.
-            JobOp::Late { key, attempt, report } => tell(
-                (*key, attempt.fire),
-                attempt.fire.due_ms,
-                (report.at_ms, reason_of(report)),
-            ),
+            JobOp::Late { key, attempt, report } => {
+                publish(*key, attempt.fire, attempt.fire.due_ms, report.at_ms, reason_of(report));
+            }
             JobOp::Accept { .. } | JobOp::Heartbeat { .. } | JobOp::Extend { .. } => {}
         }
     }

@@ -1,9 +1,9 @@
 //! Tracks a fire (a run) from its start until its task is released, that is, handed back to the Raft group's window
 //! (its in-memory timers) for further scheduling.
 //!
-//! A queued fire becomes `Begun` when it starts, and `Pending` once it has an outcome to record. The task is released
-//! after the log write, or at once if there is no outcome. For example, after a 200 response the task stays busy until
-//! the success is committed.
+//! A queued fire becomes `Begun` when it starts, and `PendingOutcome` once it has an outcome to record. The task is
+//! released after the log write, or at once if there is no outcome. For example, after a 200 response the task stays
+//! busy until the success is committed.
 //!
 //! Outcomes of one group share log entries. `outbox.rs` decides which writes may wait until a burst ends.
 
@@ -29,7 +29,7 @@ pub(super) struct Begun {
 }
 
 /// A fire whose last outcome is not recorded yet.
-pub(super) struct Pending {
+pub(super) struct PendingOutcome {
     begun: Begun,
     settled: Settled,
     next_step: NextStep,
@@ -40,10 +40,11 @@ impl Dispatcher {
     /// Marks a queued fire as started. Releases the fire and returns `None` if the task was deleted or updated,
     /// leadership was lost, or the group has left this node.
     pub(super) fn begin(&self, fire: Queued) -> Option<Begun> {
-        let (window, ticket) = (self.0.parts.windows.of(fire.group), fire.ticket());
-        if window.with(|window| window.begin(&ticket)) == Some(true)
-            && let Some(group) = self.0.parts.groups.get(fire.group)
-        {
+        let window = self.0.parts.windows.of(fire.group);
+        let ticket = fire.ticket();
+
+        let has_begun = window.with(|window| window.begin(&ticket)) == Some(true);
+        if has_begun && let Some(group) = self.0.parts.groups.get(fire.group) {
             self.0.active.fetch_add(1, Ordering::SeqCst);
             return Some(Begun {
                 fire,
@@ -51,6 +52,7 @@ impl Dispatcher {
                 group,
             });
         }
+
         window.released(&ticket, Next::Nothing, self.0.parts.trusted_clock.best_ms());
         None
     }
@@ -58,25 +60,39 @@ impl Dispatcher {
     /// Queues the fire's last outcome for recording, after which the task is released. Without an outcome, releases the
     /// task at once.
     pub(super) fn end(&self, begun: Begun, report: Result<AttemptReport, Requeue>, pressure: Pressure) {
+        let parts = &self.0.parts;
         let report = report.unwrap_or(AttemptReport::nothing(NextStep::Requeue));
         let Some(settled) = report.settle else {
-            return self.release(begun, report.next_step, self.0.parts.trusted_clock.best_ms());
+            self.release(begun, report.next_step, parts.trusted_clock.best_ms());
+            return;
         };
-        let (fire, at_ms) = (begun.fire, settled.settle.at_ms);
-        let pending = Pending {
+
+        let fire = begun.fire;
+        let ended_ms = settled.settle.at_ms;
+        let outcome = PendingOutcome {
             begun,
             settled,
             next_step: report.next_step,
             _claim: report.claim,
         };
+
+        // During a burst, hold the outcome back, so that log writes do not compete with the remaining callbacks.
         let mut outbox = self.0.outbox.lock();
         if report.may_wait && pressure > Pressure::Calm && outbox.has_room() {
-            let (window, has_backlog) = (self.0.parts.windows.of(fire.group), pressure == Pressure::Backlog);
-            window.set_aside(&fire.ticket(), has_backlog, at_ms);
-            if outbox.hold(fire.group, pending, has_backlog, self.0.parts.clock.monotonic()) {
+            let has_backlog = pressure == Pressure::Backlog;
+            let window = parts.windows.of(fire.group);
+            window.set_aside(&fire.ticket(), has_backlog, ended_ms);
+
+            let needs_writer = outbox.hold(fire.group, outcome, has_backlog, parts.clock.monotonic());
+            if needs_writer {
                 tokio::spawn(self.clone().write_held());
             }
-        } else if outbox.push(fire.group, pending) {
+            return;
+        }
+
+        // Outcomes that arrive before the writer starts share its log entry.
+        let needs_writer = outbox.push(fire.group, outcome);
+        if needs_writer {
             let dispatcher = self.clone();
             tokio::spawn(async move {
                 let ready = dispatcher.0.outbox.lock().take_ready(fire.group);
@@ -98,15 +114,19 @@ impl Dispatcher {
                 }
                 () = self.0.written.notified() => {}
             }
-            let (now, mut outbox) = (self.0.parts.clock.monotonic(), self.0.outbox.lock());
+
+            let now = self.0.parts.clock.monotonic();
+            let mut outbox = self.0.outbox.lock();
             while let Some(outcomes) = outbox.next(now) {
-                let (dispatcher, count) = (self.clone(), outcomes.len());
+                let dispatcher = self.clone();
+                let count = outcomes.len();
                 tokio::spawn(async move {
                     dispatcher.write(outcomes).await;
                     dispatcher.0.outbox.lock().written(count);
                     dispatcher.0.written.notify_one();
                 });
             }
+
             if !outbox.needs_watching() {
                 return;
             }
@@ -116,56 +136,75 @@ impl Dispatcher {
     /// Tells the outbox (the buffer of unwritten run outcomes) which Raft groups' outcomes to write now, because a
     /// client, a leadership transfer or shutdown is waiting for them.
     fn tick(&self) {
-        let groups: Vec<Group> = (self.0.outbox.lock().groups())
-            .map(|(_, pending)| pending.begun.group.clone())
-            .collect();
+        let groups: Vec<Group> = {
+            let outbox = self.0.outbox.lock();
+            outbox
+                .groups()
+                .map(|(_, outcome)| outcome.begun.group.clone())
+                .collect()
+        };
         let is_stopping = self.0.is_stopping.load(Ordering::SeqCst);
-        let is_awaited =
-            |group: &&Group| self.0.parts.windows.of(group.id()).take_awaited() || is_stopping || !group.may_fire();
-        let awaited: Vec<_> = groups.iter().filter(is_awaited).map(Group::id).collect();
+
+        let mut awaited = Vec::new();
+        for group in &groups {
+            let has_waiting_client = self.0.parts.windows.of(group.id()).take_awaited();
+            if has_waiting_client || is_stopping || !group.may_fire() {
+                awaited.push(group.id());
+            }
+        }
+
         self.0.outbox.lock().tick(awaited.into_iter());
     }
 
     /// Records outcomes of one group and releases their tasks. A task is requeued if its outcome may not have reached
     /// the log.
-    async fn write(&self, mut outcomes: Vec<Pending>) {
-        while let Some(Pending { begun: first, .. }) = outcomes.first() {
-            let (group, fire) = (first.group.clone(), first.fire);
-            let (mut ops, may_record) = (EncodedOps::default(), self.0.parts.nodes.may_record(&group));
+    async fn write(&self, mut outcomes: Vec<PendingOutcome>) {
+        while let Some(first) = outcomes.first() {
+            let group = first.begun.group.clone();
+            let fire = first.begun.fire;
+            let may_record = self.0.parts.nodes.may_record(&group);
+
+            // Fill one log entry with outcomes from the same term of leadership.
+            let mut ops = EncodedOps::default();
             let mut included = 0;
-            for pending in outcomes
-                .iter()
-                .take_while(|pending| pending.begun.fire.generation == fire.generation)
-            {
-                if !push_attempt(&mut ops, &pending.settled, may_record) {
+            for outcome in &outcomes {
+                let is_same_leadership = outcome.begun.fire.generation == fire.generation;
+                if !is_same_leadership || !push_attempt(&mut ops, &outcome.settled, may_record) {
                     break;
                 }
                 included += 1;
             }
+
             let replies = self.record_all(&group, fire, &ops).await;
+
             let now_ms = self.0.parts.trusted_clock.best_ms();
-            let mut place = 0;
-            for pending in outcomes.drain(..included) {
-                let next_step = replies.as_ref().map_or(NextStep::Requeue, |replies| {
-                    self.note_reply(pending.begun.fire, replies[place]);
-                    self.tell_settled(&group, &pending.settled);
-                    pending.next_step
-                });
+            let mut reply_index = 0;
+            for outcome in outcomes.drain(..included) {
+                let next_step = if let Some(replies) = &replies {
+                    self.note_reply(outcome.begun.fire, replies[reply_index]);
+                    self.tell_settled(&group, &outcome.settled);
+                    outcome.next_step
+                } else {
+                    NextStep::Requeue
+                };
+
                 // Parking a run is a second operation, with a reply of its own.
-                place += 1 + usize::from(pending.settled.parked.is_some());
-                self.release(pending.begun, next_step, now_ms);
+                reply_index += 1 + usize::from(outcome.settled.parked.is_some());
+                self.release(outcome.begun, next_step, now_ms);
             }
         }
     }
 
     /// Returns the task to its Raft group's window (its in-memory timers), which schedules it according to `next_step`.
     fn release(&self, begun: Begun, next_step: NextStep, now_ms: u64) {
-        let (fire, target) = (begun.fire, begun.fire.target);
+        let fire = begun.fire;
+        let target = fire.target;
         let kind = if fire.is_result {
             TimerKind::Result
         } else {
             TimerKind::Retry
         };
+
         let next = match next_step {
             NextStep::Nothing => Next::Nothing,
             NextStep::PutBack(entries) => Next::PutBack(entries),
@@ -174,11 +213,9 @@ impl Dispatcher {
             NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
             NextStep::Requeue | NextStep::Busy => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
         };
-        self.0
-            .parts
-            .windows
-            .of(fire.group)
-            .released(&fire.ticket(), next, now_ms);
+
+        let window = self.0.parts.windows.of(fire.group);
+        window.released(&fire.ticket(), next, now_ms);
         self.stop_counting(begun);
     }
 

@@ -30,19 +30,25 @@ impl Dispatcher {
             .store(nodes.min(SENDING_NODES_MAX), Ordering::Relaxed);
     }
 
+    /// Describes an attempt to its target's adaptive concurrency limit. Attempts of a quiet flow go first.
     pub(super) fn pacing(&self, flow: Target, task: &Fired) -> Pacing {
-        let busy = self.busy_rule(flow, task);
+        let busy_rule = self.busy_rule(flow, task);
+
         let queues = self.0.queues.lock();
         let precedence = if queues.is_exempt(flow) {
             Precedence::Exempt
-        } else if queues.counts(flow).1 <= QUIET_FLOW_MAX && !queues.is_silent(flow) {
-            Precedence::Priority
         } else {
-            Precedence::Normal
+            let (_, in_flight) = queues.counts(flow);
+            if in_flight <= QUIET_FLOW_MAX && !queues.is_silent(flow) {
+                Precedence::Priority
+            } else {
+                Precedence::Normal
+            }
         };
+
         let mut pacing = Pacing::new(precedence, self.0.sending_nodes.load(Ordering::Relaxed));
         pacing.flow = flow;
-        pacing.busy = busy;
+        pacing.busy = busy_rule;
         pacing
     }
 }

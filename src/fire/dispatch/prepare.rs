@@ -25,7 +25,7 @@ const LEFT_OUT_INTERVAL: Duration = Duration::from_millis(250);
 const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
 
 /// The position at which a group's prefetching stopped because the cache was full.
-struct LeftOut {
+struct ResumePoint {
     from: DuePosition,
     namespace: String,
     /// The time after which prefetching no longer resumes from this position. A burst that has freed no cache space by
@@ -34,13 +34,13 @@ struct LeftOut {
 }
 
 /// State of one prefetch round for one group.
-struct Preparing {
+struct PrefetchRound {
     group: Group,
     now_ms: u64,
     to_ms: u64,
     bytes_max: usize,
     new: Option<ToPrepare>,
-    left_out: Option<LeftOut>,
+    left_out: Option<ResumePoint>,
     /// The namespace that each flow belongs to.
     namespaces: BTreeMap<Target, String>,
 }
@@ -49,79 +49,101 @@ impl Dispatcher {
     /// Prefetches upcoming tasks until the node stops. A store error stops the node.
     pub(crate) async fn prepare(self) {
         let parts = &self.0.parts;
-        let (mut left_out, mut swept_at) = (BTreeMap::<GroupId, LeftOut>::new(), parts.clock.monotonic());
+        let mut left_out = BTreeMap::<GroupId, ResumePoint>::new();
+        let mut swept_at = parts.clock.monotonic();
+
         loop {
-            let second = until_next_second(parts.clock.as_ref());
-            tokio::time::sleep(if left_out.is_empty() { second } else { LEFT_OUT_INTERVAL }).await;
+            let next_second = until_next_second(parts.clock.as_ref());
+            let pause = if left_out.is_empty() {
+                next_second
+            } else {
+                LEFT_OUT_INTERVAL
+            };
+            tokio::time::sleep(pause).await;
+
             if parts.clock.monotonic() >= swept_at + SWEEP_EVERY {
                 swept_at = parts.clock.monotonic();
                 for group in parts.groups.with_tasks() {
                     group.store().expire_prepared(parts.trusted_clock.best_ms());
                 }
             }
-            let rounds = self.rounds(std::mem::take(&mut left_out));
+
+            let rounds = self.plan_rounds(std::mem::take(&mut left_out));
             if rounds.is_empty() {
                 continue;
             }
-            let run = |round: Preparing| round.run().transpose();
-            match (parts
-                .groups
-                .blocking()
-                .run(move || rounds.into_iter().filter_map(run).collect()))
-            .await
-            {
-                Ok(left) => left_out = left,
-                Err::<_, StoreError>(fault) => return parts.failure.report(fault.to_string()),
+
+            match parts.groups.blocking().run(move || run_rounds(rounds)).await {
+                Ok(resume_points) => left_out = resume_points,
+                Err(fault) => return parts.failure.report(fault.to_string()),
             }
         }
     }
 
     /// Plans a prefetch round for each group that may have new or left-over tasks to load.
-    fn rounds(&self, mut left_out: BTreeMap<GroupId, LeftOut>) -> Vec<Preparing> {
-        let (parts, ahead_ms) = (&self.0.parts, self.0.parts.bursts.prepare_ms);
-        let Some(now_ms) = parts.trusted_clock.wall_ms().filter(|_| ahead_ms > 0) else {
+    fn plan_rounds(&self, mut left_out: BTreeMap<GroupId, ResumePoint>) -> Vec<PrefetchRound> {
+        let parts = &self.0.parts;
+        let Some(now_ms) = parts.trusted_clock.wall_ms() else {
             return Vec::new();
         };
-        let round = |group: Group| {
-            let to_ms = now_ms + ahead_ms;
-            let new = (parts.windows.of(group.id())).with(|window| window.begin_prepare(now_ms, to_ms))?;
-            let left_out = left_out.remove(&group.id()).filter(|left| now_ms < left.until_ms);
-            (new.is_some() || left_out.is_some()).then(|| Preparing {
-                group,
-                now_ms,
-                to_ms,
-                bytes_max: self.0.prepared_bytes_max,
-                new,
-                left_out,
-                namespaces: BTreeMap::new(),
-            })
-        };
-        parts.groups.with_tasks().filter_map(round).collect()
+        if parts.bursts.prepare_ms == 0 {
+            return Vec::new();
+        }
+        let to_ms = now_ms + parts.bursts.prepare_ms;
+
+        let mut rounds = Vec::new();
+        for group in parts.groups.with_tasks() {
+            // Only the groups that this node leads have a window.
+            let window = parts.windows.of(group.id());
+            let Some(new) = window.with(|window| window.begin_prepare(now_ms, to_ms)) else {
+                continue;
+            };
+
+            let left_out = left_out.remove(&group.id()).filter(|point| now_ms < point.until_ms);
+            if new.is_some() || left_out.is_some() {
+                rounds.push(PrefetchRound {
+                    group,
+                    now_ms,
+                    to_ms,
+                    bytes_max: self.0.prepared_bytes_max,
+                    new,
+                    left_out,
+                    namespaces: BTreeMap::new(),
+                });
+            }
+        }
+        rounds
     }
 }
 
-impl Preparing {
+/// Runs the rounds with blocking disk reads. Returns where to resume in each group whose tasks did not all fit.
+fn run_rounds(rounds: Vec<PrefetchRound>) -> Result<BTreeMap<GroupId, ResumePoint>, StoreError> {
+    rounds.into_iter().filter_map(|round| round.run().transpose()).collect()
+}
+
+impl PrefetchRound {
     /// Runs the prefetch round with blocking disk reads. Returns where to resume if some tasks did not fit.
-    fn run(mut self) -> Result<Option<(GroupId, LeftOut)>, StoreError> {
-        let mut left_out = self.left_out.take();
+    fn run(mut self) -> Result<Option<(GroupId, ResumePoint)>, StoreError> {
         // Resume an interrupted prefetch only when half of the namespace's cache space is free. Reading many tasks at
         // once is cheaper, because their rows share storage blocks.
-        let has_room = |left: &mut LeftOut| {
-            let room = self.group.store().room_to_prepare(self.reserve(&left.namespace, 0));
-            room.free >= room.used.max(1)
-        };
-        if let Some(left) = left_out.take_if(has_room) {
-            self.range(left.from, Some(&left.namespace))?;
-        } else {
-            self.left_out = left_out;
+        if let Some(point) = self.left_out.take() {
+            let room = self.group.store().room_to_prepare(self.reserve(&point.namespace, 0));
+            if room.free >= room.used.max(1) {
+                self.prefetch_from(point.from, Some(&point.namespace))?;
+            } else {
+                self.left_out = Some(point);
+            }
         }
+
+        // Load the timers that were added to the range of earlier rounds, and then the range that is new.
         if let Some(ToPrepare { from_ms, mut added }) = self.new.take() {
             added.retain(|(at_ms, ..)| *at_ms > self.now_ms);
             added.sort_unstable_by_key(|(at_ms, key, _)| (*at_ms, *key));
-            self.entries(&added, None)?;
-            self.range((from_ms, LOWEST_KEY), None)?;
+            self.prefetch_entries(&added, None)?;
+            self.prefetch_from((from_ms, LOWEST_KEY), None)?;
         }
-        Ok(self.left_out.map(|left| (self.group.id(), left)))
+
+        Ok(self.left_out.map(|point| (self.group.id(), point)))
     }
 
     fn reserve<'a>(&self, namespace: &'a str, at_ms: u64) -> Reserve<'a> {
@@ -134,17 +156,24 @@ impl Preparing {
 
     /// Prefetches tasks from position `from` of the due index. If `only` names a namespace, loads just its tasks and
     /// stops when its share of the cache is full.
-    fn range(&mut self, mut from: DuePosition, only: Option<&str>) -> Result<(), StoreError> {
-        while from.0 < self.to_ms && self.group.leads().is_some() && (only.is_none() || self.left_out.is_none()) {
-            let scanned = self.group.store().dues_bounded(from, self.to_ms, SCAN_ROWS + 1)?;
-            let (entries, next) = scanned.found.split_at(scanned.found.len().min(SCAN_ROWS));
-            let has_prepared = self.entries(entries, only)?;
-            from = match (next.first(), scanned.stopped_at) {
+    fn prefetch_from(&mut self, mut from: DuePosition, only: Option<&str>) -> Result<(), StoreError> {
+        while from.0 < self.to_ms && self.group.leads().is_some() {
+            let is_share_full = only.is_some() && self.left_out.is_some();
+            if is_share_full {
+                break;
+            }
+
+            // Read one extra entry, at which the next page starts.
+            let page = self.group.store().dues_bounded(from, self.to_ms, SCAN_ROWS + 1)?;
+            let (entries, extra) = page.found.split_at(page.found.len().min(SCAN_ROWS));
+            let has_loaded = self.prefetch_entries(entries, only)?;
+
+            from = match (extra.first(), page.stopped_at) {
                 // Nothing on this page was prefetched. Skip the other entries of this due time, whose namespaces have
                 // probably filled their share of the cache too.
-                (Some((at_ms, ..)), _) if !has_prepared => (at_ms + 1, LOWEST_KEY),
+                (Some((at_ms, ..)), _) if !has_loaded => (at_ms + 1, LOWEST_KEY),
                 (Some((at_ms, key, _)), _) => (*at_ms, *key),
-                (None, Some(next)) => next,
+                (None, Some(stopped_at)) => stopped_at,
                 (None, None) => break,
             };
         }
@@ -153,9 +182,11 @@ impl Preparing {
 
     /// Prefetches the tasks of the fire and retry timers in the sorted `entries`. Returns `false` if no task was
     /// loaded.
-    fn entries(&mut self, entries: &[Due], only: Option<&str>) -> Result<bool, StoreError> {
+    fn prefetch_entries(&mut self, entries: &[Due], only: Option<&str>) -> Result<bool, StoreError> {
+        let store = self.group.store();
         let is_request = |(.., entry): &&Due| matches!(entry.kind, TimerKind::Fire | TimerKind::Retry);
-        let (store, mut has_prepared) = (self.group.store(), false);
+
+        // The due index names only flows, so read one task of each new flow to learn its namespace.
         for (_, key, entry) in entries.iter().filter(is_request) {
             if let Entry::Vacant(unknown) = self.namespaces.entry(entry.target)
                 && let Some(task) = store.task(*key)?
@@ -163,32 +194,45 @@ impl Preparing {
                 unknown.insert(task.id.namespace().to_owned());
             }
         }
-        let mut wanted = BTreeMap::<&str, Vec<DuePosition>>::new();
+
+        let mut by_namespace = BTreeMap::<&str, Vec<DuePosition>>::new();
         for (at_ms, key, entry) in entries.iter().filter(is_request) {
-            let namespace = self.namespaces.get(&entry.target).map(String::as_str);
-            if let Some(namespace) = namespace.filter(|namespace| only.is_none_or(|only| only == *namespace)) {
-                wanted.entry(namespace).or_default().push((*at_ms, *key));
+            if let Some(namespace) = self.namespaces.get(&entry.target)
+                && only.is_none_or(|only| only == namespace.as_str())
+            {
+                by_namespace.entry(namespace).or_default().push((*at_ms, *key));
             }
         }
-        for (namespace, all) in wanted {
-            if (self.left_out.as_ref()).is_some_and(|left| left.namespace == namespace && left.from <= all[0]) {
+
+        let mut has_loaded = false;
+        for (namespace, positions) in by_namespace {
+            // Earlier tasks of this namespace are waiting for room, and must get it first.
+            if let Some(point) = &self.left_out
+                && point.namespace == namespace
+                && point.from <= positions[0]
+            {
                 continue;
             }
-            let free = store.room_to_prepare(self.reserve(namespace, 0)).free;
-            let (fitting, others) = all.split_at(free.min(all.len()));
+
+            let room = store.room_to_prepare(self.reserve(namespace, 0)).free;
+            let (fitting, overflow) = positions.split_at(room.min(positions.len()));
             if let Some((last_ms, _)) = fitting.last() {
                 let keys = fitting.iter().map(|(_, key)| *key).collect();
                 store.prepare(keys, self.reserve(namespace, *last_ms))?;
-                has_prepared = true;
+                has_loaded = true;
             }
-            if let Some(from) = others.first().filter(|_| self.left_out.is_none()) {
-                self.left_out = Some(LeftOut {
-                    from: *from,
+
+            if self.left_out.is_none()
+                && let Some(&(at_ms, key)) = overflow.first()
+            {
+                self.left_out = Some(ResumePoint {
+                    from: (at_ms, key),
                     namespace: namespace.to_owned(),
-                    until_ms: self.reserve(namespace, from.0).until_ms - KEPT_MS / 2,
+                    until_ms: self.reserve(namespace, at_ms).until_ms - KEPT_MS / 2,
                 });
             }
         }
-        Ok(has_prepared)
+
+        Ok(has_loaded)
     }
 }

@@ -39,18 +39,20 @@ fn attempted(settled: &Settled, may_record: bool) -> Op<'static> {
     let Settled {
         settle, captured, job, ..
     } = settled;
+
     // Tasks with `completion` can only be created once every node understands job operations.
     if let Some(terms) = *job {
-        let (settle, captured) = (settle.clone(), captured.clone());
         return Op::Job(Box::new(JobOp::Accept {
-            settle,
-            captured,
+            settle: settle.clone(),
+            captured: captured.clone(),
             terms,
         }));
     }
     if may_record {
         return Op::Attempted(settle.clone(), captured.clone());
     }
+
+    // Release 0.1.0 does not know rejections either, so record only their status.
     let reason = match settle.reason {
         Reason::Rejected(status) => Reason::Http(status),
         reason => reason,

@@ -29,14 +29,20 @@ impl Dispatcher {
         mut request: Attempt,
         runs: impl IntoIterator<Item = (&'t Fired, DueAttempt)>,
     ) -> Attempt {
-        if let Some(restored) = &*self.0.restored.read()
-            && let Some(from_ms) = runs.into_iter().find_map(|(task, attempt)| {
-                restored.marks(task.created_ms, task.rules.timetable.is_none(), attempt.fire.due_ms)
-            })
-        {
-            let mark = (webhook::RESTORED_FROM.to_owned(), rfc3339_ms(from_ms));
-            request.headers = request.headers.iter().cloned().chain([mark]).collect();
+        let restored = self.0.restored.read();
+        let Some(restored) = restored.as_ref() else {
+            return request;
+        };
+
+        let backup_ms = runs.into_iter().find_map(|(task, attempt)| {
+            let is_one_off = task.rules.timetable.is_none();
+            restored.marks(task.created_ms, is_one_off, attempt.fire.due_ms)
+        });
+        if let Some(backup_ms) = backup_ms {
+            let header = (webhook::RESTORED_FROM.to_owned(), rfc3339_ms(backup_ms));
+            request.headers = request.headers.iter().cloned().chain([header]).collect();
         }
+
         request
     }
 
@@ -49,18 +55,23 @@ impl Dispatcher {
         task: &Fired,
         now_ms: u64,
     ) -> Option<AttemptReport> {
-        self.0
-            .restored
-            .read()
-            .as_ref()?
-            .marks(task.created_ms, false, task.state.next_due_ms?)?;
+        let next_due_ms = task.state.next_due_ms?;
+        let may_have_been_sent = match &*self.0.restored.read() {
+            Some(restored) => restored.marks(task.created_ms, false, next_due_ms).is_some(),
+            None => false,
+        };
+        if !may_have_been_sent {
+            return None;
+        }
+
+        // Override the misfire policy, so that the search skips no due time.
         let mut rules = task.rules.clone();
-        (rules.misfire.policy, rules.misfire.grace_ms) = (MisfirePolicy::All, None);
-        let due = move |state: &TaskState, rules: &Rules| due_attempts(state, rules, now_ms, now_ms);
-        let due = self
-            .searches()
-            .patiently(task.id.namespace(), (&task.state, &rules), due)
-            .await;
+        rules.misfire.policy = MisfirePolicy::All;
+        rules.misfire.grace_ms = None;
+
+        let search = move |state: &TaskState, rules: &Rules| due_attempts(state, rules, now_ms, now_ms);
+        let input = (&task.state, &rules);
+        let due = self.searches().patiently(task.id.namespace(), input, search).await;
         self.withhold(group, fire, task, *due.attempts.first()?)
     }
 
@@ -74,22 +85,15 @@ impl Dispatcher {
         task: &Fired,
         attempt: DueAttempt,
     ) -> Option<AttemptReport> {
-        let result = self.0.restored.read().as_ref().and_then(|restored| {
-            let scheduled_ms = scheduled_ms(&task.state, attempt.fire).filter(|_| attempt.attempt == 1);
-            let not_before_ms = scheduled_ms.unwrap_or(attempt.not_before_ms);
-            restored.withholds(
-                task.created_ms,
-                task.at_most_once,
-                &DueAttempt {
-                    not_before_ms,
-                    ..attempt
-                },
-            )
-        })?;
+        let result = self.withheld_result(task, attempt)?;
         if fire.is_result || attempt.skip.is_some() {
             return None;
         }
-        let (parts, skipped) = (&self.0.parts, self.skip(fire, task, attempt, Reason::Unknown));
+
+        let parts = &self.0.parts;
+        let skipped = self.skip(fire, task, attempt, Reason::Unknown);
+
+        // Older releases cannot read the specific result, so record a plain failure while any of them is running.
         let is_readable = group.store().has_started_tracking() || parts.nodes.supports(Feature::Continuity);
         let settle = Settle {
             attempt: attempt.attempt,
@@ -98,9 +102,24 @@ impl Dispatcher {
             expire_ms: skipped.expire_ms.max(skipped.at_ms + parts.failed_retention_ms),
             ..skipped
         };
+
         Some(AttemptReport {
             settle: Some(settle.into()),
             ..AttemptReport::nothing(NextStep::Defer(0))
         })
+    }
+
+    /// Returns the result that a restore imposes on the attempt, if any. A first attempt is judged by its scheduled
+    /// time.
+    fn withheld_result(&self, task: &Fired, mut attempt: DueAttempt) -> Option<AttemptResult> {
+        let restored = self.0.restored.read();
+        let restored = restored.as_ref()?;
+
+        if attempt.attempt == 1
+            && let Some(scheduled_ms) = scheduled_ms(&task.state, attempt.fire)
+        {
+            attempt.not_before_ms = scheduled_ms;
+        }
+        restored.withholds(task.created_ms, task.at_most_once, &attempt)
     }
 }

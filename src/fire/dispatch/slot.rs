@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
-use crate::dispatch::batch::Waiting;
+use crate::dispatch::batch::QueuedRun;
 use crate::dispatch::fired::Fired;
 use crate::dispatch::outcomes::Begun;
 use crate::dispatch::{Dispatcher, Pressure, Queued};
@@ -15,7 +15,7 @@ struct Started {
     begun: Begun,
     task: Result<Option<Box<Fired>>, Requeue>,
     /// If it opens a batch: the fires that may join it.
-    others: Vec<Waiting>,
+    others: Vec<QueuedRun>,
 }
 
 impl Dispatcher {
@@ -56,7 +56,7 @@ impl Dispatcher {
     fn pop(&self) -> Option<Queued> {
         let now = self.0.parts.clock.monotonic();
         let mut queues = self.0.queues.lock();
-        if let Some((_, Waiting { fire, .. })) = queues.pop_at(now) {
+        if let Some((_, QueuedRun { fire, .. })) = queues.pop_at(now) {
             if self.0.parts.lacks_files {
                 self.0.connecting.lock().insert(fire.id());
             }

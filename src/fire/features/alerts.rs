@@ -50,10 +50,14 @@ fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
     })
 }
 
+/// Relays, sends and raises the group's alerts while there are rules, and otherwise waits for a rule to be created.
 async fn work(leader: &Leader) -> Result<Infallible, StoreError> {
-    let (mut relay, mut directory) = (relay::Relay::new(leader), leader.shared.parts.directory.clone());
+    let mut relay = relay::Relay::new(leader);
+    let mut directory = leader.shared.parts.directory.clone();
+
     loop {
-        if relay.keep_rules().await? {
+        let has_rules = relay.keep_rules().await?;
+        if has_rules {
             // The futures are boxed, so that a Raft group without alert rules, which never gets here, holds little
             // memory.
             tokio::select! {
@@ -63,6 +67,7 @@ async fn work(leader: &Leader) -> Result<Infallible, StoreError> {
                 Err(error) = Box::pin(sweep::run(leader)) => return Err(error),
             }
         }
+
         tokio::select! {
             biased;
             Ok(()) = directory.changed() => {}

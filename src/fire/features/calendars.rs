@@ -94,44 +94,38 @@ impl CalendarParts {
 }
 
 impl Leader {
+    /// Keeps the group's calendars, and the due times that depend on them, up to date until the store fails.
     async fn work(&self) -> Result<Infallible, StoreError> {
-        let (mut directory, mut sweeps, mut looks) = (
-            self.parts.directory.clone(),
-            sweep::Sweeps::default(),
-            expiry::Looks::default(),
-        );
+        let mut directory = self.parts.directory.clone();
+        let mut sweeps = sweep::Sweeps::default();
+        let mut warnings = expiry::ExpiryWarnings::default();
+
         loop {
             let known = directory.borrow_and_update().clone().unwrap_or_default();
             let rows = alert_rows::<CalendarCopy>(self.group.store(), &[]).await?;
             let copies: BTreeMap<String, CalendarCopy> =
                 rows.into_iter().map(|(_, copy)| (copy.key.clone(), copy)).collect();
-            let mut is_busy = self.follow(&known, &copies).await?;
+
+            let mut has_recent_change = self.follow(&known, &copies).await?;
             let now_ms = self.parts.trusted_clock.best_ms();
             for copy in copies.values() {
-                looks.warn(self, copy, now_ms).await?;
-                is_busy |= now_ms < copy.calendar.since_ms + LATELY_MS;
+                warnings.warn(self, copy, now_ms).await?;
+                has_recent_change |= now_ms < copy.calendar.since_ms + LATELY_MS;
             }
-            if sweeps.advance(self, &copies).await? {
+
+            let has_more_tasks = sweeps.advance(self, &copies).await?;
+            if has_more_tasks {
                 continue;
             }
-            let interval = if is_busy || sweeps.has_left_any() {
+
+            let interval = if has_recent_change || sweeps.has_left_any() {
                 self.parts.tick()
             } else if self.parts.trusted_clock.is_frozen() {
                 TICK
             } else {
                 IDLE_INTERVAL
             };
-            let has_news = |now: &Option<Arc<Directory>>| {
-                now.as_ref()
-                    .is_some_and(|now| now.calendar_version != known.calendar_version || now.rules != known.rules)
-            };
-            if let Ok(true) =
-                tokio::time::timeout(interval, async { directory.wait_for(has_news).await.is_err() }).await
-            {
-                // The channel of cluster settings has closed, so the node is stopping. Wait until this future is
-                // dropped.
-                std::future::pending::<()>().await;
-            }
+            wait_for_change(&mut directory, &known, interval).await;
         }
     }
 
@@ -139,39 +133,47 @@ impl Leader {
     /// deleted calendars that no task uses. `copies` are the calendars that the group stores now. Returns whether any
     /// update was proposed.
     async fn follow(&self, directory: &Directory, copies: &BTreeMap<String, CalendarCopy>) -> Result<bool, StoreError> {
-        let version_of = |key| copies.get(key).map_or(0, |copy: &CalendarCopy| copy.calendar.version);
-        let newer = directory
-            .calendars
-            .iter()
-            .filter(|(key, calendar)| version_of(*key) < calendar.version);
-        let mut updates: Vec<_> = newer
-            .map(|(key, calendar)| (key, calendar.version, Some(calendar.days.clone())))
-            .collect();
-        for (key, copy) in copies.iter().filter(|(key, _)| !directory.calendars.contains_key(*key)) {
-            let (id, version) = (CalendarId::of_key(key), copy.calendar.version);
-            if !copy.is_deleted {
-                // The cluster settings lack this calendar, so mark it as deleted. The exception is when this node's
-                // settings are not newer than the calendar stored in the Raft group, and so may not have it yet.
-                updates.extend((version < directory.calendar_version).then_some((
-                    key,
-                    directory.calendar_version,
-                    None,
-                )));
-            } else if self.tasks_of(id, &[])? == (Vec::new(), None) {
-                self.propose(CalendarOp::Remove { id, version }).await;
+        let mut updates = Vec::new();
+        for (key, calendar) in &directory.calendars {
+            let stored_version = copies.get(key).map_or(0, |copy| copy.calendar.version);
+            if stored_version < calendar.version {
+                updates.push(CalendarUpdate {
+                    key: key.clone(),
+                    version: calendar.version,
+                    days: Some(calendar.days.clone()),
+                });
             }
         }
-        let is_any = !updates.is_empty();
-        for (key, version, days) in updates {
-            let update = CalendarUpdate {
-                key: key.clone(),
-                version,
-                days,
-            };
+
+        for (key, copy) in copies {
+            if directory.calendars.contains_key(key) {
+                continue;
+            }
+
+            let id = CalendarId::of_key(key);
+            let version = copy.calendar.version;
+            if copy.is_deleted {
+                let (tasks, next_page) = self.tasks_of(id, &[])?;
+                if tasks.is_empty() && next_page.is_none() {
+                    self.propose(CalendarOp::Remove { id, version }).await;
+                }
+            } else if version < directory.calendar_version {
+                // Newer cluster settings lack this calendar, so mark it as deleted. Older settings would prove nothing,
+                // because they may not have it yet.
+                updates.push(CalendarUpdate {
+                    key: key.clone(),
+                    version: directory.calendar_version,
+                    days: None,
+                });
+            }
+        }
+
+        let has_updates = !updates.is_empty();
+        for update in updates {
             // Ignore a failed calendar update, because a later round of the loop tries it again.
             let _ = self.group.set_calendar(update, &self.parts.trusted_clock).await;
         }
-        Ok(is_any)
+        Ok(has_updates)
     }
 
     /// Returns one page of the tasks that use a calendar, and the position of the next page, if any.
@@ -192,6 +194,20 @@ impl Leader {
     /// Commits a calendar operation. A failure is ignored, because a later round finds the same work.
     async fn propose(&self, op: CalendarOp) {
         self.group.commit(Op::Calendar(Box::new(op))).await;
+    }
+}
+
+/// Waits until the calendars or alert rules differ from those in `known`, or `interval` has passed.
+async fn wait_for_change(directory: &mut KnownDirectory, known: &Directory, interval: Duration) {
+    let has_changed = |latest: &Option<Arc<Directory>>| match latest {
+        Some(latest) => latest.calendar_version != known.calendar_version || latest.rules != known.rules,
+        None => false,
+    };
+    let is_closed = async { directory.wait_for(has_changed).await.is_err() };
+
+    if let Ok(true) = tokio::time::timeout(interval, is_closed).await {
+        // The channel of cluster settings has closed, so the node is stopping. Wait until this future is dropped.
+        std::future::pending::<()>().await;
     }
 }
 

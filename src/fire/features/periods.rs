@@ -35,6 +35,8 @@ mod silence;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Number of polling rounds between two counts of the unfinished periods, which are exported as metrics.
 const ROUNDS_PER_COUNT: u64 = 8;
+/// Number of polling rounds between two checks of all waiting tasks: about an hour.
+const ROUNDS_PER_FULL_CHECK: u64 = 1_800;
 /// Maximum number of tasks checked together. `QUESTIONS_AT_ONCE` limits concurrent queries to parent tasks.
 const TASKS_AT_ONCE: usize = 256;
 const QUESTIONS_AT_ONCE: usize = 16;
@@ -60,14 +62,14 @@ struct Leader {
     shared: Arc<Shared>,
     group: LedGroup,
     /// The parent queries being polled and the child tasks waiting on each, by namespace.
-    watched: BTreeMap<String, BTreeMap<Question, Watched>>,
+    watched: BTreeMap<String, BTreeMap<Question, ParentQuery>>,
     /// Times at which child tasks must be checked again, even if no parent has changed.
     alarms: BTreeSet<(u64, TaskKey)>,
     silent: SilentParents,
 }
 
 #[derive(Default)]
-struct Watched {
+struct ParentQuery {
     answer: Option<Unmet>,
     round: u64,
     children: BTreeSet<TaskKey>,
@@ -97,60 +99,88 @@ fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
 }
 
 impl Leader {
+    /// Checks the group's waiting periods and counts its unfinished ones, round after round, until the store fails.
     async fn work(mut self) -> Result<Infallible, StoreError> {
-        let (store, mut round, mut scanned, mut counted) = (self.group.store().clone(), 0, None, None);
+        let store = self.group.store().clone();
+
+        // A new leader checks every blocked task at once. After a restore, any task with periods may need an update.
         let is_restored = RestoredLedgers::read(store.as_ref())?.epoch > 0;
-        self.alarms.extend(
-            labelled(&store, if is_restored { WITH_PERIOD } else { BLOCKED })
-                .await?
-                .into_iter()
-                .map(|key| (0, key)),
-        );
+        let label = if is_restored { WITH_PERIOD } else { BLOCKED };
+        for key in labelled(&store, label).await? {
+            self.alarms.insert((0, key));
+        }
+
+        // The applied log index at the last scan and the last count. Neither is repeated until the index changes.
+        let mut scanned_at = None;
+        let mut counted_at = None;
+        let mut round = 0;
         loop {
-            let position = Some(self.group.applied_index());
+            let applied_index = Some(self.group.applied_index());
+
             // With the test clock, skip the checks here. The code that advances the clock calls `check_now` instead, so
             // that it notices every period that starts.
             let clock = &self.shared.parts.trusted_clock;
-            if let Some(now_ms) = clock.wall_ms().filter(|_| !clock.is_frozen()) {
+            if let Some(now_ms) = clock.wall_ms()
+                && !clock.is_frozen()
+            {
                 let (mut answers, mut keys) = self.ask_again(round).await;
-                keys.extend(
-                    self.alarms
-                        .extract_if(..(now_ms + 1, TaskKey([0; 16])), |_| true)
-                        .map(|(_, key)| key),
-                );
-                if std::mem::replace(&mut scanned, position) != position {
+                keys.extend(self.take_due_alarms(now_ms));
+                if scanned_at != applied_index {
+                    scanned_at = applied_index;
                     keys.extend(labelled(&store, UNCHECKED).await?);
                 }
-                for keys in Vec::from_iter(keys).chunks(TASKS_AT_ONCE) {
-                    self.check(keys, &mut answers, now_ms).await?;
+
+                for chunk in Vec::from_iter(keys).chunks(TASKS_AT_ONCE) {
+                    self.check(chunk, &mut answers, now_ms).await?;
                 }
             }
+
             if round % ROUNDS_PER_COUNT == 0 {
-                self.count(std::mem::replace(&mut counted, position) != position)
-                    .await?;
+                if counted_at != applied_index {
+                    counted_at = applied_index;
+                    self.count_open_periods().await?;
+                }
+                self.shared.publish();
             }
+
             round += 1;
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
+    /// Removes the alarms whose time has come, and yields their tasks.
+    fn take_due_alarms(&mut self, now_ms: u64) -> impl Iterator<Item = TaskKey> {
+        let first_future_alarm = (now_ms + 1, TaskKey([0; 16]));
+        self.alarms
+            .extract_if(..first_future_alarm, |_| true)
+            .map(|(_, key)| key)
+    }
+
     /// Queries parent tasks about their periods. A parent that does not respond is omitted from the result, until it
     /// has been silent long enough to count as an unmet dependency.
     async fn ask(&mut self, questions: Vec<Question>) -> ParentAnswers {
-        let router = &self.shared.parts.router;
-        let ask = |question: Question| async move { (router.ask_parent(question.clone()).await, question) };
-        let now_ms = self.shared.parts.trusted_clock.best_ms();
-        self.silent.forget_unasked(now_ms);
+        let parts = &self.shared.parts;
+        self.silent.forget_unasked(parts.trusted_clock.best_ms());
+
+        let ask_parent = |question: Question| async move {
+            let reply = parts.router.ask_parent(question.clone()).await;
+            (question, reply)
+        };
         let replies: Vec<_> = stream::iter(questions)
-            .map(ask)
+            .map(ask_parent)
             .buffer_unordered(QUESTIONS_AT_ONCE)
             .collect()
             .await;
-        let (now_ms, mut answers) = (self.shared.parts.trusted_clock.best_ms(), ParentAnswers::new());
-        for (reply, question) in replies {
+
+        let now_ms = parts.trusted_clock.best_ms();
+        let mut answers = ParentAnswers::new();
+        for (question, reply) in replies {
             let is_unreachable = self.silent.record(question.parent, reply.is_some(), now_ms);
-            let unreachable = is_unreachable.then(|| Some(Unmet::default()));
-            answers.extend(reply.or(unreachable).map(|answer| (question, answer)));
+            if let Some(answer) = reply {
+                answers.insert(question, answer);
+            } else if is_unreachable {
+                answers.insert(question, Some(Unmet::default()));
+            }
         }
         answers
     }
@@ -159,32 +189,41 @@ impl Leader {
     /// changed.
     async fn ask_again(&mut self, round: u64) -> (ParentAnswers, BTreeSet<TaskKey>) {
         let mut questions = Vec::new();
-        for own in self.watched.values_mut() {
-            let mut oldest = Vec::from_iter(own);
-            oldest.sort_by_key(|(_, watched)| watched.round);
-            for (question, watched) in oldest.into_iter().take(self.group.part_of(QUESTIONS_PER_ROUND)) {
+        for namespace_queries in self.watched.values_mut() {
+            let mut oldest_first = Vec::from_iter(namespace_queries);
+            oldest_first.sort_by_key(|(_, watched)| watched.round);
+            oldest_first.truncate(self.group.part_of(QUESTIONS_PER_ROUND));
+
+            for (question, watched) in oldest_first {
                 watched.round = round;
                 questions.push(question.clone());
             }
         }
-        let (answers, mut children) = (self.ask(questions).await, BTreeSet::new());
+        let answers = self.ask(questions).await;
+
         // Occasionally recheck every waiting child task, even if its parent's response is unchanged. This ends the
         // polling for children that were deleted, or whose periods a user has marked as resolved.
-        let has_changed = |question: &Question, watched: &mut Watched| {
-            round.is_multiple_of(1_800) || answers.get(question).is_some_and(|answer| *answer != watched.answer)
+        let rechecks_all = round.is_multiple_of(ROUNDS_PER_FULL_CHECK);
+        let needs_check = |question: &Question, watched: &mut ParentQuery| {
+            rechecks_all || answers.get(question).is_some_and(|answer| *answer != watched.answer)
         };
-        self.watched.retain(|_, own| {
-            children.extend(
-                own.extract_if(.., has_changed)
-                    .flat_map(|(_, watched)| watched.children),
-            );
-            !own.is_empty()
-        });
+
+        let mut children = BTreeSet::new();
+        for namespace_queries in self.watched.values_mut() {
+            for (_, watched) in namespace_queries.extract_if(.., needs_check) {
+                children.extend(watched.children);
+            }
+        }
+        self.watched.retain(|_, queries| !queries.is_empty());
+
         (answers, children)
     }
 
+    /// Starts the waiting periods of these tasks whose parents are done, and watches the parents of the others.
     async fn check(&mut self, keys: &[TaskKey], answers: &mut ParentAnswers, now_ms: u64) -> Result<(), StoreError> {
-        let (mut views, mut questions, mut ops) = (Vec::new(), BTreeSet::new(), Vec::new());
+        // Collect the open questions first, so that tasks with the same parent share a query.
+        let mut views = Vec::new();
+        let mut questions = BTreeSet::new();
         for key in keys {
             let Some(view) = read(&self.group, *key)? else { continue };
             let _turn = self.group.turn(view.task.id.namespace()).await;
@@ -193,49 +232,62 @@ impl Leader {
             tokio::task::yield_now().await;
         }
         answers.extend(self.ask(Vec::from_iter(questions)).await);
+
+        let mut changed_keys = Vec::new();
+        let mut ops = Vec::new();
         for view in views {
-            let (key, judged) = (view.task.id.key(), judged(&self.group, &view, answers, now_ms)?);
-            for question in judged.blocked_by {
-                let own = self.watched.entry(view.task.id.namespace().to_owned()).or_default();
+            let key = view.task.id.key();
+            let verdict = judged(&self.group, &view, answers, now_ms)?;
+
+            for question in verdict.blocked_by {
                 let answer = answers[&question].clone();
-                own.entry(question)
-                    .or_insert(Watched {
-                        answer,
-                        ..Watched::default()
-                    })
-                    .children
-                    .insert(key);
+                let queries = self.watched.entry(view.task.id.namespace().to_owned()).or_default();
+                let watched = queries.entry(question).or_insert(ParentQuery {
+                    answer,
+                    ..ParentQuery::default()
+                });
+                watched.children.insert(key);
             }
-            self.alarms.extend((!judged.unanswered.is_empty()).then_some((0, key)));
-            self.alarms.extend(judged.alert_ms.map(|at_ms| (at_ms, key)));
-            ops.extend(judged.op.map(|op| (key, op)));
+
+            // An alarm at time 0 repeats the check in the next round.
+            if !verdict.unanswered.is_empty() {
+                self.alarms.insert((0, key));
+            }
+            if let Some(alert_ms) = verdict.alert_ms {
+                self.alarms.insert((alert_ms, key));
+            }
+            if let Some(op) = verdict.op {
+                changed_keys.push(key);
+                ops.push(op);
+            }
         }
-        let (keys, commits): (Vec<_>, Vec<_>) = ops.into_iter().map(|(key, op)| (key, self.group.commit(op))).unzip();
-        let failed = keys
-            .into_iter()
-            .zip(join_all(commits).await)
-            .filter(|(_, is_done)| !is_done);
-        self.alarms.extend(failed.map(|(key, _)| (0, key)));
+
+        let commits: Vec<_> = ops.into_iter().map(|op| self.group.commit(op)).collect();
+        let results = join_all(commits).await;
+        for (key, is_committed) in changed_keys.into_iter().zip(results) {
+            if !is_committed {
+                self.alarms.insert((0, key));
+            }
+        }
         Ok(())
     }
 
-    async fn count(&self, has_changed: bool) -> Result<(), StoreError> {
-        if has_changed {
-            let (mut count, mut oldest_ms) = (0, None);
-            for key in labelled(self.group.store(), WITH_OPEN_PERIOD).await? {
-                let Some(state) = self.group.store().state(key)? else {
-                    continue;
-                };
-                count += state.ledger.as_ref().map_or(0, |ledger| ledger.open().count() as u64);
-                oldest_ms = oldest_ms
-                    .into_iter()
-                    .chain(state.ledger.and_then(|ledger| ledger.oldest_open_ms()))
-                    .min();
-                tokio::task::yield_now().await;
+    /// Counts the group's unfinished periods and finds the oldest, for the metrics.
+    async fn count_open_periods(&self) -> Result<(), StoreError> {
+        let store = self.group.store();
+        let mut count = 0;
+        let mut oldest_ms = None;
+
+        for key in labelled(store, WITH_OPEN_PERIOD).await? {
+            let Some(state) = store.state(key)? else { continue };
+            if let Some(ledger) = state.ledger {
+                count += ledger.open().count() as u64;
+                oldest_ms = oldest_ms.into_iter().chain(ledger.oldest_open_ms()).min();
             }
-            self.shared.open.lock().insert(self.group.id(), (count, oldest_ms));
+            tokio::task::yield_now().await;
         }
-        self.shared.publish();
+
+        self.shared.open.lock().insert(self.group.id(), (count, oldest_ms));
         Ok(())
     }
 }
@@ -248,16 +300,17 @@ impl Drop for Leader {
 }
 
 impl Shared {
+    /// Sets the metrics of unfinished periods from the counts of all groups that this node leads.
     fn publish(&self) {
-        let (mut open, metrics) = (self.open.lock(), &self.parts.metrics);
+        let mut open = self.open.lock();
         open.retain(|_, (count, _)| *count > 0);
+
+        let total: u64 = open.values().map(|(count, _)| count).sum();
+        self.parts.metrics.periods_open.set(total);
+
         let oldest_ms = open.values().filter_map(|(_, oldest_ms)| *oldest_ms).min();
-        metrics
-            .periods_open
-            .set(open.values().map(|(count, _)| count).sum::<u64>());
-        metrics.periods_oldest.set(oldest_ms.map_or(0, |at_ms| {
-            self.parts.trusted_clock.best_ms().saturating_sub(at_ms) / 1_000
-        }));
+        let age_ms = oldest_ms.map_or(0, |at_ms| self.parts.trusted_clock.best_ms().saturating_sub(at_ms));
+        self.parts.metrics.periods_oldest.set(age_ms / 1_000);
     }
 }
 
@@ -282,21 +335,23 @@ fn judged(
     Ok(judged)
 }
 
+/// Returns all tasks that the group's index lists under `label`, yielding between pages.
 async fn labelled(store: &GroupStore, label: u64) -> Result<Vec<TaskKey>, StoreError> {
-    let (mut keys, mut next) = (Vec::new(), Some(Vec::new()));
-    while let Some(from) = next.take()
-        && let Some(rows) = store.with_facet_bounded(Facet::Label(label), &from, TASKS_AT_ONCE + 1)?
-    {
-        keys.extend(rows.found.iter().take(TASKS_AT_ONCE).map(|(_, key)| *key));
-        next = rows
-            .found
-            .get(TASKS_AT_ONCE)
-            .map(|(row, _)| row.clone())
-            .or(rows.stopped_at);
-        if next.is_some() {
-            tokio::task::yield_now().await;
-        }
+    let mut keys = Vec::new();
+    let mut from = Vec::new();
+
+    // Read one extra row, at which the next page starts.
+    while let Some(page) = store.with_facet_bounded(Facet::Label(label), &from, TASKS_AT_ONCE + 1)? {
+        keys.extend(page.found.iter().take(TASKS_AT_ONCE).map(|(_, key)| *key));
+
+        let extra_row = page.found.get(TASKS_AT_ONCE).map(|(position, _)| position.clone());
+        let Some(next) = extra_row.or(page.stopped_at) else {
+            break;
+        };
+        from = next;
+        tokio::task::yield_now().await;
     }
+
     Ok(keys)
 }
 
@@ -304,31 +359,34 @@ async fn labelled(store: &GroupStore, label: u64) -> Result<Vec<TaskKey>, StoreE
 /// because a node with the test clock holds every Raft group. Returns whether anything changed, and the next time at
 /// which a waiting period raises an alert.
 pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Option<u64>), StoreError> {
-    let (mut commits, mut alert_ms, mut answers) = (Vec::new(), None, ParentAnswers::new());
+    let mut commits = Vec::new();
+    let mut alert_ms = None;
+    let mut answers = ParentAnswers::new();
+
     for group in groups.with_tasks().collect::<Vec<_>>() {
-        for key in BTreeSet::from_iter(
-            [
-                labelled(group.store(), BLOCKED).await?,
-                labelled(group.store(), UNCHECKED).await?,
-            ]
-            .concat(),
-        ) {
+        let mut keys = BTreeSet::new();
+        keys.extend(labelled(group.store(), BLOCKED).await?);
+        keys.extend(labelled(group.store(), UNCHECKED).await?);
+
+        for key in keys {
             let Some(view) = read(&group, key)? else { continue };
+
             for question in judge(&view.task, &view.state, &answers, now_ms).unanswered {
-                let Some(home) = groups.get(groups.group_of(question.parent)) else {
-                    continue;
-                };
-                let answer = answer_as_parent(home.store(), &question)?;
-                answers.insert(question, answer);
+                if let Some(parent_group) = groups.get(groups.group_of(question.parent)) {
+                    let answer = answer_as_parent(parent_group.store(), &question)?;
+                    answers.insert(question, answer);
+                }
             }
-            let (judged, group) = (judged(&group, &view, &answers, now_ms)?, group.clone());
-            alert_ms = alert_ms.into_iter().chain(judged.alert_ms).min();
-            commits.extend(
-                judged
-                    .op
-                    .map(|op| async move { group.propose_waiting(&op).await.is_ok() }),
-            );
+
+            let verdict = judged(&group, &view, &answers, now_ms)?;
+            alert_ms = alert_ms.into_iter().chain(verdict.alert_ms).min();
+            if let Some(op) = verdict.op {
+                let group = group.clone();
+                commits.push(async move { group.propose_waiting(&op).await.is_ok() });
+            }
         }
     }
-    Ok((join_all(commits).await.contains(&true), alert_ms))
+
+    let has_changed = join_all(commits).await.contains(&true);
+    Ok((has_changed, alert_ms))
 }

@@ -30,23 +30,28 @@ impl ExpectedFires {
     /// rate-limit slots to request now.
     pub(super) fn advance(&mut self, seen: Option<Vec<(Duration, usize)>>, now_us: u64) -> usize {
         if let Some(seen) = seen {
-            let seen = seen
-                .into_iter()
-                .map(|(at, count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), count));
             // Skip the due times that were already moved to `near`. Allow one millisecond of difference, because two
             // scans may compute the same due time that far apart.
-            self.later = seen.filter(|(at_us, _)| *at_us > self.near_to_us + 1_000).collect();
+            self.later = seen
+                .into_iter()
+                .map(|(at, count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), count))
+                .filter(|(at_us, _)| *at_us > self.near_to_us + 1_000)
+                .collect();
         }
+
+        // A nearby limiter responds fast enough to be asked at the due time.
         if self.round_trip_us < ROUND_TRIP_US_MIN {
             self.later.clear();
         }
-        while let Some(next) = self
-            .later
-            .pop_front_if(|(at_us, _)| *at_us <= now_us + self.round_trip_us)
-        {
-            self.near_to_us = next.0;
-            self.near.extend(Some(next).filter(|(at_us, _)| *at_us > now_us));
+
+        let horizon_us = now_us + self.round_trip_us;
+        while let Some((at_us, count)) = self.later.pop_front_if(|(at_us, _)| *at_us <= horizon_us) {
+            self.near_to_us = at_us;
+            if at_us > now_us {
+                self.near.push_back((at_us, count));
+            }
         }
+
         self.near.retain(|(at_us, _)| now_us < at_us + PATIENCE_US);
         self.near.iter().map(|(_, count)| count).sum()
     }

@@ -1,4 +1,5 @@
-//! One limited flow on this node: the turns that its ledger has given, and when to ask for more.
+//! One limited flow on this node: the rate-limit slots that its limiter (in `Ledgers`) has granted, and when to ask for
+//! more.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,55 +12,58 @@ use xcron_core::flow::{Ask, Grant, Pace, Rate, TELL_US};
 use xcron_core::target::Target;
 use xcron_runtime::metrics::Gauge;
 
-/// When to ask again after a question without an answer, in microseconds.
+/// When to ask again after a request without an answer, in microseconds.
 const AGAIN_US: u64 = 100_000;
-/// Shortest time between two questions about a flow, in microseconds.
+/// Shortest time between two requests about a flow, in microseconds.
 const AGAIN_US_MIN: u64 = 1_000;
 /// After this time without an answer, a node goes on with its own part of the rate, in microseconds. It is longer than an election, and
-/// than the turns that an earlier leader has given.
+/// than the slots that an earlier leader has given.
 const ALONE_US: u64 = 3_000_000;
-/// A question that is open for this long may mean that the ledger's node has died, and its last turns are over. The node then bridges
-/// the election with a part of the rate, in microseconds.
+/// A request that is open for this long may mean that the limiter's node has died, and its last slots are over. The
+/// node then bridges the election with a part of the rate, in microseconds.
 const BRIDGE_AFTER_US: u64 = 100_000;
-/// The ledger may only be slow. So a bridge has at most as many turns as the rate gives in the first time, and there is at most one in
-/// the second: 4 % for each node that gets no answer. In microseconds.
+/// The limiter may only be slow. So a bridge has at most the slots that the rate gives in this time, and there is at
+/// most one bridge per [`BRIDGE_EVERY_US`]: 4% extra for each node that gets no response. In microseconds.
 const BRIDGE_US: u64 = 400_000;
 const BRIDGE_EVERY_US: u64 = 10_000_000;
 
 /// A limited flow on this node.
 #[derive(Clone, Debug)]
 pub(super) struct Flow {
-    /// As the directory has it.
+    /// The flow's key in the directory.
     pub(super) name: String,
     waiting: Gauge,
     in_flight: Gauge,
-    /// `None`: it is paused.
+    /// The flow's limits, or `None` while it is paused.
     pub(super) pace: Option<Pace>,
-    /// The turns of each answer, oldest first. Other nodes have those in between.
-    turns: VecDeque<Turns>,
+    /// The slots of each answer, oldest first. Other nodes have those in between.
+    slots: VecDeque<RateSlots>,
     /// When to ask for more.
     ask_at_us: u64,
-    /// When to ask for more after an answer that gave all that was asked for. The ledger's own time is for those who got less.
+    /// When to ask for more after an answer that gave all that was asked for. The limiter's own time is for those who
+    /// got less.
     satisfied_at_us: Option<u64>,
-    /// How many it has asked for last, and when.
+    /// The number of slots in the latest request, and its time.
     asked: (u32, u64),
     pub(super) expected: ExpectedFires,
     /// How many of the expected fires it should ask for now.
     pub(super) ahead: usize,
-    /// The slots that this node held at its last request to the ledger. If it holds fewer now, other nodes can have them.
-    told: usize,
-    /// The flow's running jobs on this node. If they exceed `told_jobs`, the number at the last request, the ledger must know at once.
+    /// The slots that this node held at its last request to the limiter. If it holds fewer now, other nodes can have
+    /// them.
+    reported_slots: usize,
+    /// The flow's running jobs on this node. If they exceed `reported_jobs`, the number at the last request, the
+    /// limiter must know at once.
     pub(super) jobs: usize,
-    told_jobs: usize,
+    reported_jobs: usize,
     is_asking: bool,
-    /// Since when there was no answer.
+    /// The time since which requests to the limiter have failed.
     silent_since_us: Option<u64>,
-    /// When the oldest question without an answer was asked.
+    /// When the oldest request without an answer was asked.
     open_since_us: Option<u64>,
-    /// Turns that this node takes without the ledger, and when it may do so again.
-    bridge: Turns,
+    /// Slots that this node takes without the limiter, and when it may do so again.
+    bridge: RateSlots,
     bridge_from_us: u64,
-    /// The last turn that has come.
+    /// The time of the latest slot that was taken.
     last_us: Option<u64>,
     pub(super) stage: Stage,
     /// For each queue, the runs that have passed this limit and wait for the next (`flows/followers.rs`).
@@ -70,23 +74,28 @@ pub(super) struct Flow {
 
 /// Callbacks that may begin at fixed times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Turns {
+struct RateSlots {
     left: u32,
     next_us: u64,
     interval_us: u64,
 }
 
-impl Turns {
-    /// Takes those whose time has come.
+impl RateSlots {
+    /// Takes the slots whose time has come, and returns their number.
     fn take(&mut self, now_us: u64) -> u32 {
         let Some(late_us) = now_us.checked_sub(self.next_us) else {
             return 0;
         };
-        let come = late_us.checked_div(self.interval_us).map_or(u64::MAX, |come| come + 1);
-        let come = u32::try_from(come).unwrap_or(u32::MAX).min(self.left);
-        self.left -= come;
-        self.next_us += u64::from(come) * self.interval_us;
-        come
+
+        // With an interval of zero, all slots are due at once.
+        let due = late_us
+            .checked_div(self.interval_us)
+            .map_or(u64::MAX, |passed| passed + 1);
+        let taken = u32::try_from(due).unwrap_or(u32::MAX).min(self.left);
+
+        self.left -= taken;
+        self.next_us += u64::from(taken) * self.interval_us;
+        taken
     }
 }
 
@@ -97,19 +106,19 @@ impl Flow {
             waiting: metrics.flow_waiting.of(name),
             in_flight: metrics.flow_in_flight.of(name),
             pace,
-            turns: VecDeque::new(),
+            slots: VecDeque::new(),
             ask_at_us: 0,
             satisfied_at_us: None,
             asked: (0, 0),
             expected: ExpectedFires::default(),
             ahead: 0,
-            told: 0,
+            reported_slots: 0,
             jobs: 0,
-            told_jobs: 0,
+            reported_jobs: 0,
             is_asking: false,
             silent_since_us: None,
             open_since_us: None,
-            bridge: Turns::default(),
+            bridge: RateSlots::default(),
             bridge_from_us: 0,
             last_us: None,
             stage: Stage::of(name),
@@ -122,12 +131,15 @@ impl Flow {
         if self.pace == pace {
             return;
         }
-        // Turns that were given at another rate do not fit the new one.
-        let rate = |pace: Option<Pace>| pace.map(|pace| pace.rate);
-        if rate(self.pace) != rate(pace) {
-            (self.turns, self.bridge) = Default::default();
+
+        // Slots that were granted at another rate do not fit the new one.
+        if self.pace.map(|old| old.rate) != pace.map(|new| new.rate) {
+            self.slots = VecDeque::new();
+            self.bridge = RateSlots::default();
         }
-        (self.pace, self.ask_at_us) = (pace, 0);
+
+        self.pace = pace;
+        self.ask_at_us = 0;
     }
 
     /// Applies this flow's limits to the `queues` that share them, and lowers each queue's `ready` to the runs that pass.
@@ -143,6 +155,7 @@ impl Flow {
         self.in_flight
             .set(queues.iter().map(|queue| queue.load.held).sum::<usize>());
 
+        // Add up the queues' demand. Runs that have already cleared this limit, and wait for a later one, need no slot.
         let cleared_before = std::mem::take(&mut self.cleared);
         let mut total = TargetLoad { wanting: 0, held: 0 };
         let mut wanted = Vec::new();
@@ -169,6 +182,7 @@ impl Flow {
             }
         }
 
+        // Divide the available slots. Only a queue's last limit lets its runs start.
         let count = self.advance(target, total, oldest_due_ms, ledgers, pass);
         let shares = share(count, &wanted, &mut self.next_sharer);
         for (queue, passed) in queues.iter_mut().zip(shares) {
@@ -188,7 +202,7 @@ impl Flow {
         }
     }
 
-    /// Takes the turns whose time has come, and asks the ledger for more. Returns how many callbacks may begin.
+    /// Takes the slots whose time has come, and asks the limiter for more. Returns how many callbacks may begin.
     fn advance(
         &mut self,
         target: Target,
@@ -201,33 +215,35 @@ impl Flow {
         let now_us = pass.now_us;
         load.held += self.jobs;
 
-        // A turn that was asked for in advance waits for its fire.
+        // A slot that was asked for in advance waits for its fire.
         let is_early = self.ahead > 0 && load.wanting == 0;
-        let begin = if is_early { 0 } else { self.take_turns(now_us) };
-        self.expected.note_begun(begin as usize);
-        let bridged = self.bridge(pace, pass.led, now_us);
+        let starting = if is_early { 0 } else { self.take_due_slots(now_us) };
+        self.expected.note_begun(starting as usize);
+        let (led_groups, all_groups) = pass.led;
+        let bridged = self.bridge(pace, led_groups, all_groups, now_us);
 
         let wanting = load.wanting.max(self.ahead);
-        if let Some(ask) = self.ask(TargetLoad { wanting, ..load }, begin, now_us) {
+        if let Some(ask) = self.ask(TargetLoad { wanting, ..load }, starting, now_us) {
             self.is_asking = true;
             self.asked = (ask.wanted, now_us);
             self.satisfied_at_us = None;
             self.open_since_us.get_or_insert(now_us);
-            self.told = load.held + begin as usize;
-            self.told_jobs = self.jobs;
+            self.reported_slots = load.held + starting as usize;
+            self.reported_jobs = self.jobs;
 
             let asked = ledgers.ask_by_age(target, ask, pace, oldest_due_ms);
             pass.asking.push(Box::pin(async move { (target, asked.await) }));
-        } else if self.is_alone(now_us) && load.wanting > 0 && self.turns.is_empty() && self.jobs == 0 {
+        } else if self.is_alone(now_us) && load.wanting > 0 && self.slots.is_empty() && self.jobs == 0 {
+            // The limiter has been silent for longer than an election, so continue at this node's share of the rate.
             self.bridge.left = 0;
-            self.turns.extend(own_part(pace, pass.led, now_us));
+            self.slots.extend(fallback_slot(pace, led_groups, all_groups, now_us));
         }
 
         pass.next_us = pass.next_us.min(self.next_pass_us(load, is_early, now_us));
-        if load.wanting > begin as usize {
-            begin + bridged
+        if load.wanting > starting as usize {
+            starting + bridged
         } else {
-            begin
+            starting
         }
     }
 
@@ -236,9 +252,9 @@ impl Flow {
         let turn_us = if is_early {
             None
         } else {
-            self.turns.front().map(|turns| turns.next_us)
+            self.slots.front().map(|slots| slots.next_us)
         };
-        let must_ask = !self.is_asking && (load.wanting > 0 || load.held > 0 || self.told > 0);
+        let must_ask = !self.is_asking && (load.wanting > 0 || load.held > 0 || self.reported_slots > 0);
 
         let times = [
             turn_us,
@@ -250,7 +266,7 @@ impl Flow {
         times.into_iter().flatten().min().unwrap_or(u64::MAX)
     }
 
-    /// Takes over the ledger's answer. `None` means that there was none.
+    /// Applies the limiter's response to a request for slots. `None` means that the limiter did not respond.
     pub(super) fn answered(&mut self, grant: Option<Grant>, now_us: u64) {
         self.is_asking = false;
         let Some(grant) = grant else {
@@ -258,52 +274,74 @@ impl Flow {
             self.silent_since_us.get_or_insert(now_us);
             return;
         };
-        (self.silent_since_us, self.open_since_us) = (None, None);
-        // The bridge ends where the ledger's turns begin.
-        self.bridge.left = { self.bridge }.take(now_us + grant.after_us);
-        // A ledger on this node answers at once: without a pause, this loop would leave no time for anything else.
+        self.silent_since_us = None;
+        self.open_since_us = None;
+
+        // Of the slots that this node gave itself while waiting, keep only those before the first granted slot.
+        let first_slot_us = now_us + grant.after_us;
+        let mut bridge = self.bridge;
+        self.bridge.left = bridge.take(first_slot_us);
+
+        // A limiter on this node responds at once: without a pause, the loop would leave no time for anything else.
         self.ask_at_us = now_us + grant.again_us.max(AGAIN_US_MIN);
-        self.satisfied_at_us = (grant.count >= self.asked.0).then_some(now_us + AGAIN_US_MIN);
-        self.expected.note_round_trip(now_us.saturating_sub(self.asked.1));
-        self.told += grant.count as usize;
+
+        let (asked_count, asked_at_us) = self.asked;
+        let is_satisfied = grant.count >= asked_count;
+        self.satisfied_at_us = is_satisfied.then_some(now_us + AGAIN_US_MIN);
+        self.expected.note_round_trip(now_us.saturating_sub(asked_at_us));
+
+        self.reported_slots += grant.count as usize;
         if grant.count > 0 {
-            self.turns.push_back(Turns {
+            self.slots.push_back(RateSlots {
                 left: grant.count,
-                next_us: now_us + grant.after_us,
+                next_us: first_slot_us,
                 interval_us: grant.interval_us,
             });
         }
     }
 
-    /// Takes the turns whose time has come.
-    fn take_turns(&mut self, now_us: u64) -> u32 {
-        let mut come = 0;
-        for turns in self.turns.iter_mut().filter(|turns| turns.next_us <= now_us) {
-            come += turns.take(now_us);
-            self.last_us = Some(turns.next_us - turns.interval_us);
+    /// Takes the slots whose time has come.
+    fn take_due_slots(&mut self, now_us: u64) -> u32 {
+        let mut taken = 0;
+        for slots in self.slots.iter_mut().filter(|slots| slots.next_us <= now_us) {
+            taken += slots.take(now_us);
+            self.last_us = Some(slots.next_us - slots.interval_us);
         }
-        self.turns.retain(|turns| turns.left > 0);
-        come
+
+        self.slots.retain(|slots| slots.left > 0);
+        taken
     }
 
-    /// The request that is due to the ledger now, if any. `begin` callbacks begin at this moment.
-    fn ask(&self, load: TargetLoad, begin: u32, now_us: u64) -> Option<Ask> {
-        let given = begin as usize + self.turns.iter().map(|turns| turns.left as usize).sum::<usize>();
-        let wanted = load.wanting.saturating_sub(given);
-        let held = load.held + given;
-        // With fewer on the way, there is room for more at once, here or on another node.
-        let is_counted = self.pace.is_some_and(|pace| pace.concurrency.is_some());
-        let has_ended = is_counted && held < self.told;
-        let is_new = wanted > 0 && self.satisfied_at_us.is_some_and(|at_us| now_us >= at_us);
-        let is_due = is_new || now_us >= self.ask_at_us && (wanted > 0 || held > 0 || self.told > 0);
-        (!self.is_asking && (is_due || has_ended || self.jobs > self.told_jobs)).then(|| Ask {
+    /// Returns the request to send to the limiter now, if any. `starting` callbacks begin at this moment.
+    fn ask(&self, load: TargetLoad, starting: u32, now_us: u64) -> Option<Ask> {
+        if self.is_asking {
+            return None;
+        }
+
+        let unused: usize = self.slots.iter().map(|slots| slots.left as usize).sum();
+        let granted = starting as usize + unused;
+        let wanted = load.wanting.saturating_sub(granted);
+        let held = load.held + granted;
+
+        // Under a concurrency limit, a finished callback makes room for another at once, here or on another node.
+        let limits_concurrency = self.pace.is_some_and(|pace| pace.concurrency.is_some());
+        let has_freed_slots = limits_concurrency && held < self.reported_slots;
+        let has_new_jobs = self.jobs > self.reported_jobs;
+        let has_new_demand = wanted > 0 && self.satisfied_at_us.is_some_and(|at_us| now_us >= at_us);
+        let is_active = wanted > 0 || held > 0 || self.reported_slots > 0;
+        let is_renewal_due = is_active && now_us >= self.ask_at_us;
+        if !(has_freed_slots || has_new_jobs || has_new_demand || is_renewal_due) {
+            return None;
+        }
+
+        Some(Ask {
             wanted: u32::try_from(wanted).unwrap_or(u32::MAX),
             held: u32::try_from(held).unwrap_or(u32::MAX),
             last_ago_us: self.last_us.map(|last_us| now_us.saturating_sub(last_us)),
         })
     }
 
-    /// When the bridge has its next turn, or begins.
+    /// When the bridge has its next slot, or begins.
     fn bridge_at_us(&self) -> Option<u64> {
         if self.bridge.left > 0 {
             return Some(self.bridge.next_us);
@@ -312,23 +350,30 @@ impl Flow {
         begins_us.filter(|begins_us| *begins_us >= self.bridge_from_us)
     }
 
-    /// Takes the turns of the bridge whose time has come. Only the ledger knows how many callbacks are on their way, so a flow with
-    /// a concurrency has none.
-    fn bridge(&mut self, pace: Pace, (led, all): (usize, usize), now_us: u64) -> u32 {
+    /// Takes the due slots of the bridge: a few slots that this node gives itself while the limiter's group may be
+    /// electing a leader. Only the limiter knows how many callbacks are in flight, so a concurrency limit allows none.
+    fn bridge(&mut self, pace: Pace, led_groups: usize, all_groups: usize, now_us: u64) -> u32 {
         if self.bridge_at_us().is_none_or(|at_us| now_us < at_us) {
             return 0;
         }
-        let may_bridge = pace.concurrency.is_none() && led > 0;
+
+        let may_bridge = pace.concurrency.is_none() && led_groups > 0;
         let rate = if may_bridge { pace.rate } else { None };
-        let whole_us = rate.map_or(u64::MAX, Rate::interval_us);
+        let flow_interval_us = rate.map_or(u64::MAX, Rate::interval_us);
+
         if self.bridge.left == 0 {
-            // The others share the part of the ledger's node, which leads about as many groups as this one.
-            let surviving = all.saturating_sub(led).max(led);
-            self.bridge.interval_us = whole_us.saturating_mul(surviving as u64) / led.max(1) as u64;
-            self.bridge.left = u32::try_from(BRIDGE_US / whole_us).unwrap_or(u32::MAX);
-            self.bridge.next_us = (now_us - BRIDGE_AFTER_US).saturating_add(self.bridge.interval_us);
+            // Start a bridge. The surviving nodes share the whole rate, and the limiter's node is assumed to have led
+            // about as many groups as this one.
+            let surviving_groups = all_groups.saturating_sub(led_groups).max(led_groups);
+            let interval_us = flow_interval_us.saturating_mul(surviving_groups as u64) / led_groups.max(1) as u64;
+            self.bridge = RateSlots {
+                left: u32::try_from(BRIDGE_US / flow_interval_us).unwrap_or(u32::MAX),
+                next_us: (now_us - BRIDGE_AFTER_US).saturating_add(interval_us),
+                interval_us,
+            };
             self.bridge_from_us = now_us + BRIDGE_EVERY_US;
         }
+
         if rate.is_none() {
             self.bridge.left = 0;
         }
@@ -341,14 +386,14 @@ impl Flow {
     }
 }
 
-/// One callback at this node's part of the rate, for a time without the ledger. All nodes together stay below the whole. A flow without
-/// a rate goes on slowly.
-fn own_part(pace: Pace, (led, all): (usize, usize), now_us: u64) -> Option<Turns> {
+/// Returns one slot at this node's share of the rate, for use while the limiter is unreachable. All nodes together stay
+/// within the rate. A flow without a rate continues slowly.
+fn fallback_slot(pace: Pace, led_groups: usize, all_groups: usize, now_us: u64) -> Option<RateSlots> {
     let interval_us = pace.rate.map_or(TELL_US, Rate::interval_us);
-    let times = (all as u64).checked_div(led as u64)?;
-    Some(Turns {
+    let nodes = (all_groups as u64).checked_div(led_groups as u64)?;
+    Some(RateSlots {
         left: 1,
-        next_us: now_us + interval_us.saturating_mul(times),
+        next_us: now_us + interval_us.saturating_mul(nodes),
         interval_us,
     })
 }

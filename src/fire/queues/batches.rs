@@ -10,19 +10,28 @@ const PASSED_MAX: usize = 4_096;
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Takes up to `most` of a flow's waiting items for which `may_join` returns true. The flow must have an item in flight.
     pub fn take_for_batch(&mut self, target: K, most: usize, may_join: impl Fn(&T) -> bool) -> Vec<T> {
-        let taken = self.change(target, |queue| {
+        let mut taken = Vec::new();
+
+        self.change(target, |queue| {
             queue.has_batches = true;
-            let (mut taken, mut passed) = (Vec::new(), Vec::new());
-            while taken.len() < most
-                && passed.len() < PASSED_MAX
-                && let Some(item) = queue.waiting.pop_front()
-            {
-                if may_join(&item) { &mut taken } else { &mut passed }.push(item);
+
+            let mut skipped = Vec::new();
+            while taken.len() < most && skipped.len() < PASSED_MAX {
+                let Some(item) = queue.waiting.pop_front() else { break };
+                if may_join(&item) {
+                    taken.push(item);
+                } else {
+                    skipped.push(item);
+                }
             }
-            passed.into_iter().rev().for_each(|item| queue.waiting.push_front(item));
-            taken
+
+            // The skipped items keep their order at the front of the queue.
+            for item in skipped.into_iter().rev() {
+                queue.waiting.push_front(item);
+            }
         });
-        taken.unwrap_or_default()
+
+        taken
     }
 
     /// Returns items to the front of their flow's queue. The request for which they were taken must still be in flight.

@@ -15,10 +15,10 @@ const TAKEN_PER_FREE: usize = 3;
 pub(super) const UNKNOWN_FREE_FACTOR: usize = 8;
 
 /// Hosts or flows waiting for a permit, ordered by permits held, then round-robin position, then key.
-type Line<K> = BTreeSet<(usize, u64, K)>;
+type WaitQueue<K> = BTreeSet<(usize, u64, K)>;
 /// Two wait queues for each level of `Health` (how reliably a flow's target responds). Index 0 is for flows without
 /// priority, and index 1 for flows that may use reserved permits.
-type Lines<K> = [[Line<K>; 2]; Health::ALL.len()];
+type WaitQueues<K> = [[WaitQueue<K>; 2]; Health::ALL.len()];
 
 /// The properties of a flow that determine its position in the wait queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,14 +35,14 @@ pub(super) struct Standing {
 struct Host<K> {
     permits: [usize; Health::ALL.len()],
     turn: u64,
-    flows: Lines<K>,
+    flows: WaitQueues<K>,
 }
 
 #[derive(Debug)]
 pub(super) struct Share<K> {
     permits: [usize; Health::ALL.len()],
     hosts: FastMap<K, Host<K>>,
-    lines: Lines<K>,
+    wait_queues: WaitQueues<K>,
 }
 
 impl<K> Default for Share<K> {
@@ -50,7 +50,7 @@ impl<K> Default for Share<K> {
         Self {
             permits: Default::default(),
             hosts: FastMap::default(),
-            lines: Default::default(),
+            wait_queues: Default::default(),
         }
     }
 }
@@ -61,7 +61,7 @@ impl<K: Copy + Ord + Hash> Share<K> {
     }
 
     pub(super) fn wants_permit(&self) -> bool {
-        self.lines.iter().flatten().any(|line| !line.is_empty())
+        self.wait_queues.iter().flatten().any(|line| !line.is_empty())
     }
 
     /// Updates the permit counts and wait queues after `flow`, on host `key`, has changed from `before` to `after`.
@@ -71,27 +71,39 @@ impl<K: Copy + Ord + Hash> Share<K> {
             turn: after.turn,
             flows: Default::default(),
         });
-        for (health, priority) in host.lines() {
-            self.lines[health][priority].remove(&(host.permits[health], host.turn, key));
+
+        // The host's sort key is about to change, so take it out of the wait queues first.
+        for (health, priority) in host.wait_queues() {
+            self.wait_queues[health][priority].remove(&(host.permits[health], host.turn, key));
         }
-        let (from, to) = (before.health as usize, after.health as usize);
+
+        // Move the flow within its host.
+        let old_health = before.health as usize;
+        let new_health = after.health as usize;
         if before.wants_permit {
-            host.flows[from][usize::from(before.has_priority)].remove(&(before.permits, before.turn, flow));
+            let queue = &mut host.flows[old_health][usize::from(before.has_priority)];
+            queue.remove(&(before.permits, before.turn, flow));
         }
         if after.wants_permit {
-            host.flows[to][usize::from(after.has_priority)].insert((after.permits, after.turn, flow));
+            let queue = &mut host.flows[new_health][usize::from(after.has_priority)];
+            queue.insert((after.permits, after.turn, flow));
         }
+
         for permits in [&mut host.permits, &mut self.permits] {
-            permits[from] -= before.permits;
-            permits[to] += after.permits;
+            permits[old_health] -= before.permits;
+            permits[new_health] += after.permits;
         }
         if after.permits > before.permits {
+            // The host was just served, so it goes to the back of the round robin.
             host.turn = after.turn;
         }
-        for (health, priority) in host.lines() {
-            self.lines[health][priority].insert((host.permits[health], host.turn, key));
+
+        for (health, priority) in host.wait_queues() {
+            self.wait_queues[health][priority].insert((host.permits[health], host.turn, key));
         }
-        if host.lines().next().is_none() && host.permits == [0; Health::ALL.len()] {
+
+        let is_idle = host.wait_queues().next().is_none() && host.permits == [0; Health::ALL.len()];
+        if is_idle {
             self.hosts.remove(&key);
         }
     }
@@ -105,43 +117,52 @@ impl<K: Copy + Ord + Hash> Share<K> {
 
     /// Picks the next flow to receive `cost` permits, given `free` permits on the node. `None` if no flow qualifies.
     pub(super) fn next(&self, free: usize, cost: usize) -> Option<K> {
-        let all = ((self.permits() + free) * TAKEN_PER_FREE).div_ceil(TAKEN_PER_FREE + 1);
-        let mut left = usize::MAX;
+        let namespace_max = ((self.permits() + free) * TAKEN_PER_FREE).div_ceil(TAKEN_PER_FREE + 1);
+        let mut available = usize::MAX;
         let mut best = None;
+
         for health in Health::ALL {
             // The cap for a health level also counts the permits held at all worse levels.
-            let used: usize = self.permits[health as usize..].iter().sum();
-            left = left.min(open_to(health, all).max(cost).saturating_sub(used));
-            if left < cost {
+            let level = health as usize;
+            let used: usize = self.permits[level..].iter().sum();
+            let cap = permit_cap(health, namespace_max).max(cost);
+            available = available.min(cap.saturating_sub(used));
+            if available < cost {
                 break;
             }
+
             // Once half of the permits are taken, serve only flows with priority. Otherwise hosts that begin to hang
             // one after another would leave no permit for the next host.
-            let is_scarce = matches!(health, Health::Answers | Health::Unknown) && left <= all / 2;
-            let factor = if health == Health::Unknown {
+            let is_scarce = matches!(health, Health::Answers | Health::Unknown) && available <= namespace_max / 2;
+            let lowest_priority = usize::from(is_scarce);
+            let free_factor = if health == Health::Unknown {
                 UNKNOWN_FREE_FACTOR
             } else {
                 1
             };
-            for priority in usize::from(is_scarce)..2 {
-                let Some(&(of_host, turn, host)) = self.lines[health as usize][priority].first() else {
+
+            // The queues are sorted by permits held, so only the first flow of the first host can win.
+            for priority in lowest_priority..2 {
+                let Some(&(host_permits, host_turn, host)) = self.wait_queues[level][priority].first() else {
                     continue;
                 };
-                let &(of_flow, flow_turn, flow) = self.hosts[&host].flows[health as usize][priority].first()?;
-                let may_take = of_flow * factor < left && of_host < left * TAKEN_PER_FREE;
-                let rank = (of_host, turn, of_flow, flow_turn, flow);
+                let &(flow_permits, flow_turn, flow) = self.hosts[&host].flows[level][priority].first()?;
+
+                let may_take = flow_permits * free_factor < available && host_permits < available * TAKEN_PER_FREE;
+                let rank = (host_permits, host_turn, flow_permits, flow_turn, flow);
                 if may_take && best.is_none_or(|best| rank < best) {
                     best = Some(rank);
                 }
             }
         }
+
         best.map(|(.., flow)| flow)
     }
 }
 
 impl<K> Host<K> {
     /// Returns the `(health, priority)` indexes of the queues in which this host has waiting flows.
-    fn lines(&self) -> impl Iterator<Item = (usize, usize)> {
+    fn wait_queues(&self) -> impl Iterator<Item = (usize, usize)> {
         let all = (0..Health::ALL.len()).flat_map(|health| [(health, 0), (health, 1)]);
         all.filter(|(health, priority)| !self.flows[*health][*priority].is_empty())
     }
@@ -149,7 +170,7 @@ impl<K> Host<K> {
 
 /// Returns how many of `all` permits the flows at this health level or worse may hold together. The rest is reserved
 /// for healthier flows.
-fn open_to(health: Health, all: usize) -> usize {
+fn permit_cap(health: Health, all: usize) -> usize {
     match health {
         Health::Answers => all,
         Health::Unknown => all - all / 8,

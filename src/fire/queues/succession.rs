@@ -14,22 +14,32 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Shortcut for [`Self::finish`] followed by [`Self::pop_at`], when the same flow is certain to get the permit and
     /// nothing else could start. Otherwise returns `None` and changes nothing.
     pub fn succeed(&mut self, target: K) -> Option<T> {
+        // No other flow may have a claim on the permit.
         let is_plenty = self.permits * PLENTY_DIVISOR < self.limits.in_flight_max;
         if !is_plenty || !self.ready.is_empty() || self.counts_connecting || self.needs_permit(target) {
             return None;
         }
+
+        // Only the flow's own limit may be holding its items back, so that exactly one can start.
         let queue = self.targets.get_mut(&target)?;
-        let space = self.spaces.get_mut(&queue.owner.namespace)?;
+        let namespace = self.spaces.get_mut(&queue.owner.namespace)?;
         let is_at_its_limit = queue.record.health() == Health::Answers && queue.in_flight == queue.allowed();
-        if !is_at_its_limit || space.allowance != Allowance::default() {
+        if !is_at_its_limit || namespace.allowance != Allowance::default() {
             return None;
         }
+
         let item = queue.waiting.pop_front()?;
-        (self.turns, self.waiting, space.waiting) = (self.turns + 1, self.waiting - 1, space.waiting - 1);
-        (queue.turn, space.turn) = (self.turns, self.turns);
+        self.waiting -= 1;
+        namespace.waiting -= 1;
+
+        // Advance the round robin, as `pop_at` would.
+        self.turns += 1;
+        queue.turn = self.turns;
+        namespace.turn = self.turns;
         queue.record.credit = queue.record.credit.saturating_sub(1);
         queue.stand(true);
-        space.share.served(queue.owner.host, self.turns);
+        namespace.share.served(queue.owner.host, self.turns);
+
         Some(item)
     }
 }

@@ -74,6 +74,7 @@ impl RouteLister {
                 routes.pop_last();
             }
 
+            // Seek to the next route, or to the next namespace if this one's list is full.
             next = if routes.contains_key(&route.number) && route.number < u64::MAX {
                 Some(Route::new(route.namespace, route.number + 1))
             } else {
@@ -115,13 +116,14 @@ pub(super) async fn read(
     let mut complete_to = u128::MAX;
     let mut runs = Vec::new();
     for group in groups {
-        let found = read_group(group, first.clone(), &end, share).await?;
-        if let Some(last) = found.get(share - 1) {
+        let group_runs = read_group(group, first.clone(), &end, share).await?;
+        if let Some(last) = group_runs.get(share - 1) {
             complete_to = complete_to.min(rank(last));
         }
-        runs.extend(found);
+        runs.extend(group_runs);
     }
 
+    // A group that has filled its share may have more runs, so the merged list is complete only up to its last one.
     runs.retain(|run| rank(run) <= complete_to);
     runs.sort_by_cached_key(rank);
     runs.truncate(limit);

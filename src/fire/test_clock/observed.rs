@@ -88,7 +88,7 @@ impl Deliver for ObservedDeliver {
     }
 
     fn attempt_paced(&self, attempt: Attempt, extras: Extras, may_send: MaySend, pacing: Pacing) -> Attempting {
-        let mut seen = ClockAttempt {
+        let mut entry = ClockAttempt {
             at: Timestamp::from_millis(attempt.now_ms),
             namespace: attempt.task_id.namespace().to_owned(),
             task: attempt.task_id.id().to_owned(),
@@ -97,25 +97,30 @@ impl Deliver for ObservedDeliver {
             attempt: attempt.attempt,
             status: None,
         };
+
+        // Receivers check a signature's timestamp against their own clock, so sign with the real time.
         let attempt = Attempt {
             now_ms: self.clock.real_ms(),
             ..attempt
         };
-        let (exchanging, record) = (
-            self.deliver.attempt_paced(attempt, extras, may_send, pacing),
-            self.record.clone(),
-        );
+        let exchanging = self.deliver.attempt_paced(attempt, extras, may_send, pacing);
+
+        let record = self.record.clone();
         Box::pin(async move {
-            let (exchanged, learned) = exchanging.await;
+            let ((delivered, captured), learned) = exchanging.await;
+
+            // A busy response is not an attempt, so it is not listed.
             if !learned.is_busy
-                && let (Delivered::Ended { answer, .. }, Some(record)) = (exchanged.0, &mut *record.lock())
+                && let Delivered::Ended { answer, .. } = delivered
+                && let Some(entries) = &mut *record.lock()
             {
                 if let TargetAnswer::Status { code, .. } | TargetAnswer::Rejected { code, .. } = answer {
-                    seen.status = Some(code);
+                    entry.status = Some(code);
                 }
-                record.push(seen);
+                entries.push(entry);
             }
-            (exchanged, learned)
+
+            ((delivered, captured), learned)
         })
     }
 }

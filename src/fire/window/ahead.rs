@@ -58,15 +58,20 @@ impl Window {
     /// time. Lanes with a backlog are skipped.
     pub fn upcoming(&self, now_ms: u64, to_ms: u64) -> Vec<UpcomingFires> {
         let entries = self.lanes.before(to_ms).flat_map(|lane| {
-            let of_lane = self.lanes.between(lane, now_ms + 1, to_ms).take(COUNTED_PER_LANE_MAX);
-            of_lane.map(move |(at, entry)| (lane, at, entry))
+            let lane_entries = self.lanes.between(lane, now_ms + 1, to_ms).take(COUNTED_PER_LANE_MAX);
+            lane_entries.map(move |(position, entry)| (lane, position, entry))
         });
-        let mut found: Vec<UpcomingFires> = Vec::new();
-        let entries = entries.take(COUNTED_MAX);
-        for (lane, (at_ms, key), _) in entries.filter(|(.., entry)| entry.kind == TimerKind::Fire) {
-            match found.last_mut() {
-                Some(last) if (last.lane, last.at_ms) == (lane, at_ms) => last.count += 1,
-                _ => found.push(UpcomingFires {
+
+        let mut upcoming: Vec<UpcomingFires> = Vec::new();
+        for (lane, (at_ms, key), entry) in entries.take(COUNTED_MAX) {
+            if entry.kind != TimerKind::Fire {
+                continue;
+            }
+
+            // A lane's entries are sorted by due time, so those of one time are adjacent.
+            match upcoming.last_mut() {
+                Some(last) if last.lane == lane && last.at_ms == at_ms => last.count += 1,
+                _ => upcoming.push(UpcomingFires {
                     lane,
                     at_ms,
                     count: 1,
@@ -74,6 +79,6 @@ impl Window {
                 }),
             }
         }
-        found
+        upcoming
     }
 }

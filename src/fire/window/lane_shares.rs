@@ -32,7 +32,7 @@ pub(super) struct LaneShares {
     /// The lanes (timer queues, one per flow) that count towards a namespace's limit on lanes, each with its namespace.
     admitted: FastMap<Target, Arc<str>>,
     lanes: FairShare<Arc<str>>,
-    dropped: BTreeMap<Arc<str>, Dropped>,
+    dropped: BTreeMap<Arc<str>, DroppedRuns>,
     /// When runs that were dropped from memory were last reloaded, for any namespace. The time is kept after a
     /// namespace's reload ends, so that runs which are dropped again also wait for `PROBE_MS`.
     read_ms: u64,
@@ -41,7 +41,7 @@ pub(super) struct LaneShares {
 /// Positions in the due index from which to reload the runs that were dropped from memory because their namespace had
 /// too many lanes (timer queues, one per flow).
 #[derive(Debug, Default)]
-struct Dropped {
+struct DroppedRuns {
     /// Position of the earliest run that was dropped from memory. The next pass of reloading starts here.
     mark: Option<DuePosition>,
     /// The current pass's resume position and exclusive end time.
@@ -75,14 +75,15 @@ impl LaneShares {
     /// Returns how many more lanes (timer queues, one per flow) the namespace may have. `None` if that is too few to
     /// justify scanning the due index for the runs that were dropped from memory.
     fn room(&self, namespace: &Arc<str>, entries_max: usize) -> Option<usize> {
-        let (has, most) = self.share(namespace, entries_max);
-        Some(most.saturating_sub(has)).filter(|room| *room >= most / 4)
+        let (lanes, lanes_max) = self.share(namespace, entries_max);
+        let room = lanes_max.saturating_sub(lanes);
+        (room >= lanes_max / 4).then_some(room)
     }
 
     /// The earliest position in the due index that may hold a run which was dropped from memory because its namespace
     /// had too many lanes. Such a run is still stored, and a later scan reads it again.
     pub(super) fn oldest(&self) -> Option<DuePosition> {
-        let of = |dropped: &Dropped| dropped.mark.into_iter().chain(dropped.pass.map(|(at, _)| at));
+        let of = |dropped: &DroppedRuns| dropped.mark.into_iter().chain(dropped.pass.map(|(at, _)| at));
         self.dropped.values().flat_map(of).min()
     }
 }
@@ -94,13 +95,16 @@ impl Window {
         if self.lane_shares.admitted.contains_key(&lane) || !self.lanes.has_taken(lane) {
             return true;
         }
-        let (has, most) = self.lane_shares.share(namespace, self.entries_max);
-        if has < most {
-            self.lane_shares.admitted.insert(lane, namespace.clone());
-            self.lane_shares.lanes.add(namespace.clone(), 1);
-            self.lanes.forget_quota(lane);
+
+        let (lanes, lanes_max) = self.lane_shares.share(namespace, self.entries_max);
+        if lanes >= lanes_max {
+            return false;
         }
-        has < most
+
+        self.lane_shares.admitted.insert(lane, namespace.clone());
+        self.lane_shares.lanes.add(namespace.clone(), 1);
+        self.lanes.forget_quota(lane);
+        true
     }
 
     /// Remembers a queued fire's position, so that it can be dropped now and reloaded from the due index later. The
@@ -109,13 +113,19 @@ impl Window {
         let Some(busy) = self.busy.get(&ticket.work) else {
             return;
         };
+
         if busy.ticket == *ticket && busy.phase == Phase::Queued {
-            let at = (busy.at_ms, ticket.work.key);
-            let dropped = self.lane_shares.dropped.entry(namespace.clone()).or_insert(Dropped {
-                read_ms: self.lane_shares.read_ms,
-                ..Dropped::default()
+            let shares = &mut self.lane_shares;
+            let dropped = shares.dropped.entry(namespace.clone()).or_insert(DroppedRuns {
+                read_ms: shares.read_ms,
+                ..DroppedRuns::default()
             });
-            dropped.mark = Some(dropped.mark.map_or(at, |mark| mark.min(at)));
+
+            // The earliest position is enough, because the reload scans onwards from there.
+            let position = (busy.at_ms, ticket.work.key);
+            if dropped.mark.is_none_or(|mark| position < mark) {
+                dropped.mark = Some(position);
+            }
         }
     }
 
@@ -129,18 +139,25 @@ impl Window {
     /// longest, and the range of the due index that the caller must read and pass to `end_dropped`. `None` if no reload
     /// is due.
     pub fn begin_dropped(&mut self, now_ms: u64) -> Option<(Arc<str>, Refill)> {
-        let due = self.lane_shares.dropped.iter().filter_map(|(namespace, dropped)| {
+        // A namespace without room still reloads a few runs now and then, because their targets may be healthy.
+        let candidates = self.lane_shares.dropped.iter().filter_map(|(namespace, dropped)| {
             let room = self.lane_shares.room(namespace, self.entries_max);
             let is_due = room.is_some() || now_ms.abs_diff(dropped.read_ms) >= PROBE_MS;
             is_due.then(|| (dropped.read_ms, namespace.clone(), room))
         });
-        let (_, namespace, room) = due.min()?;
+        let (_, namespace, room) = candidates.min()?;
+
         let dropped = self.lane_shares.dropped.get_mut(&namespace)?;
-        (dropped.read_ms, self.lane_shares.read_ms) = (now_ms, now_ms);
-        let (from, to_ms) = dropped
-            .pass
-            .or_else(|| Some((dropped.mark.take()?, self.taken_to_ms + 1)))?;
+        dropped.read_ms = now_ms;
+        self.lane_shares.read_ms = now_ms;
+
+        // Continue the pass in progress, or start one at the earliest dropped run.
+        let (from, to_ms) = match dropped.pass {
+            Some(pass) => pass,
+            None => (dropped.mark.take()?, self.taken_to_ms + 1),
+        };
         dropped.pass = Some((from, to_ms));
+
         let refill = Refill {
             from,
             to_ms,
@@ -156,20 +173,26 @@ impl Window {
         let Some(dropped) = self.lane_shares.dropped.get_mut(namespace) else {
             return;
         };
-        let last = entries.last().filter(|_| entries.len() >= refill.limit);
-        let rest = refill.stopped_at.or(last.map(|(at_ms, key, _)| after((*at_ms, *key))));
-        dropped.pass = rest.map(|at| (at, refill.to_ms));
+
+        // The pass continues if the read has stopped early or filled its page.
+        let mut resume_at = refill.stopped_at;
+        if resume_at.is_none() && entries.len() >= refill.limit {
+            resume_at = entries.last().map(|(at_ms, key, _)| after((*at_ms, *key)));
+        }
+        dropped.pass = resume_at.map(|position| (position, refill.to_ms));
         if dropped.pass.is_none() && dropped.mark.is_none() {
             self.lane_shares.dropped.remove(namespace);
         }
+
         for &(at_ms, key, entry) in entries {
-            let busy = self.busy.get(&Work::of(key, entry));
-            let is_taken = busy.is_some_and(|busy| {
-                busy.at_ms == at_ms && !busy.cancelled || busy.again.iter().any(|(again_ms, _)| *again_ms == at_ms)
-            });
-            if !is_taken {
-                self.hold((at_ms, key), entry);
+            // Skip a timer that the dispatcher already holds, or that is waiting for its task to be released.
+            if let Some(busy) = self.busy.get(&Work::of(key, entry)) {
+                let is_dispatched = busy.at_ms == at_ms && !busy.cancelled;
+                if is_dispatched || busy.again.iter().any(|(again_ms, _)| *again_ms == at_ms) {
+                    continue;
+                }
             }
+            self.hold((at_ms, key), entry);
         }
     }
 }

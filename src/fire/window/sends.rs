@@ -15,7 +15,7 @@ use xcron_types::limits::UNRECORDED_TASKS_MAX;
 pub(super) struct Sends {
     /// For each task, the number of deletes in progress that block its requests. The limits on concurrent calls and
     /// Raft proposals bound the size of this map.
-    bars: BTreeMap<TaskKey, usize>,
+    fences: BTreeMap<TaskKey, usize>,
     /// Any run that was due up to this time may have been sent without its attempt being recorded, for example by an
     /// earlier leader. `None` until this node trusts its clock and so can determine the time.
     doubted_to_ms: Option<u64>,
@@ -40,7 +40,7 @@ impl Window {
     pub fn continue_bars(&mut self, former: &mut Self) {
         self.sends.doubted_to_ms = None;
         if former.generation == self.generation {
-            self.sends.bars = std::mem::take(&mut former.sends.bars);
+            self.sends.fences = std::mem::take(&mut former.sends.fences);
         }
     }
 
@@ -53,7 +53,7 @@ impl Window {
     /// Final step of the pre-send check: returns whether the request for `due_ms` may be sent. If so, the request
     /// counts as in flight until the ticket is released.
     pub fn pass(&mut self, ticket: &Ticket, due_ms: u64) -> bool {
-        let may_send = self.may_start(ticket) && !self.sends.bars.contains_key(&ticket.work.key);
+        let may_send = self.may_start(ticket) && !self.sends.fences.contains_key(&ticket.work.key);
         if may_send && let Some(busy) = self.busy.get_mut(&ticket.work) {
             busy.sent_due_ms = busy.sent_due_ms.max(Some(due_ms));
         }
@@ -75,18 +75,22 @@ impl Window {
 
     /// Notes that the ticket's log operation had no effect, so the task's state may not show a request that was sent.
     pub fn note_unrecorded(&mut self, ticket: &Ticket) {
-        let busy = self.busy.get(&ticket.work).filter(|_| !ticket.work.is_result);
-        let Some(due_ms) = busy.and_then(|busy| busy.sent_due_ms) else {
+        if ticket.work.is_result {
+            return;
+        }
+        let Some(due_ms) = self.busy.get(&ticket.work).and_then(|busy| busy.sent_due_ms) else {
             return;
         };
+
         let doubted_ms = self.sends.doubted.entry(ticket.work.key).or_default();
         *doubted_ms = due_ms.max(*doubted_ms);
+
+        // To bound memory, replace the times of individual tasks by one that covers the whole group.
         if self.sends.doubted.len() > UNRECORDED_TASKS_MAX
-            && let Some(all_ms) = &mut self.sends.doubted_to_ms
+            && let Some(group_ms) = &mut self.sends.doubted_to_ms
         {
-            *all_ms = std::mem::take(&mut self.sends.doubted)
-                .into_values()
-                .fold(*all_ms, u64::max);
+            let by_task = std::mem::take(&mut self.sends.doubted);
+            *group_ms = by_task.into_values().fold(*group_ms, u64::max);
         }
     }
 
@@ -95,7 +99,7 @@ impl Window {
     /// `note_earlier_leaders` has been called.
     pub fn bar(&mut self, key: TaskKey) -> Option<Unrecorded> {
         let all_ms = self.sends.doubted_to_ms?;
-        *self.sends.bars.entry(key).or_default() += 1;
+        *self.sends.fences.entry(key).or_default() += 1;
         let busy = self.busy.get(&Work { key, is_result: false });
         if busy.is_some_and(|busy| busy.sent_due_ms.is_some()) {
             return Some(Unrecorded::InFlight);
@@ -107,10 +111,10 @@ impl Window {
     /// Removes one fence, the block on the task's requests that `bar` set for a delete. An attempt blocked by the fence
     /// was postponed, and is retried automatically.
     pub fn lift(&mut self, key: TaskKey) {
-        if let btree_map::Entry::Occupied(mut bars) = self.sends.bars.entry(key) {
-            *bars.get_mut() -= 1;
-            if *bars.get() == 0 {
-                bars.remove();
+        if let btree_map::Entry::Occupied(mut fences) = self.sends.fences.entry(key) {
+            *fences.get_mut() -= 1;
+            if *fences.get() == 0 {
+                fences.remove();
             }
         }
     }

@@ -38,7 +38,7 @@ pub(super) struct Member {
 }
 
 /// The runs of a batch that belong to one Raft group. They are checked together just before the request is sent.
-struct Checked {
+struct GroupRuns {
     group: Group,
     runs: Vec<(Queued, DueAttempt)>,
 }
@@ -75,70 +75,95 @@ impl Dispatcher {
     /// Sends the members in one request, and returns each run's outcome and next step. `holder` is the fire that holds
     /// the concurrency permit.
     pub(super) async fn send_batch(&self, holder: Queued, mut members: Vec<Member>) -> Vec<(Begun, AttemptReport)> {
-        let (parts, mut ended) = (&self.0.parts, Vec::with_capacity(members.len()));
+        let parts = &self.0.parts;
+        let mut reports = Vec::with_capacity(members.len());
         members.sort_by_key(|member| member.begun.fire.group);
+
         for _ in 0..ROUNDS_MAX {
             let Some(first) = members.first() else { break };
             let is_ready = parts.deliver.is_ready_for(&first.task.id, &first.task.url).await;
             let may_begin = is_ready && !self.0.is_stopping.load(Ordering::SeqCst);
-            ended.extend(self.remove_blocked(&mut members));
+
+            // Tasks may have changed during that wait.
+            reports.extend(self.remove_blocked(&mut members));
             let Some(first) = members.first() else { break };
-            let Some(now_ms) = parts.trusted_clock.wall_ms().filter(|_| may_begin) else {
+            let Some(now_ms) = parts.trusted_clock.wall_ms() else {
                 break;
             };
+            if !may_begin {
+                break;
+            }
+
             let (request, reading) = self.compose(&members, now_ms);
-            let (batched, refused) = (reading.batch.clone(), Arc::default());
-            let (began, may_send) = (parts.clock.monotonic(), self.may_send_all(holder, &members, &refused));
-            let (of, report_to) = ((&*first.task, first.attempt), None);
-            let (exchanged, learned) = self
-                .deliver(holder, of, request, Extras { reading, report_to }, may_send)
-                .await;
-            match exchanged {
-                (Delivered::Ended { answer, is_sent }, captured) => {
+            let batched = reading.batch.clone();
+            let extras = Extras {
+                reading,
+                report_to: None,
+            };
+            let first_run = (&*first.task, first.attempt);
+
+            let began = parts.clock.monotonic();
+            let refused = Arc::default();
+            let may_send = self.may_send_all(holder, &members, &refused);
+            let ((delivered, captured), learned) = self.deliver(holder, first_run, request, extras, may_send).await;
+
+            match delivered {
+                Delivered::Ended { answer, is_sent } => {
                     parts.metrics.batches.inc();
                     if self.must_split(holder, &members, answer) {
-                        ended.extend(members.into_iter().map(|member| member.unsent(NextStep::Defer(0))));
-                        return ended;
+                        reports.extend(members.into_iter().map(|member| member.unsent(NextStep::Defer(0))));
+                        return reports;
                     }
+
                     let runs = members.len() as u64;
-                    let all = self.count_request(holder.target, of, (answer, is_sent, learned), (began, now_ms), runs);
-                    let result = |member| self.result(member, all, batched.as_deref(), captured.as_deref());
-                    ended.extend(members.into_iter().map(result));
-                    return ended;
+                    let response = (answer, is_sent, learned);
+                    let batch_result = self.count_request(holder.target, first_run, response, (began, now_ms), runs);
+                    for member in members {
+                        reports.push(self.member_report(member, batch_result, batched.as_deref(), captured.as_deref()));
+                    }
+                    return reports;
                 }
-                (Delivered::Withdrawn, _) => {
-                    let mut refused = std::mem::take(&mut *refused.lock()).into_iter();
-                    for member in members.extract_if(.., |_| refused.next().unwrap_or(true)) {
+                Delivered::Withdrawn => {
+                    // Nothing was sent. Remove the runs that failed the pre-send check, and try again with the rest.
+                    let mut refusals = std::mem::take(&mut *refused.lock()).into_iter();
+                    for member in members.extract_if(.., |_| refusals.next().unwrap_or(true)) {
                         let Begun { fire, group, .. } = &member.begun;
                         let next_step = self.after_withdrawal(group, *fire, (&member.task, member.attempt), learned);
-                        ended.push(member.unsent(next_step));
+                        reports.push(member.unsent(next_step));
                     }
                 }
-                (Delivered::NotTried(limit), _) => {
+                Delivered::NotTried(limit) => {
                     self.log_not_tried(limit);
                     break;
                 }
             }
         }
-        ended.extend(members.into_iter().map(|member| member.unsent(NextStep::Requeue)));
-        ended
+
+        reports.extend(members.into_iter().map(|member| member.unsent(NextStep::Requeue)));
+        reports
     }
 
     /// Removes the runs that may not start now, and returns their next steps. The pre-send check is not enough,
     /// because a connection that fails never reaches that check, and still counts as an attempt.
     fn remove_blocked(&self, members: &mut Vec<Member>) -> Vec<(Begun, AttemptReport)> {
         // The members are sorted by group, so remembering one group's result checks each lease only once.
-        let mut checked = None;
+        let mut last_lease_check = None;
+
         let blocked = members.extract_if(.., |member| {
             let Begun { fire, group, .. } = &member.begun;
-            checked.take_if(|(id, _)| *id != fire.group);
-            let (_, may_fire) = *checked.get_or_insert_with(|| (fire.group, group.may_fire()));
-            let Err(blocked) = self.look(*fire, member.attempt, || may_fire) else {
+            let may_fire = match last_lease_check {
+                Some((group_id, may_fire)) if group_id == fire.group => may_fire,
+                _ => group.may_fire(),
+            };
+            last_lease_check = Some((fire.group, may_fire));
+
+            let Err(obstacle) = self.look(*fire, member.attempt, || may_fire) else {
                 return false;
             };
-            member.next_step = blocked.next_step(*fire, &member.task.state);
+            member.next_step = obstacle.next_step(*fire, &member.task.state);
             true
         });
+
         blocked
             .map(|member| (member.begun, AttemptReport::nothing(member.next_step)))
             .collect()
@@ -147,99 +172,125 @@ impl Dispatcher {
     /// Returns whether the target rejected a batch of several runs with 413, and remembers a lower size limit if so.
     /// The runs are then requeued for smaller batches without using up an attempt.
     fn must_split(&self, holder: Queued, members: &[Member], answer: TargetAnswer) -> bool {
-        let is_refused = matches!(answer, TargetAnswer::Status { code: TOO_LARGE, .. })
-            && members.iter().all(|member| !member.task.success.includes(TOO_LARGE));
-        if is_refused {
-            let bytes = members
-                .iter()
-                .map(|member| batch::item_bytes(&member.task.id, &member.task.body))
-                .sum();
-            let (namespace, now) = (members[0].task.id.namespace(), self.0.parts.clock.monotonic());
-            self.0
-                .speeds
-                .lock()
-                .note_too_large(holder.target, namespace, (members.len(), bytes), now);
+        let is_too_large = matches!(answer, TargetAnswer::Status { code: TOO_LARGE, .. });
+        if !is_too_large || members.iter().any(|member| member.task.success.includes(TOO_LARGE)) {
+            return false;
         }
-        is_refused && members.len() > 1
+
+        let runs = members.len();
+        let bytes = members
+            .iter()
+            .map(|member| batch::item_bytes(&member.task.id, &member.task.body))
+            .sum();
+        let namespace = members[0].task.id.namespace();
+        let now = self.0.parts.clock.monotonic();
+        self.0
+            .speeds
+            .lock()
+            .note_too_large(holder.target, namespace, runs, bytes, now);
+
+        runs > 1
     }
 
     /// Builds the batch request and the settings for reading its response. `members` must not be empty.
     fn compose(&self, members: &[Member], now_ms: u64) -> (Attempt, Reading) {
-        let (first, mut id) = (&members[0], [0; 16]);
-        self.0.parts.entropy.fill(&mut id);
+        let mut batch_id = [0; 16];
+        self.0.parts.entropy.fill(&mut batch_id);
+
+        // All members have the same URL, method and headers, so the first supplies them.
+        let first = &members[0];
         let request = Attempt {
             body: batch::body(members.iter().map(Member::item)).into(),
-            fire_id: id.into(),
+            fire_id: batch_id.into(),
             needs_own_connection: members.iter().any(|member| member.attempt.attempt > 1),
             ..first.task.request(first.begun.fire, first.attempt, now_ms)
         };
-        let readings = || members.iter().map(|member| &member.task.reading);
-        let mut secret_headers: Vec<String> = readings().flat_map(|own| own.secret_headers.clone()).collect();
+        let reading = self.batch_reading(members);
+
+        let runs = members.iter().map(|member| (&*member.task, member.attempt));
+        (self.marked(request, runs), reading)
+    }
+
+    /// Combines the members' settings for reading the response.
+    fn batch_reading(&self, members: &[Member]) -> Reading {
+        let mut secret_headers = Vec::new();
+        for member in members {
+            secret_headers.extend_from_slice(&member.task.reading.secret_headers);
+        }
         secret_headers.sort_unstable();
         secret_headers.dedup();
-        let run = |member: &Member| (member.id, member.attempt.fire.trigger, member.attempt.run);
+
         // Capture the response if any run may want it. Each run applies its own capture setting afterwards.
-        let is_kept = self.0.parts.space.takes_more() && readings().any(|own| own.capture != Capture::Never);
-        let reading = Reading {
-            capture: if is_kept { Capture::Always } else { Capture::Never },
+        let has_disk_space = self.0.parts.space.takes_more();
+        let is_captured = has_disk_space
+            && members
+                .iter()
+                .any(|member| member.task.reading.capture != Capture::Never);
+
+        let runs = members
+            .iter()
+            .map(|member| (member.id, member.attempt.fire.trigger, member.attempt.run));
+        Reading {
+            capture: if is_captured { Capture::Always } else { Capture::Never },
             secret_headers,
-            batch: Some(Arc::new(Batched::new(members.iter().map(run).collect()))),
+            batch: Some(Arc::new(Batched::new(runs.collect()))),
             ..Reading::default()
-        };
-        (
-            self.marked(request, members.iter().map(|member| (&*member.task, member.attempt))),
-            reading,
-        )
+        }
     }
 
     /// Builds the batch's pre-send check, which passes only if every run may be sent. The check stores one flag per
     /// member in `refused`, `true` for those that failed.
     fn may_send_all(&self, holder: Queued, members: &[Member], refused: &Arc<Mutex<Vec<bool>>>) -> MaySend {
-        let of_groups = members.chunk_by(|one, next| {
-            let (one, next) = (one.begun.fire, next.begun.fire);
-            (one.group, one.generation) == (next.group, next.generation)
-        });
-        let checked = |members: &[Member]| Checked {
-            group: members[0].begun.group.clone(),
-            runs: members
-                .iter()
-                .map(|member| (member.begun.fire, member.attempt))
-                .collect(),
-        };
-        let (dispatcher, refused, groups) = (
-            self.clone(),
-            refused.clone(),
-            of_groups.map(checked).collect::<Vec<_>>(),
-        );
+        let leadership_of = |member: &Member| (member.begun.fire.group, member.begun.fire.generation);
+        let mut groups = Vec::new();
+        for chunk in members.chunk_by(|member, next| leadership_of(member) == leadership_of(next)) {
+            groups.push(GroupRuns {
+                group: chunk[0].begun.group.clone(),
+                runs: chunk.iter().map(|member| (member.begun.fire, member.attempt)).collect(),
+            });
+        }
+
+        let dispatcher = self.clone();
+        let refused = refused.clone();
         Box::new(move || {
+            // The check runs once the connection is open, which may allow other fires to start.
             if dispatcher.note_connected(holder) {
                 dispatcher.start_allowed();
             }
+
             let mut refused = refused.lock();
-            *refused = groups.iter().flat_map(|of_group| dispatcher.refuse(of_group)).collect();
+            *refused = groups.iter().flat_map(|runs| dispatcher.refusals(runs)).collect();
             !refused.contains(&true)
         })
     }
 
     /// Runs the pre-send check for one group. Returns `true` for each run that must not be sent, and marks the others
     /// as in flight.
-    fn refuse(&self, Checked { group, runs }: &Checked) -> Vec<bool> {
+    fn refusals(&self, GroupRuns { group, runs }: &GroupRuns) -> Vec<bool> {
+        let parts = &self.0.parts;
         let may_fire = !self.0.is_stopping.load(Ordering::SeqCst) && group.may_fire();
-        let now_ms = self.0.parts.trusted_clock.wall_ms().filter(|_| may_fire);
-        let pass = |window: &mut Window| {
-            let is_refused = |(fire, attempt): &(Queued, DueAttempt)| {
-                now_ms < Some(attempt.not_before_ms) || !window.pass(&fire.ticket(), attempt.fire.due_ms)
-            };
-            runs.iter().map(is_refused).collect()
+        let now_ms = parts.trusted_clock.wall_ms();
+
+        let check_runs = |window: &mut Window| {
+            let mut refusals = Vec::with_capacity(runs.len());
+            for (fire, attempt) in runs {
+                let is_due = now_ms.is_some_and(|now_ms| now_ms >= attempt.not_before_ms);
+                let may_send = may_fire && is_due && window.pass(&fire.ticket(), attempt.fire.due_ms);
+                refusals.push(!may_send);
+            }
+            refusals
         };
-        (self.0.parts.windows.of(group.id()).with(pass)).unwrap_or_else(|| vec![true; runs.len()])
+
+        // A node that no longer leads the group has no window for it, and refuses every run.
+        let refusals = parts.windows.of(group.id()).with(check_runs);
+        refusals.unwrap_or_else(|| vec![true; runs.len()])
     }
 
-    /// Derives one run's outcome from `all`, the result of the whole batch request.
-    fn result(
+    /// Derives one run's outcome from the result of the whole batch request.
+    fn member_report(
         &self,
         member: Member,
-        all: Ended,
+        batch_result: Ended,
         batched: Option<&Batched>,
         captured: Option<&Captured>,
     ) -> (Begun, AttemptReport) {
@@ -250,22 +301,38 @@ impl Dispatcher {
             id,
             next_step,
         } = member;
-        let (mut ended, mut rejection, mut is_kept) = (all, None, task.reading.capture != Capture::Never);
-        if let TargetAnswer::Status { code, .. } = all.answer {
-            rejection = batched
-                .filter(|_| task.success.includes(code))
-                .and_then(|batched| batched.rejection(id));
-            ended.answer = rejection.map_or(all.answer, |_| all.answer.rejected());
-            is_kept = task.reading.keeps(code, rejection.is_some());
+
+        // A successful response can still reject individual runs in its body.
+        let mut result = batch_result;
+        let mut rejection = None;
+        let mut keeps_response = task.reading.capture != Capture::Never;
+        if let TargetAnswer::Status { code, .. } = batch_result.answer {
+            if let Some(batched) = batched
+                && task.success.includes(code)
+            {
+                rejection = batched.rejection(id);
+            }
+            if rejection.is_some() {
+                result.answer = batch_result.answer.rejected();
+            }
+            keeps_response = task.reading.keeps(code, rejection.is_some());
         }
-        let mut captured = captured.filter(|_| is_kept).cloned().map(Box::new);
-        if let Some(Captured::Response { rejection: own, .. }) = captured.as_deref_mut() {
-            *own = rejection;
+
+        // Each run stores its own copy of the response, with its own rejection.
+        let mut captured = if keeps_response {
+            captured.cloned().map(Box::new)
+        } else {
+            None
+        };
+        if let Some(Captured::Response { rejection: stored, .. }) = captured.as_deref_mut() {
+            *stored = rejection;
         }
-        self.count_run(begun.fire.target, (&task, attempt), ended);
+
+        self.count_run(begun.fire.target, (&task, attempt), result);
+
         let settled = Settled {
             captured,
-            ..self.settle(&begun.group, begun.fire, &task, attempt, ended)
+            ..self.settle(&begun.group, begun.fire, &task, attempt, result)
         };
         let report = AttemptReport {
             may_wait: matches!(next_step, NextStep::Nothing) && task.may_wait(&settled),

@@ -78,7 +78,9 @@ impl Shared {
     /// Returns the alert rules that every Raft group should store, according to this node's copy of the directory (the
     /// replicated cluster settings). `None` until the directory is known.
     pub fn wanted(&self) -> Option<Arc<RuleSet>> {
-        let (directory, mut wanted) = (self.directory()?, self.wanted.lock());
+        let directory = self.directory()?;
+
+        let mut wanted = self.wanted.lock();
         if wanted.version != directory.revision {
             *wanted = Arc::new(RuleSet::of(&directory));
         }
@@ -101,19 +103,19 @@ impl Leader {
         let Some(bytes) = store.auxiliary(&key)? else {
             return Ok(Arc::default());
         };
-        let mut copies = self.shared.copies.lock();
-        if let Some((_, rules)) = copies.iter().find(|(known, _)| *known == bytes) {
+
+        // Most groups store identical rules, so they share one decoded copy.
+        let mut cache = self.shared.copies.lock();
+        if let Some((_, rules)) = cache.iter().find(|(cached_bytes, _)| *cached_bytes == bytes) {
             return Ok(rules.clone());
         }
-        let rules = match RuleSet::decode(&bytes) {
-            Ok(rules) => Arc::new(rules),
-            Err(error) => {
-                let group = self.group.id();
-                return Err(StoreError::Record { group, error });
-            }
-        };
-        copies.insert(0, (bytes, rules.clone()));
-        copies.truncate(COPIES_MAX);
+
+        let group = self.group.id();
+        let rules = RuleSet::decode(&bytes).map_err(|error| StoreError::Record { group, error })?;
+        let rules = Arc::new(rules);
+
+        cache.insert(0, (bytes, rules.clone()));
+        cache.truncate(COPIES_MAX);
         Ok(rules)
     }
 

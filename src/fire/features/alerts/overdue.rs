@@ -53,6 +53,7 @@ struct Search<'l> {
     own_tasks: OwnTasks,
 }
 
+/// Searches the leader's group for overdue work, one bounded step each second, until the store fails.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let parts = &leader.shared.parts;
     let mut search = Search {
@@ -60,57 +61,72 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         recurring: None,
         own_tasks: OwnTasks::default(),
     };
-    let (mut passes, mut step) = (WorkIndex::ALL.map(|index| (index, Pass::default())), 0_u64);
+    let mut passes = WorkIndex::ALL.map(|index| (index, Pass::default()));
+    let mut step = 0_u64;
+
     // Stagger the groups, so that their combined scans do not delay a run.
     tokio::time::sleep(STEP_INTERVAL * u32::from(leader.group.id().0 % 64) / 64).await;
+
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
+
         // Skip the search during a burst. It would have to inspect every waiting run, and so would take much processor
         // time away from sending callbacks.
         if parts.groups.is_in_burst() && !parts.trusted_clock.is_frozen() {
             continue;
         }
+
         step += 1;
         if step.is_multiple_of(60) {
+            // The findings of `look_ahead` are kept for the current minute and the previous one.
             search.edit(|survey| survey.sighted[1] = take(&mut survey.sighted[0]));
         }
-        let now_ms = parts
-            .trusted_clock
-            .wall_ms()
-            .filter(|_| passes.iter().any(|(_, pass)| pass.first_step <= step));
-        let Some(context) = now_ms.and_then(|now_ms| parts.router.surveys().overdue_context(now_ms)) else {
+
+        let Some(now_ms) = parts.trusted_clock.wall_ms() else {
             continue;
         };
-        // With the test clock, the code that advances the clock raises overdue alerts instead. This loop could wrongly
-        // report a run as overdue after the clock has jumped but before the run is attempted.
-        let may_report = leader.group.store().has_started_ledgers()
-            && parts.router.supports(Feature::Overdue)
-            && !parts.trusted_clock.is_frozen();
-        let rules = if may_report { leader.rules()? } else { Arc::default() };
-        let mut reporter = Reporter {
-            group: &leader.group,
-            context,
-            rules,
-            report: OverdueReport::default(),
-            seen: BTreeSet::new(),
-            items: 0,
-        };
-        for (index, pass) in passes.iter_mut().filter(|(_, pass)| pass.first_step <= step) {
-            search.advance(*index, pass, step, &mut reporter).await?;
+        if passes.iter().all(|(_, pass)| step < pass.first_step) {
+            continue;
         }
+        let Some(context) = parts.router.surveys().overdue_context(now_ms) else {
+            continue;
+        };
+
+        let mut reporter = Reporter::new(&leader.group, context, rules_to_report(leader)?);
+        for (index, pass) in &mut passes {
+            if pass.first_step <= step {
+                search.advance(*index, pass, step, &mut reporter).await?;
+            }
+        }
+
         let is_slow = passes
             .iter()
             .any(|(_, pass)| pass.position.is_some() && step - pass.first_step >= PAUSE_STEPS);
         search.look_ahead(is_slow, &mut reporter).await?;
+
         reporter.propose().await;
         search.publish();
+
         // Checking tasks with many unfinished runs or periods can use up the budget of several steps, so sleep for that
         // many steps.
-        let spent = PAUSE_STEPS_MAX.min((reporter.items / (ITEMS_PER_TASK * search.limit())) as u64);
-        for _ in 0..spent {
+        let steps_spent = reporter.items / (ITEMS_PER_TASK * search.limit());
+        for _ in 0..PAUSE_STEPS_MAX.min(steps_spent as u64) {
             tokio::time::sleep(STEP_INTERVAL).await;
         }
     }
+}
+
+/// Returns the rules for which the search raises alerts. There are none until every node can read such alerts.
+fn rules_to_report(leader: &Leader) -> Result<Arc<RuleSet>, StoreError> {
+    let parts = &leader.shared.parts;
+    let is_supported = leader.group.store().has_started_ledgers() && parts.router.supports(Feature::Overdue);
+
+    // With the test clock, the code that advances the clock raises overdue alerts instead. The search could wrongly
+    // report a run as overdue after the clock has jumped but before the run is attempted.
+    if !is_supported || parts.trusted_clock.is_frozen() {
+        return Ok(Arc::default());
+    }
+    leader.rules()
 }
 
 impl Search<'_> {
@@ -119,17 +135,8 @@ impl Search<'_> {
     }
 
     fn edit(&self, change: impl FnOnce(&mut GroupSurvey)) {
-        change(
-            self.leader
-                .shared
-                .parts
-                .router
-                .surveys()
-                .groups
-                .lock()
-                .entry(self.leader.group.id())
-                .or_default(),
-        );
+        let mut surveys = self.leader.shared.parts.router.surveys().groups.lock();
+        change(surveys.entry(self.leader.group.id()).or_default());
     }
 
     /// Inspects the next page of an index. At the end of the index, publishes the findings and schedules the next pass.
@@ -143,32 +150,31 @@ impl Search<'_> {
         if pass.position.is_none() {
             pass.began_ms = reporter.context.now_ms;
         }
+
         let from = pass.position.take().unwrap_or_default();
-        let (candidates, next) = index.read(
-            self.leader.group.store(),
-            &from,
-            pass.began_ms.saturating_sub(YOUNG_MS),
-            self.limit(),
-        )?;
-        let mut found = Vec::new();
+        let due_before_ms = pass.began_ms.saturating_sub(YOUNG_MS);
+        let (candidates, next) = index.read(self.leader.group.store(), &from, due_before_ms, self.limit())?;
+        let is_complete = next.is_none();
+
+        let mut findings = Vec::new();
         for candidate in candidates {
-            found.extend(
-                reporter
-                    .inspect(candidate.key, |task| index.counts(candidate, task))
-                    .await?,
-            );
+            let is_counted_here = |task: &SurveyedTask| index.counts(candidate, task);
+            findings.extend(reporter.inspect(candidate.key, is_counted_here).await?);
         }
+
         self.edit(|survey| {
             let partial = survey.partial.entry(index).or_default();
-            for finding in found {
+            for finding in findings {
                 partial.add(finding);
             }
-            if next.is_none() {
+            if is_complete {
                 survey.complete.insert(index, take(partial));
             }
         });
-        if next.is_none() {
-            pass.first_step = step + PAUSE_STEPS_MAX.min(PAUSE_STEPS * (step - pass.first_step).max(1));
+
+        if is_complete {
+            let steps_taken = (step - pass.first_step).max(1);
+            pass.first_step = step + PAUSE_STEPS_MAX.min(PAUSE_STEPS * steps_taken);
         }
         pass.position = next;
         Ok(())
@@ -178,18 +184,21 @@ impl Search<'_> {
     /// A few recurring tasks are checked on every call, because a run that waits for a cancelled job to stop is in no
     /// other index.
     async fn look_ahead(&mut self, is_slow: bool, reporter: &mut Reporter<'_>) -> Result<(), StoreError> {
-        let (store, limit) = (self.leader.group.store(), self.limit().div_ceil(4));
+        let store = self.leader.group.store();
+        let limit = self.limit().div_ceil(4);
+
         let (mut keys, next) = with_facet(store, Facet::Label(periodic()), self.recurring.take(), limit)?;
         self.recurring = next;
+
         if is_slow {
             let (oldest, _) = WorkIndex::Due.read(store, &IndexPosition::default(), reporter.context.now_ms, limit)?;
             keys.extend(oldest.iter().map(|candidate| candidate.key));
-            let watching = reporter.rules.rules.iter().filter(|rule| rule.when.reports_overdue());
-            keys.extend(
-                self.own_tasks
-                    .step(store, &watching.map(|rule| rule.namespace.as_str()).collect(), limit)?,
-            );
+
+            let overdue_rules = reporter.rules.rules.iter().filter(|rule| rule.when.reports_overdue());
+            let namespaces = overdue_rules.map(|rule| rule.namespace.as_str()).collect();
+            keys.extend(self.own_tasks.step(store, &namespaces, limit)?);
         }
+
         for key in keys {
             for finding in reporter.inspect(key, |_| true).await? {
                 self.edit(|survey| survey.sighted[0].add(finding));
@@ -198,35 +207,29 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// Sets the metric of overdue work to the total of all groups that this node leads.
     fn publish(&self) {
         let parts = &self.leader.shared.parts;
-        let groups = parts.router.surveys().groups.lock();
-        let of_group = |survey: &GroupSurvey| -> u64 {
-            let of_index = |(index, partial): (&WorkIndex, &WorkSummary)| {
-                partial
-                    .overdue()
-                    .max(survey.complete.get(index).map_or(0, WorkSummary::overdue))
-            };
-            survey.partial.iter().map(of_index).sum()
-        };
-        parts
-            .metrics
-            .work_overdue
-            .set(groups.values().map(of_group).sum::<u64>());
+        let surveys = parts.router.surveys().groups.lock();
+
+        let mut overdue = 0_u64;
+        for survey in surveys.values() {
+            for (index, partial) in &survey.partial {
+                // The pass in progress may already have found more than the last complete one.
+                let last_complete = survey.complete.get(index).map_or(0, WorkSummary::overdue);
+                overdue += partial.overdue().max(last_complete);
+            }
+        }
+
+        parts.metrics.work_overdue.set(overdue);
     }
 }
 
 /// Removes the group from this node's overdue counts, because the next leader takes over counting.
 impl Drop for Search<'_> {
     fn drop(&mut self) {
-        self.leader
-            .shared
-            .parts
-            .router
-            .surveys()
-            .groups
-            .lock()
-            .remove(&self.leader.group.id());
+        let surveys = self.leader.shared.parts.router.surveys();
+        surveys.groups.lock().remove(&self.leader.group.id());
         self.publish();
     }
 }
@@ -243,7 +246,18 @@ struct Reporter<'g> {
     items: usize,
 }
 
-impl Reporter<'_> {
+impl<'g> Reporter<'g> {
+    fn new(group: &'g Group, context: OverdueContext, rules: Arc<RuleSet>) -> Self {
+        Self {
+            group,
+            context,
+            rules,
+            report: OverdueReport::default(),
+            seen: BTreeSet::new(),
+            items: 0,
+        }
+    }
+
     /// Adds the task's overdue work to the pending alert report. Returns the task's findings for the health report if
     /// `is_wanted` returns true for the task, and otherwise an empty list.
     async fn inspect(
@@ -254,16 +268,23 @@ impl Reporter<'_> {
         if self.report.is_full() {
             self.propose().await;
         }
+
         let Some(task) = SurveyedTask::read(self.group.store(), key, self.context.now_ms).await? else {
             return Ok(Vec::new());
         };
         let assessment = task.assess(&self.context);
         self.items += assessment.owed_count();
-        if self.seen.insert(key) {
+
+        let is_first_visit = self.seen.insert(key);
+        if is_first_visit {
             assessment.report(key, &self.rules, &mut self.report);
         }
-        let findings = Some(assessment.findings()).filter(|findings| !findings.is_empty() && is_wanted(&task));
-        Ok(findings.unwrap_or_default())
+
+        let findings = assessment.findings();
+        if findings.is_empty() || !is_wanted(&task) {
+            return Ok(Vec::new());
+        }
+        Ok(findings)
     }
 
     /// Writes the collected report to the log. A failure is ignored, because the next pass finds the same work.
@@ -283,50 +304,57 @@ pub(crate) async fn report_now(
     now_ms: u64,
     until_ms: u64,
 ) -> Result<Option<u64>, StoreError> {
-    let Some((context, ahead)) = surveys.overdue_context(now_ms).zip(surveys.overdue_context(until_ms)) else {
+    let Some(context) = surveys.overdue_context(now_ms) else {
         return Ok(None);
     };
-    let (rules, mut next_ms) = (Arc::new(RuleSet::of(&context.directory)), None);
-    let is_watched = rules.rules.iter().any(|rule| rule.when.reports_overdue());
-    for group in groups.with_tasks().filter(|_| is_watched).collect::<Vec<_>>() {
-        let mut keys = BTreeSet::new();
-        for index in WorkIndex::ALL
-            .into_iter()
-            .chain([WorkIndex::Facet(Facet::Label(periodic()))])
-        {
-            let mut position = (index != WorkIndex::Facet(Facet::Failed)).then(IndexPosition::default);
-            while let Some(from) = position {
-                let candidates;
-                (candidates, position) = index.read(
-                    group.store(),
-                    &from,
-                    until_ms.saturating_sub(YOUNG_MS),
-                    ALERT_SWEEP_TASKS_PER_SECOND,
-                )?;
-                keys.extend(candidates.iter().map(|candidate| candidate.key));
-            }
-        }
-        let mut reporter = Reporter {
-            group: &group,
-            context: context.clone(),
-            rules: rules.clone(),
-            report: OverdueReport::default(),
-            seen: BTreeSet::new(),
-            items: 0,
-        };
-        for key in keys {
+    let Some(context_after_jump) = surveys.overdue_context(until_ms) else {
+        return Ok(None);
+    };
+
+    let rules = Arc::new(RuleSet::of(&context.directory));
+    if !rules.rules.iter().any(|rule| rule.when.reports_overdue()) {
+        return Ok(None);
+    }
+
+    let mut next_ms = None;
+    for group in groups.with_tasks().collect::<Vec<_>>() {
+        let mut reporter = Reporter::new(&group, context.clone(), rules.clone());
+        for key in all_candidates(&group, until_ms)? {
             let Some(task) = SurveyedTask::read(group.store(), key, until_ms).await? else {
                 continue;
             };
+
             // Assess the task at the time to which the test clock will jump. That covers the work that is unfinished
             // now too, so most tasks need no second assessment.
-            let later = task.assess(&ahead);
-            next_ms = next_ms.into_iter().chain(later.next_report_ms(now_ms)).min();
-            if later.overdue_count() > 0 {
+            let after_jump = task.assess(&context_after_jump);
+            next_ms = next_ms.into_iter().chain(after_jump.next_report_ms(now_ms)).min();
+            if after_jump.overdue_count() > 0 {
                 reporter.inspect(key, |_| false).await?;
             }
         }
         reporter.propose().await;
     }
+
     Ok(next_ms)
+}
+
+/// Reads the group's indexes to their ends, and returns every task that could become overdue by `until_ms`.
+fn all_candidates(group: &Group, until_ms: u64) -> Result<BTreeSet<TaskKey>, StoreError> {
+    let due_before_ms = until_ms.saturating_sub(YOUNG_MS);
+    let recurring = WorkIndex::Facet(Facet::Label(periodic()));
+
+    let mut keys = BTreeSet::new();
+    for index in WorkIndex::ALL.into_iter().chain([recurring]) {
+        if index == WorkIndex::Facet(Facet::Failed) {
+            continue;
+        }
+
+        let mut position = Some(IndexPosition::default());
+        while let Some(from) = position {
+            let (candidates, next) = index.read(group.store(), &from, due_before_ms, ALERT_SWEEP_TASKS_PER_SECOND)?;
+            keys.extend(candidates.iter().map(|candidate| candidate.key));
+            position = next;
+        }
+    }
+    Ok(keys)
 }

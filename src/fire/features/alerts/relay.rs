@@ -64,55 +64,70 @@ impl<'l> Relay<'l> {
     /// removes obsolete rows. Returns whether the group or the directory has any rules.
     pub async fn keep_rules(&mut self) -> Result<bool, StoreError> {
         let shared = &self.leader.shared;
-        let (mut copy, wanted) = (self.leader.rules()?, shared.wanted());
-        let Some(wanted) = wanted else {
-            return Ok(!copy.rules.is_empty());
+        let mut stored = self.leader.rules()?;
+        let Some(wanted) = shared.wanted() else {
+            return Ok(!stored.rules.is_empty());
         };
-        let has_rules = !copy.rules.is_empty() || !wanted.rules.is_empty();
+        let has_rules = !stored.rules.is_empty() || !wanted.rules.is_empty();
+
         if !shared.parts.router.supports_alerts() {
-            if has_rules
-                && shared
-                    .log_limit
-                    .line("release", shared.parts.clock.monotonic())
-                    .is_some()
-            {
+            let now = shared.parts.clock.monotonic();
+            if has_rules && shared.log_limit.line("release", now).is_some() {
                 tracing::warn!("alerts are delayed while a node has an older release or sets downgrade_to");
             }
             return Ok(has_rules);
         }
-        if self.agreed != Some((copy.version, wanted.version)) {
-            self.update(&copy, &wanted).await;
-            copy = self.leader.rules()?;
+
+        if self.agreed != Some((stored.version, wanted.version)) {
+            self.update(&stored, &wanted).await;
+            stored = self.leader.rules()?;
         }
-        if self.tidied != Some(copy.version) && copy.rules == wanted.rules && self.tidy(&copy).await? {
-            self.tidied = Some(copy.version);
+
+        let needs_tidying = self.tidied != Some(stored.version) && stored.rules == wanted.rules;
+        if needs_tidying && self.tidy(&stored).await? {
+            self.tidied = Some(stored.version);
         }
+
         Ok(has_rules)
     }
 
-    async fn update(&mut self, copy: &RuleSet, wanted: &RuleSet) {
+    /// Replaces the rules `stored` in this group if they differ from the cluster-wide rules, `wanted`.
+    async fn update(&mut self, stored: &RuleSet, wanted: &RuleSet) {
         let parts = &self.leader.shared.parts;
-        let (group, now) = (self.leader.group.id(), parts.clock.monotonic());
+        let now = parts.clock.monotonic();
         let ahead_since = self.ahead_since.take().unwrap_or(now);
-        let op = if copy.version <= wanted.version && copy.rules == wanted.rules {
-            self.agreed = Some((copy.version, wanted.version));
+
+        if stored.version <= wanted.version && stored.rules == wanted.rules {
+            self.agreed = Some((stored.version, wanted.version));
             return;
-        } else if copy.version < wanted.version {
-            let (rules, replaces) = (wanted.clone(), None);
-            AlertOp::SetRules { rules, replaces }
-        } else if now < ahead_since + AHEAD_MAX {
+        }
+
+        // If the group is ahead, this node's cluster settings are probably about to catch up.
+        let is_ahead = stored.version >= wanted.version;
+        if is_ahead && now < ahead_since + AHEAD_MAX {
             self.ahead_since = Some(ahead_since);
             return;
-        } else {
+        }
+
+        let op = if is_ahead {
             // The group's rules have stayed newer than this node's cluster settings, perhaps because a disaster
             // recovery rolled the settings back. Rules fetched from the settings' leader after reading the group's
             // rules are current, even if their version is lower.
-            let Some(rules) = parts.router.newest_rules().await.filter(|newest| newest != copy) else {
+            let Some(rules) = parts.router.newest_rules().await.filter(|newest| newest != stored) else {
                 return;
             };
-            let replaces = Some(copy.version);
-            AlertOp::SetRules { rules, replaces }
+            AlertOp::SetRules {
+                rules,
+                replaces: Some(stored.version),
+            }
+        } else {
+            AlertOp::SetRules {
+                rules: wanted.clone(),
+                replaces: None,
+            }
         };
+
+        let group = self.leader.group.id();
         if let Err(failed) = parts.router.propose_alert(group, op).await {
             tracing::debug!(group = group.0, ?failed, "cannot update the alert rules; retrying");
         }
@@ -121,28 +136,37 @@ impl<'l> Relay<'l> {
     /// Removes alert rows that `rules` no longer need. Returns whether every removal succeeded.
     async fn tidy(&self, rules: &RuleSet) -> Result<bool, StoreError> {
         let store = self.leader.group.store();
-        let has_no_rule = |row: &AuxKey| row.order.first_chunk().and_then(|id| rules.get(RuleId(*id))).is_none();
+
         // A restore into a different number of groups leaves rule copies that belonged to the old groups.
         let mut unneeded = keys(alert_rows::<RuleSet>(store, &[]).await?);
         unneeded.retain(|row| row.home != store.home());
+
+        // The keys of these rows begin with the id of their rule.
         let outboxes = keys(alert_rows::<Outbox>(store, &[]).await?);
         let collected = keys(alert_rows::<Collected>(store, &[]).await?);
         let sent = keys(alert_rows::<SentMessages>(store, &[]).await?);
-        unneeded.extend(outboxes.into_iter().chain(collected).chain(sent).filter(has_no_rule));
-        let shared = [
-            keys(alert_rows::<SharedOutbox>(store, &[]).await?),
-            keys(alert_rows::<EventInbox>(store, &[]).await?),
-        ];
-        unneeded.extend(
-            shared
-                .into_iter()
-                .flatten()
-                .filter(|row| rules.rules.iter().all(|rule| rule.namespace.as_bytes() != row.order)),
-        );
+        for row in outboxes.into_iter().chain(collected).chain(sent) {
+            let rule = row.order.first_chunk().and_then(|id| rules.get(RuleId(*id)));
+            if rule.is_none() {
+                unneeded.push(row);
+            }
+        }
+
+        // These rows are shared by all rules of a namespace.
+        let shared_outboxes = keys(alert_rows::<SharedOutbox>(store, &[]).await?);
+        let inboxes = keys(alert_rows::<EventInbox>(store, &[]).await?);
+        for row in shared_outboxes.into_iter().chain(inboxes) {
+            let has_rule = rules.rules.iter().any(|rule| rule.namespace.as_bytes() == row.order);
+            if !has_rule {
+                unneeded.push(row);
+            }
+        }
+
         for (row, mailbox) in alert_rows::<Mailbox>(store, &[]).await? {
             if mailbox.id.rule_in(rules).is_some() {
                 continue;
             }
+
             if mailbox.waiting() > 0 {
                 tracing::warn!(
                     namespace = mailbox.id.namespace,
@@ -151,32 +175,48 @@ impl<'l> Relay<'l> {
                     "dropping unsent alerts: their rule was deleted or no longer names the channel"
                 );
             }
-            if store.auxiliary(&IncidentLog::row(&mailbox.id))?.is_some() {
-                unneeded.push(IncidentLog::row(&mailbox.id));
+
+            let incident_log = IncidentLog::row(&mailbox.id);
+            if store.auxiliary(&incident_log)?.is_some() {
+                unneeded.push(incident_log);
             }
             unneeded.push(row);
         }
+
         let version = rules.version;
-        let discards = (unneeded.into_iter()).map(|row| self.leader.propose(AlertOp::Discard { row, version }));
+        let discards = unneeded
+            .into_iter()
+            .map(|row| self.leader.propose(AlertOp::Discard { row, version }));
         Ok(join_all(discards).await.into_iter().all(|is_done| is_done))
     }
 
+    /// Forwards one batch of events from each of the group's outboxes, several outboxes at a time.
     async fn forward_all(&mut self) -> Result<(), StoreError> {
-        let (leader, position) = (self.leader, self.leader.group.applied_index());
-        if self.empty_at == Some(position) {
+        let leader = self.leader;
+
+        // Empty outboxes stay empty until the group applies another log entry.
+        let applied_index = leader.group.applied_index();
+        if self.empty_at == Some(applied_index) {
             return Ok(());
         }
-        let rows = keys(alert_rows::<Outbox>(leader.group.store(), &[]).await?);
-        let shared = keys(alert_rows::<SharedOutbox>(leader.group.store(), &[]).await?);
-        self.empty_at = (rows.is_empty() && shared.is_empty()).then_some(position);
-        let outboxes: Vec<OutboxId> = rows.iter().filter_map(OutboxId::of_row).collect();
-        let mut forwarded: Vec<_> = shared
-            .into_iter()
-            .map(|row| forward_shared(leader, row).boxed())
-            .collect();
-        forwarded.extend(outboxes.into_iter().map(|outbox| forward(leader, outbox).boxed()));
-        let mut forwarded = stream::iter(forwarded).buffer_unordered(OUTBOXES_AT_ONCE);
-        while forwarded.next().await.transpose()?.is_some() {}
+
+        let rule_outboxes = keys(alert_rows::<Outbox>(leader.group.store(), &[]).await?);
+        let shared_outboxes = keys(alert_rows::<SharedOutbox>(leader.group.store(), &[]).await?);
+        let is_empty = rule_outboxes.is_empty() && shared_outboxes.is_empty();
+        self.empty_at = is_empty.then_some(applied_index);
+
+        let mut transfers = Vec::new();
+        for row in shared_outboxes {
+            transfers.push(forward_shared(leader, row).boxed());
+        }
+        for id in rule_outboxes.iter().filter_map(OutboxId::of_row) {
+            transfers.push(forward(leader, id).boxed());
+        }
+
+        let mut results = stream::iter(transfers).buffer_unordered(OUTBOXES_AT_ONCE);
+        while let Some(result) = results.next().await {
+            result?;
+        }
         Ok(())
     }
 }
@@ -188,25 +228,26 @@ fn keys<R>(rows: Vec<(AuxKey, R)>) -> Vec<AuxKey> {
 /// Forwards one batch of alert events to the namespace's home group, the Raft group that sends its messages. The batch
 /// stays in this group's outbox (its stored queue of events) until the home group has committed it.
 async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
-    let (parts, rules) = (&leader.shared.parts, leader.rules()?);
+    let parts = &leader.shared.parts;
+    let rules = leader.rules()?;
     let Some(rule) = rules.get(id.rule) else {
         return Ok(());
     };
-    let sealed = || {
-        Ok::<_, StoreError>(
-            leader
-                .group
-                .store()
-                .row::<Outbox>(&id.row())?
-                .and_then(|row| row.sealed),
-        )
+
+    // Sealing fixes a batch's events and number, so that the home group can recognise a repeated transfer.
+    let read_sealed = || -> Result<_, StoreError> {
+        let outbox = leader.group.store().row::<Outbox>(&id.row())?;
+        Ok(outbox.and_then(|outbox| outbox.sealed))
     };
-    if sealed()?.is_none() {
+    if read_sealed()?.is_none() {
         leader.propose(AlertOp::Seal(id)).await;
     }
-    let Some(batch) = sealed()? else { return Ok(()) };
-    let (home, number) = (parts.groups.group_of(home_of(&rule.namespace)), batch.number);
-    if parts.router.propose_alert(home, AlertOp::Collect(id, batch)).await == Ok(true) {
+    let Some(batch) = read_sealed()? else { return Ok(()) };
+
+    let home = parts.groups.group_of(home_of(&rule.namespace));
+    let number = batch.number;
+    let is_collected = parts.router.propose_alert(home, AlertOp::Collect(id, batch)).await == Ok(true);
+    if is_collected {
         leader.propose(AlertOp::Acknowledge(id, number)).await;
     }
     Ok(())
@@ -214,26 +255,26 @@ async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
 
 /// Like [`forward`], but for an outbox whose events are shared by several rules.
 async fn forward_shared(leader: &Leader, row: AuxKey) -> Result<(), StoreError> {
-    let sealed = || {
-        Ok::<_, StoreError>(
-            leader
-                .group
-                .store()
-                .row::<SharedOutbox>(&row)?
-                .and_then(|row| row.sealed),
-        )
+    let parts = &leader.shared.parts;
+
+    let read_sealed = || -> Result<_, StoreError> {
+        let outbox = leader.group.store().row::<SharedOutbox>(&row)?;
+        Ok(outbox.and_then(|outbox| outbox.sealed))
     };
-    if sealed()?.is_none() {
+    if read_sealed()?.is_none() {
         leader.propose(AlertOp::Shared(SharedOp::Seal(row.clone()))).await;
     }
-    let Some((number, mut events)) = sealed()? else {
+    let Some((number, mut events)) = read_sealed()? else {
         return Ok(());
     };
-    let (parts, rules) = (&leader.shared.parts, leader.rules()?);
+
+    // Drop the events whose rules have all been deleted.
+    let rules = leader.rules()?;
     events.0.retain_mut(|(audience, _)| {
         audience.retain(|rule| rules.get(*rule).is_some());
         !audience.is_empty()
     });
+
     let namespace = String::from_utf8_lossy(&row.order).into_owned();
     let home = parts.groups.group_of(home_of(&namespace));
     let collect = SharedOp::Collect {
@@ -242,10 +283,11 @@ async fn forward_shared(leader: &Leader, row: AuxKey) -> Result<(), StoreError> 
         number,
         events,
     };
-    if parts.router.propose_alert(home, AlertOp::Shared(collect)).await == Ok(true) {
-        leader
-            .propose(AlertOp::Shared(SharedOp::Acknowledge(row, number)))
-            .await;
+
+    let is_collected = parts.router.propose_alert(home, AlertOp::Shared(collect)).await == Ok(true);
+    if is_collected {
+        let acknowledge = SharedOp::Acknowledge(row, number);
+        leader.propose(AlertOp::Shared(acknowledge)).await;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::features::alerts::leader::{Leader, TICK};
 use xcron_cluster::router::alerts::alert_rows;
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::directory::Directory;
-use xcron_core::features::alerts::channel::{Channel, NotSent, PARTLY_SENT};
+use xcron_core::features::alerts::channel::{Channel, NotSent};
 use xcron_core::features::alerts::rows::Mailbox;
 use xcron_core::features::alerts::rules::GroupRule;
 use xcron_core::features::alerts::sending::{
@@ -52,6 +52,7 @@ struct Sender<'l> {
     gathering: BTreeMap<AuxKey, Duration>,
 }
 
+/// Sends the alerts of the namespaces whose home is the leader's group, until the store fails.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let mut sender = Sender {
         leader,
@@ -60,18 +61,21 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         next_distribution: BTreeMap::new(),
         gathering: BTreeMap::new(),
     };
+
     // The applied log index at which there was nothing to send. Rows are not read again until it changes.
     let mut idle_at = None;
     loop {
-        let position = Some(leader.group.applied_index());
-        if idle_at != position {
-            let is_waiting = sender.distribute().await?;
-            idle_at = if sender.round().await? || is_waiting {
+        let applied_index = leader.group.applied_index();
+        if idle_at != Some(applied_index) {
+            let has_new_events = sender.distribute().await?;
+            let has_unsent = sender.start_sends().await?;
+            idle_at = if has_new_events || has_unsent {
                 None
             } else {
-                position
+                Some(applied_index)
             };
         }
+
         tokio::select! {
             biased;
             Some(_) = sender.sends.join_next() => idle_at = None,
@@ -85,74 +89,98 @@ impl Sender<'_> {
     /// rule and channel. To limit writes, the namespace's next move is delayed in proportion to the number of
     /// mailboxes. Returns whether any inbox had events.
     async fn distribute(&mut self) -> Result<bool, StoreError> {
-        let (leader, mut proposals) = (self.leader, Vec::new());
-        let (rules, now) = (leader.rules()?, leader.shared.parts.clock.monotonic());
+        let leader = self.leader;
+        let rules = leader.rules()?;
+        let now = leader.shared.parts.clock.monotonic();
         self.next_distribution.retain(|_, at| *at > now);
+
         let mut inboxes = alert_rows::<EventInbox>(leader.group.store(), &[]).await?;
         inboxes.retain(|(_, inbox)| !inbox.events.0.is_empty());
+
+        let mut proposals = Vec::new();
         for (row, inbox) in &inboxes {
             let namespace = String::from_utf8_lossy(&row.order).into_owned();
-            if let Entry::Vacant(next) = self.next_distribution.entry(namespace.clone()) {
-                let addressed = rules
-                    .of_namespace(&namespace)
-                    .filter(|rule| inbox.events.of(rule.id).next().is_some());
-                next.insert(
-                    now + Duration::from_secs(addressed.map(|rule| rule.channels.len() as u64).sum())
-                        / ALERT_MAILBOXES_PER_SECOND,
-                );
-                proposals.push(leader.propose(AlertOp::Shared(SharedOp::Distribute(namespace))));
-            }
+            let Entry::Vacant(next_distribution) = self.next_distribution.entry(namespace.clone()) else {
+                continue;
+            };
+
+            let mailbox_count = rules
+                .of_namespace(&namespace)
+                .filter(|rule| inbox.events.of(rule.id).next().is_some())
+                .map(|rule| rule.channels.len() as u64)
+                .sum();
+            let delay = Duration::from_secs(mailbox_count) / ALERT_MAILBOXES_PER_SECOND;
+            next_distribution.insert(now + delay);
+
+            proposals.push(leader.propose(AlertOp::Shared(SharedOp::Distribute(namespace))));
         }
+
         join_all(proposals).await;
         Ok(!inboxes.is_empty())
     }
 
     /// Starts a send on each channel that is ready for one. Returns whether any mailbox still has unsent events or a
     /// recorded failure.
-    async fn round(&mut self) -> Result<bool, StoreError> {
-        let (leader, parts) = (self.leader, &self.leader.shared.parts);
+    async fn start_sends(&mut self) -> Result<bool, StoreError> {
         // Collect finished sends before reading the mailboxes, so that the rows include their results.
         for outlet in self.outlets.values_mut() {
             if outlet.sending.take_if(|send| send.is_finished()).is_some() {
-                outlet.pacer.count(parts.clock.monotonic_ms());
+                outlet.pacer.count(self.leader.shared.parts.clock.monotonic_ms());
             }
         }
+
         let mut by_channel = BTreeMap::<String, Vec<Mailbox>>::new();
         for mailbox in self.mailboxes().await? {
             let key = mailbox.id.channel_key();
             by_channel.entry(key).or_default().push(mailbox);
         }
         self.outlets.retain(|key, _| by_channel.contains_key(key));
+
+        let directory = self.leader.shared.directory();
+        for (key, mailboxes) in &by_channel {
+            self.serve_channel(key, mailboxes, directory.as_deref());
+        }
+
+        let mut mailboxes = by_channel.values().flatten();
+        Ok(mailboxes.any(|mailbox| mailbox.waiting() > 0 || mailbox.failure.is_some()))
+    }
+
+    /// Updates whether the channel counts as failing, and starts sending its next message if nothing prevents that.
+    fn serve_channel(&mut self, key: &str, mailboxes: &[Mailbox], directory: Option<&Directory>) {
+        let leader = self.leader;
+        let parts = &leader.shared.parts;
+
+        let outlet = self.outlets.entry(key.to_owned()).or_default();
+        if mailboxes.iter().all(|mailbox| mailbox.failure.is_none()) {
+            outlet.failing = None;
+        } else if outlet.failing.is_none() {
+            outlet.failing = Some(parts.metrics.alert_channels_failing.hold());
+        }
+        if outlet.sending.is_some() {
+            return;
+        }
+
+        // A channel used by a rule always exists, but this node's copy of the cluster settings may be too old to have
+        // it. In that case a later round sends the message.
+        let Some(directory) = directory else { return };
+        let Some(channel) = directory.channels.get(key) else {
+            return;
+        };
+
+        let Some(mailbox) = next_to_send(channel, mailboxes, parts.trusted_clock.best_ms()) else {
+            return;
+        };
+        let is_within_rate = outlet.pacer.allows(channel.pace(), parts.clock.monotonic_ms());
+        if !is_within_rate || !mailboxes.iter().any(|mailbox| passes_hold(directory, mailbox)) {
+            return;
+        }
+
         // Send only while the result can be written to the Raft log. Otherwise the message would stay marked as unsent,
         // and would be sent again without end.
-        let may_send = || parts.router.supports_alerts() && leader.group.may_alert();
-        let directory = leader.shared.directory();
-        for (key, mailboxes) in &by_channel {
-            let outlet = self.outlets.entry(key.clone()).or_default();
-            if mailboxes.iter().all(|mailbox| mailbox.failure.is_none()) {
-                outlet.failing = None;
-            } else if outlet.failing.is_none() {
-                outlet.failing = Some(parts.metrics.alert_channels_failing.hold());
-            }
-            // A channel used by a rule always exists, but this node's copy of the cluster settings may be too old to
-            // have it. In that case a later round sends the message.
-            if let Some(channel) = directory.as_ref().and_then(|directory| directory.channels.get(key))
-                && outlet.sending.is_none()
-                && let Some(mailbox) = next_to_send(channel, mailboxes, parts.trusted_clock.best_ms())
-                && outlet.pacer.allows(channel.pace(), parts.clock.monotonic_ms())
-                && directory
-                    .as_ref()
-                    .is_some_and(|directory| mailboxes.iter().any(|mailbox| passes_hold(directory, mailbox)))
-                && may_send()
-            {
-                let send = send(leader.clone(), key.clone(), channel.clone(), mailbox.clone());
-                outlet.sending = Some(self.sends.spawn(send));
-            }
+        if parts.router.supports_alerts() && leader.group.may_alert() {
+            let sending = send(leader.clone(), key.to_owned(), channel.clone(), mailbox.clone());
+            outlet.sending = Some(self.sends.spawn(sending));
         }
-        Ok(by_channel
-            .values()
-            .flatten()
-            .any(|mailbox| mailbox.waiting() > 0 || mailbox.failure.is_some()))
     }
 
     /// Whether to delay a message whose events are all about overdue work, because other Raft groups may be about to
@@ -181,46 +209,56 @@ impl Sender<'_> {
     /// Composes the alert messages that are due, and returns the mailboxes (each holds one rule's unsent events for one
     /// channel) whose rules still exist.
     async fn mailboxes(&mut self) -> Result<Vec<Mailbox>, StoreError> {
-        let (leader, store) = (self.leader, self.leader.group.store());
+        let leader = self.leader;
+        let store = leader.group.store();
         let mut rows = alert_rows::<Mailbox>(store, &[]).await?;
         if rows.is_empty() {
             return Ok(Vec::new());
         }
-        let (rules, at_ms) = (leader.rules()?, leader.shared.parts.trusted_clock.best_ms());
+
+        let rules = leader.rules()?;
+        let at_ms = leader.shared.parts.trusted_clock.best_ms();
         let directory = leader.shared.directory();
+
+        // A mailbox without pending events has no message to delay.
         self.gathering.retain(|key, _| {
             rows.iter()
                 .any(|(row, mailbox)| row == key && !mailbox.pending.is_empty())
         });
-        let mut composing = Vec::new();
-        for (row, mailbox) in rows.iter().filter(|(_, mailbox)| {
-            directory
-                .as_ref()
-                .is_some_and(|directory| passes_hold(directory, mailbox))
-        }) {
-            let channel = directory
-                .as_ref()
-                .and_then(|directory| directory.channels.get(&mailbox.id.channel_key()));
-            if channel.is_some_and(|channel| is_failure_outdated(mailbox, channel, at_ms)) {
-                composing.push(leader.propose(AlertOp::Close {
+
+        let mut proposals = Vec::new();
+        for (row, mailbox) in &rows {
+            let Some(directory) = &directory else { break };
+            if !passes_hold(directory, mailbox) {
+                continue;
+            }
+
+            if let Some(channel) = directory.channels.get(&mailbox.id.channel_key())
+                && is_failure_outdated(mailbox, channel, at_ms)
+            {
+                proposals.push(leader.propose(AlertOp::Close {
                     mailbox: mailbox.id.clone(),
                     message: None,
                     at_ms,
                     ending: MessageEnd::Forgotten,
                 }));
             }
+
             if let Some(rule) = mailbox.id.rule_in(&rules)
                 && is_digest_due(mailbox, rule.digest_ms, at_ms)
-                && !(directory.as_ref()).is_some_and(|directory| self.gets_incidents(directory, rule, mailbox))
+                && !self.gets_incidents(directory, rule, mailbox)
                 && !self.is_gathering(row, mailbox)
             {
                 let mailbox = mailbox.id.clone();
-                composing.push(leader.propose(AlertOp::Compose { mailbox, at_ms }));
+                proposals.push(leader.propose(AlertOp::Compose { mailbox, at_ms }));
             }
         }
-        if join_all(composing).await.contains(&true) {
+
+        let has_changed = join_all(proposals).await.contains(&true);
+        if has_changed {
             rows = alert_rows(store, &[]).await?;
         }
+
         let mailboxes = rows.into_iter().map(|(_, mailbox)| mailbox);
         Ok(mailboxes
             .filter(|mailbox| mailbox.id.rule_in(&rules).is_some())
@@ -238,85 +276,90 @@ fn passes_hold(directory: &Directory, mailbox: &Mailbox) -> bool {
     if directory.is_rehearsal() {
         return false;
     }
-    // The review of incidents has already allowed for the hold.
-    if mailbox
-        .message
-        .as_ref()
-        .is_some_and(|message| message.notice().is_some())
-    {
+    if !directory.holds_firing() {
         return true;
     }
 
-    let mut digests = mailbox
-        .message
-        .iter()
-        .map(|message| &message.events)
-        .chain([&mailbox.pending]);
-    !directory.holds_firing()
-        || digests.any(|events| events.total_overdue() > 0 && Some(events.last_ms) > directory.firing_held_ms)
+    // The review of incidents has already allowed for the hold.
+    let message = mailbox.message.as_ref();
+    if message.is_some_and(|message| message.notice().is_some()) {
+        return true;
+    }
+
+    let composed_events = message.map(|message| &message.events);
+    let mut digests = composed_events.into_iter().chain([&mailbox.pending]);
+    digests.any(|events| events.total_overdue() > 0 && Some(events.last_ms) > directory.firing_held_ms)
 }
 
 /// Makes one attempt to send the mailbox's message, and records its result.
 async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
     let parts = &leader.shared.parts;
     let _guard = parts.failure.on_panic("sending an alert");
-    let Some(content) = &mailbox.message else { return };
-    let sent = parts.messenger.send(&key, &channel, content).await;
-    let (message, at_ms, before) = (content.id, parts.trusted_clock.best_ms(), mailbox.failure.as_ref());
-    let (whole, may_close) = (&mailbox, parts.router.supports(Feature::Charging));
-    let (mailbox, rule) = (mailbox.id.clone(), content.rule.as_str());
-    let close = |mailbox, ending| AlertOp::Close {
-        mailbox,
-        message: Some(message),
+    let Some(message) = &mailbox.message else { return };
+    let rule = message.rule.as_str();
+
+    let result = parts.messenger.send_with_receipt(&key, &channel, message).await;
+    let at_ms = parts.trusted_clock.best_ms();
+    let label = if result.is_ok() { "sent" } else { "failed" };
+    parts.metrics.alert_messages.inc(label);
+
+    // Older releases cannot read `Close`. With them, a message either counts as sent or is retried.
+    let may_close = parts.router.supports(Feature::Charging);
+    let close = |ending| AlertOp::Close {
+        mailbox: mailbox.id.clone(),
+        message: Some(message.id),
         at_ms,
         ending,
     };
-    (parts.metrics.alert_messages).inc(if sent.is_ok() { "sent" } else { "failed" });
-    let op = match sent {
-        Ok(reply) if may_close && reply.starts_with(PARTLY_SENT) => {
+
+    let op = match result {
+        Ok(receipt) if may_close && receipt.is_partial => {
+            let reply = receipt.reply;
             tracing::warn!(
                 channel = key,
                 rule,
                 reply,
                 "the mail server refused some recipients of an alert"
             );
-            close(
-                mailbox,
-                MessageEnd::Partly(failed(None, &channel, NotSent::transient(reply), at_ms)),
-            )
+            let failure = failed(None, &channel, NotSent::transient(reply), at_ms);
+            close(MessageEnd::Partly(failure))
         }
         Ok(_) => {
-            if before.is_some() {
+            if mailbox.failure.is_some() {
                 tracing::info!(channel = key, rule, "an alert channel works again");
             }
             AlertOp::Sent {
-                mailbox,
-                message,
+                mailbox: mailbox.id.clone(),
+                message: message.id,
                 at_ms,
             }
         }
         Err(error) => {
-            let (failure, ending) = after_failure(whole, &channel, error, at_ms);
-            if let Some(ending) = ending.filter(|_| may_close) {
+            let (failure, ending) = after_failure(&mailbox, &channel, error, at_ms);
+            let cause = failure.cause.as_str();
+
+            if may_close && let Some(ending) = ending {
                 tracing::warn!(
                     channel = key,
                     rule,
-                    cause = failure.cause,
+                    cause,
                     "cannot send an alert; later ones no longer wait for it"
                 );
-                leader.propose(close(mailbox, ending)).await;
-                return;
-            }
-            if failure.attempts.is_power_of_two() {
-                let (attempts, cause) = (failure.attempts, failure.cause.as_str());
-                tracing::warn!(channel = key, rule, attempts, cause, "cannot send an alert; retrying");
-            }
-            AlertOp::NotSent {
-                mailbox,
-                message,
-                failure,
+                close(ending)
+            } else {
+                // Log ever more rarely while the channel keeps failing.
+                let attempts = failure.attempts;
+                if attempts.is_power_of_two() {
+                    tracing::warn!(channel = key, rule, attempts, cause, "cannot send an alert; retrying");
+                }
+                AlertOp::NotSent {
+                    mailbox: mailbox.id.clone(),
+                    message: message.id,
+                    failure,
+                }
             }
         }
     };
+
     leader.propose(op).await;
 }

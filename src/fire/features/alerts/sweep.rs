@@ -36,7 +36,7 @@ const PAUSE_DIVISOR: u64 = 20;
 const TASKS_AT_ONCE: usize = 32;
 
 /// One page of candidate tasks, and the position of the next page (`None` at the end of the index).
-type Step<P> = Result<(Vec<TaskKey>, Option<P>), StoreError>;
+type CandidatePage<P> = Result<(Vec<TaskKey>, Option<P>), StoreError>;
 
 /// Progress of the repeated scan of one index. `P` is a position in that index.
 struct Pass<P> {
@@ -70,80 +70,98 @@ impl<P> Pass<P> {
         &mut self,
         shortest_ms: Option<u64>,
         now_ms: u64,
-        read: impl FnOnce(Option<P>) -> Step<P>,
+        read: impl FnOnce(Option<P>) -> CandidatePage<P>,
     ) -> Result<Vec<TaskKey>, StoreError> {
         if !self.is_due(shortest_ms, now_ms) {
             return Ok(Vec::new());
         }
+
         let (keys, next) = read(self.next.take())?;
-        (self.next, self.stepped_ms) = (next, Some(now_ms));
+        self.next = next;
+        self.stepped_ms = Some(now_ms);
         Ok(keys)
     }
 }
 
+/// Checks one page of candidate tasks for each time-based alert condition every second, until the store fails.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
-    let (shared, store) = (&leader.shared, leader.group.store());
-    let (mut due, mut running, mut recurring) = (Pass::new(), Pass::new(), Pass::new());
-    let (mut late_runs, mut own) = (late::LateRuns::default(), OwnTasks::default());
+    let shared = &leader.shared;
+    let store = leader.group.store();
+    let mut due = Pass::new();
+    let mut running = Pass::new();
+    let mut recurring = Pass::new();
+    let mut late_runs = late::LateRuns::default();
+    let mut own_tasks = OwnTasks::default();
+
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
+
         // Skip the scan while the cluster's callbacks are on hold, because every due task would be reported as late.
         let Some(now_ms) = shared.directory_if_firing().and(shared.parts.trusted_clock.wall_ms()) else {
             continue;
         };
         let rules = leader.rules()?;
         let limit = leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND);
+        let mut candidates = BTreeSet::new();
+
         let late_ms = rules.shortest_ms(|when| when.late_ms);
+        if due.is_due(late_ms, now_ms) {
+            let namespaces = namespaces_with(&rules, |when| when.late_ms);
+            let due_before_ms = now_ms.saturating_sub(late_ms.unwrap_or(0));
+            candidates.extend(late_runs.step(store, &namespaces, due_before_ms, limit).await?);
+
+            // `late_runs` keeps its own position, so the pass only records whether there is one.
+            due.next = late_runs.has_more().then_some(());
+            due.stepped_ms = Some(now_ms);
+        }
+
         // The `late` condition needs a scan of running jobs too, because a job that started late no longer has a past
         // entry in the due index.
-        let of_jobs_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());
+        let running_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());
+        let read_running = |from| with_facet(store, Facet::Running, from, limit);
+        candidates.extend(running.step(running_ms, now_ms, read_running)?);
+
         let no_success_ms = rules.shortest_ms(|when| when.no_success_for_ms);
-        let before_ms = now_ms.saturating_sub(late_ms.unwrap_or(0));
-        let watching = |has: fn(&Conditions) -> Option<u64>| -> BTreeSet<&str> {
-            rules
-                .rules
-                .iter()
-                .filter(|rule| has(&rule.when).is_some())
-                .map(|rule| rule.namespace.as_str())
-                .collect()
-        };
-        let late = if due.is_due(late_ms, now_ms) {
-            Some(
-                late_runs
-                    .step(store, &watching(|when| when.late_ms), before_ms, limit)
-                    .await?,
-            )
-        } else {
-            None
-        };
-        let mut candidates = vec![
-            due.step(late_ms, now_ms, |_| {
-                Ok((late.unwrap_or_default(), late_runs.has_more().then_some(())))
-            })?,
-            running.step(of_jobs_ms, now_ms, |from| {
-                with_facet(store, Facet::Running, from, limit)
-            })?,
-            recurring.step(no_success_ms, now_ms, |from| {
-                with_facet(store, Facet::Label(periodic()), from, limit)
-            })?,
-        ];
+        let read_recurring = |from| with_facet(store, Facet::Label(periodic()), from, limit);
+        candidates.extend(recurring.step(no_success_ms, now_ms, read_recurring)?);
+
+        // One namespace's backlog can make those scans long, so meanwhile each namespace also scans its own tasks.
         if due.next.is_some() || running.next.is_some() || recurring.next.is_some() {
-            candidates.push(own.step(
-                store,
-                &watching(|when| when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)),
-                limit,
-            )?);
+            let namespaces = namespaces_with(&rules, |when| {
+                when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)
+            });
+            candidates.extend(own_tasks.step(store, &namespaces, limit)?);
         }
-        let mut inspecting = Vec::new();
-        for (count, key) in (1..).zip(BTreeSet::from_iter(candidates.concat())) {
-            let op = inspection(leader, &rules, key, now_ms)?;
-            inspecting.extend(op.map(|op| leader.propose(op)));
-            if count % TASKS_AT_ONCE == 0 {
-                tokio::task::yield_now().await;
-            }
-        }
-        join_all(inspecting).await;
+
+        raise_alerts(leader, &rules, candidates, now_ms).await?;
     }
+}
+
+/// Returns the namespaces that have a rule for which `condition` is set.
+fn namespaces_with(rules: &RuleSet, condition: fn(&Conditions) -> Option<u64>) -> BTreeSet<&str> {
+    let matching = rules.rules.iter().filter(|rule| condition(&rule.when).is_some());
+    matching.map(|rule| rule.namespace.as_str()).collect()
+}
+
+/// Checks the candidates against the rules, and commits the resulting alerts together.
+async fn raise_alerts(
+    leader: &Leader,
+    rules: &RuleSet,
+    candidates: BTreeSet<TaskKey>,
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    let mut proposals = Vec::new();
+    for (count, key) in (1..).zip(candidates) {
+        if let Some(op) = inspection(leader, rules, key, now_ms)? {
+            proposals.push(leader.propose(op));
+        }
+        if count % TASKS_AT_ONCE == 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    join_all(proposals).await;
+    Ok(())
 }
 
 /// Each namespace's resume position in a scan of its own tasks by id.
@@ -151,34 +169,40 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 pub(super) struct OwnTasks(BTreeMap<String, Vec<u8>>);
 
 impl OwnTasks {
+    /// Returns the next page of each namespace's tasks. The namespaces share `limit` equally.
     pub(super) fn step(
         &mut self,
         store: &GroupStore,
-        watching: &BTreeSet<&str>,
+        namespaces: &BTreeSet<&str>,
         limit: usize,
     ) -> Result<Vec<TaskKey>, StoreError> {
-        let (positions, share, mut keys) = (
-            std::mem::take(&mut self.0),
-            limit.div_ceil(watching.len().max(1)),
-            Vec::new(),
-        );
-        for &namespace in watching {
-            let start = id_text(Some(namespace).filter(|name| *name != DEFAULT), "");
-            let rows =
-                store.with_ids_bounded(&start, positions.get(namespace).map_or(&[], Vec::as_slice), share + 1)?;
-            keys.extend(rows.found.iter().take(share).map(|(_, key)| *key));
-            let next = rows
-                .found
-                .get(share)
-                .map(|(position, _)| position.clone())
-                .or(rows.stopped_at);
-            self.0.extend(next.map(|next| (namespace.to_owned(), next)));
+        let positions = std::mem::take(&mut self.0);
+        let share = limit.div_ceil(namespaces.len().max(1));
+
+        let mut keys = Vec::new();
+        for &namespace in namespaces {
+            let id_prefix = id_text((namespace != DEFAULT).then_some(namespace), "");
+            let from = positions.get(namespace).map(Vec::as_slice).unwrap_or_default();
+
+            // Read one extra row, at which the next page starts.
+            let page = store.with_ids_bounded(&id_prefix, from, share + 1)?;
+            keys.extend(page.found.iter().take(share).map(|(_, key)| *key));
+
+            let extra_row = page.found.get(share).map(|(position, _)| position.clone());
+            if let Some(next) = extra_row.or(page.stopped_at) {
+                self.0.insert(namespace.to_owned(), next);
+            }
         }
         Ok(keys)
     }
 }
 
-pub(super) fn with_facet(store: &GroupStore, facet: Facet, from: Option<Vec<u8>>, limit: usize) -> Step<Vec<u8>> {
+pub(super) fn with_facet(
+    store: &GroupStore,
+    facet: Facet,
+    from: Option<Vec<u8>>,
+    limit: usize,
+) -> CandidatePage<Vec<u8>> {
     // `None` means that a facet is too common to be indexed, which happens only for target facets.
     let Some(rows) = store.with_facet_bounded(facet, &from.unwrap_or_default(), limit + 1)? else {
         return Ok((Vec::new(), None));
@@ -190,25 +214,48 @@ pub(super) fn with_facet(store: &GroupStore, facet: Facet, from: Option<Vec<u8>>
 
 /// Returns the operation that raises alerts for the task, or `None` if no rule has anything new to report.
 fn inspection(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Result<Option<AlertOp>, StoreError> {
-    let window = leader.shared.parts.windows.of(leader.group.id());
     // Check for a request in flight before reading the state, so that a request that ends in between is not missed.
+    let window = leader.shared.parts.windows.of(leader.group.id());
     let is_sending = window.with(|window| window.has_begun(key)) == Some(true);
-    let (store, look) = (leader.group.store(), Look { at_ms, is_sending });
+    let look = Look { at_ms, is_sending };
+
+    let store = leader.group.store();
     let Some(state) = store.state(key)? else {
         return Ok(None);
     };
-    let has_news =
-        |created_ms| (rules.rules.iter()).any(|rule| !rule.overdue(key, &state, look, created_ms).is_empty());
-    let is_needed = has_news(0) && store.task(key)?.is_some_and(|task| has_news(task.created_ms));
-    if is_needed {
+
+    // Each check first assumes the earliest creation time, 0. That rules out most tasks without reading their
+    // definition.
+    let has_new_alert = |created_ms| {
+        rules
+            .rules
+            .iter()
+            .any(|rule| !rule.overdue(key, &state, look, created_ms).is_empty())
+    };
+    if has_new_alert(0)
+        && let Some(task) = store.task(key)?
+        && has_new_alert(task.created_ms)
+    {
         return Ok(Some(AlertOp::Inspect(key, look)));
     }
 
-    let lacks_success =
-        |created_ms| (rules.rules.iter()).any(|rule| !rule.without_success(key, &state, at_ms, created_ms).is_empty());
-    let is_coarse = state.ledger.is_some()
-        && leader.shared.parts.router.supports(Feature::Incidents)
-        && lacks_success(0)
-        && (store.task(key)?).is_some_and(|task| lacks_success(task.created_ms) && coarsened(&task, &state).is_some());
-    Ok(is_coarse.then_some(AlertOp::Shared(SharedOp::InspectCoarse { key, at_ms })))
+    // The remaining check is for tasks with periods, and older releases cannot read its operation.
+    if state.ledger.is_none() || !leader.shared.parts.router.supports(Feature::Incidents) {
+        return Ok(None);
+    }
+
+    let lacks_success = |created_ms| {
+        rules
+            .rules
+            .iter()
+            .any(|rule| !rule.without_success(key, &state, at_ms, created_ms).is_empty())
+    };
+    if lacks_success(0)
+        && let Some(task) = store.task(key)?
+        && lacks_success(task.created_ms)
+        && coarsened(&task, &state).is_some()
+    {
+        return Ok(Some(AlertOp::Shared(SharedOp::InspectCoarse { key, at_ms })));
+    }
+    Ok(None)
 }

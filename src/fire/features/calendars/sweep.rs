@@ -31,19 +31,25 @@ impl Sweeps {
         leader: &Leader,
         calendars: &BTreeMap<String, CalendarCopy>,
     ) -> Result<bool, StoreError> {
-        let (store, mut positions) = (leader.group.store(), std::mem::take(&mut self.next));
-
+        let store = leader.group.store();
+        let mut positions = std::mem::take(&mut self.next);
         self.has_left_any = false;
-        for (key, copy) in calendars {
+
+        for (calendar_key, copy) in calendars {
             let seen = seen(copy);
             if !is_behind(store, seen)? {
                 continue;
             }
-            let turn = leader.group.turn(parts_of(key).0).await;
-            let (keys, next) = leader.tasks_of(seen.id, &positions.remove(&seen.id).unwrap_or_default())?;
+
+            // Namespaces take turns at background work, so that a large one cannot hold up the others.
+            let (namespace, _) = parts_of(calendar_key);
+            let turn = leader.group.turn(namespace).await;
+            let from = positions.remove(&seen.id).unwrap_or_default();
+            let (keys, next) = leader.tasks_of(seen.id, &from)?;
+
             let mut moves = Vec::new();
-            for keys in keys.chunks(TASKS_AT_ONCE) {
-                for key in keys {
+            for chunk in keys.chunks(TASKS_AT_ONCE) {
+                for key in chunk {
                     moves.extend(move_of(leader, seen, *key).await?);
                 }
                 tokio::task::yield_now().await;
@@ -52,11 +58,14 @@ impl Sweeps {
                 leader.propose(CalendarOp::Move { seen, moves }).await;
             }
             drop(turn);
-            match next {
-                Some(next) => drop(self.next.insert(seen.id, next)),
-                None => self.has_left_any |= is_behind(store, seen)?,
+
+            if let Some(next) = next {
+                self.next.insert(seen.id, next);
+            } else {
+                self.has_left_any |= is_behind(store, seen)?;
             }
         }
+
         Ok(!self.next.is_empty())
     }
 
@@ -70,31 +79,40 @@ pub(super) fn is_behind(store: &GroupStore, seen: SeenCalendar) -> Result<bool, 
     Ok(store.facet_count(seen.id.users())? != store.facet_count(seen.id.users_as_of(seen.since_ms))?)
 }
 
+/// Computes a task's next due time under the calendar version `seen`. Returns `None` if the task is up to date, or has
+/// changed meanwhile.
 async fn move_of(leader: &Leader, seen: SeenCalendar, key: TaskKey) -> Result<Option<Move>, StoreError> {
-    let (store, parts) = (leader.group.store(), &leader.parts);
-    let Some(state) = store.state(key)?.filter(|state| state.calendar_ms != seen.since_ms) else {
+    let store = leader.group.store();
+    let parts = &leader.parts;
+
+    let Some(state) = store.state(key)? else {
         return Ok(None);
     };
-    let is_same = |task: &Task| task.revision == state.revision && state.extract.calendar == Some(seen.id);
-    let Some(task) = store.task(key)?.filter(is_same) else {
+    if state.calendar_ms == seen.since_ms {
         return Ok(None);
-    };
-    if state.ledger.is_some()
-        && let Some(op) = review(
-            &task,
-            &state,
-            RestoredLedgers::read(store.as_ref())?,
-            parts.trusted_clock.best_ms(),
-        )
-    {
-        leader.group.commit(op).await;
     }
-    let expire_ms = parts.trusted_clock.best_ms() + task.definition.retention_ms.unwrap_or(parts.retention_ms);
-    // Skip a task whose schedule this release cannot parse. The dispatcher reports that error at the task's stored due
-    // time.
-    let compute = move |task: &Task, state: &TaskState| catch_up(key, &task.timetable().ok()??, state, expire_ms);
-    Ok(parts
-        .searches
-        .patiently(task.id.namespace(), (&task, &state), compute)
-        .await)
+    let Some(task) = store.task(key)? else { return Ok(None) };
+    if task.revision != state.revision || state.extract.calendar != Some(seen.id) {
+        return Ok(None);
+    }
+
+    // The change of the calendar may also affect which periods the task owes.
+    if state.ledger.is_some() {
+        let restored = RestoredLedgers::read(store.as_ref())?;
+        if let Some(op) = review(&task, &state, restored, parts.trusted_clock.best_ms()) {
+            leader.group.commit(op).await;
+        }
+    }
+
+    let retention_ms = task.definition.retention_ms.unwrap_or(parts.retention_ms);
+    let expire_ms = parts.trusted_clock.best_ms() + retention_ms;
+    let compute = move |task: &Task, state: &TaskState| {
+        // Skip a task whose schedule this release cannot parse. The dispatcher reports that error at the task's stored
+        // due time.
+        let timetable = task.timetable().ok()??;
+        catch_up(key, &timetable, state, expire_ms)
+    };
+
+    let namespace = task.id.namespace();
+    Ok(parts.searches.patiently(namespace, (&task, &state), compute).await)
 }

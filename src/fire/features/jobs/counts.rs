@@ -60,42 +60,54 @@ impl JobCounts {
 
     /// Replaces the set of flows whose running jobs are counted.
     pub(crate) fn watch(&mut self, flows: impl Iterator<Item = Target>) {
-        let mut before = std::mem::take(&mut self.flows);
+        let mut previous = std::mem::take(&mut self.flows);
+
         for flow in flows {
-            let name = Facet::job(Some(flow), 0);
-            if let Some(known) = before.remove(&name) {
-                self.flows.insert(name, known);
-            } else {
-                self.flows.insert(name, (flow, BTreeMap::new()));
-                self.changed
-                    .0
-                    .lock()
-                    .extend(self.led.keys().map(|group| (*group, name)));
+            let facet = Facet::job(Some(flow), 0);
+            if let Some(counts) = previous.remove(&facet) {
+                self.flows.insert(facet, counts);
+                continue;
             }
+
+            // The flow is new, so the next update must count its jobs in every group.
+            self.flows.insert(facet, (flow, BTreeMap::new()));
+            let uncounted = self.led.keys().map(|group| (*group, facet));
+            self.changed.0.lock().extend(uncounted);
         }
     }
 
     /// Refreshes the counts affected by applied log entries or leadership changes. `now_us` is monotonic.
     pub(crate) fn update(&mut self, now_us: u64) {
-        let mut changed = std::mem::take(&mut *self.changed.0.lock());
+        let mut stale = std::mem::take(&mut *self.changed.0.lock());
         if self.flows.is_empty() {
-            return self.led.clear();
+            self.led.clear();
+            return;
         }
+
+        // All counts of a group are stale when this node has just become its leader.
         for group in self.groups.with_tasks() {
             let Some(lead) = group.leads() else { continue };
-            let before = self.led.insert(group.id(), (lead.generation, now_us));
-            if before.is_none_or(|(generation, _)| generation != lead.generation) {
-                changed.extend(self.flows.keys().map(|flow| (group.id(), *flow)));
+            let previous = self.led.insert(group.id(), (lead.generation, now_us));
+            if previous.is_none_or(|(generation, _)| generation != lead.generation) {
+                stale.extend(self.flows.keys().map(|flow| (group.id(), *flow)));
             }
         }
-        for (gone, _) in self.led.extract_if(.., |_, (_, led_us)| now_us >= *led_us + LINGER_US) {
-            self.flows.values_mut().for_each(|(_, jobs)| _ = jobs.remove(&gone));
+
+        // Forget a lost group only once its new leader has had time to report its jobs.
+        for (lost_group, _) in self.led.extract_if(.., |_, (_, led_us)| now_us >= *led_us + LINGER_US) {
+            for (_, jobs) in self.flows.values_mut() {
+                jobs.remove(&lost_group);
+            }
         }
-        for (id, name) in changed.into_iter().filter(|(id, _)| self.led.contains_key(id)) {
-            if let (Some((flow, jobs)), Some(group)) = (self.flows.get_mut(&name), self.groups.get(id)) {
+
+        for (group_id, facet) in stale {
+            if self.led.contains_key(&group_id)
+                && let Some((flow, jobs)) = self.flows.get_mut(&facet)
+                && let Some(group) = self.groups.get(group_id)
+            {
                 match count_jobs(&group, Some(*flow)) {
-                    0 => jobs.remove(&id),
-                    count => jobs.insert(id, count),
+                    0 => jobs.remove(&group_id),
+                    count => jobs.insert(group_id, count),
                 };
             }
         }

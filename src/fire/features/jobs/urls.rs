@@ -37,12 +37,17 @@ impl ReportUrls {
     /// put in the URL's token, so that the reports count towards that namespace's limits. Pass one only if every node
     /// supports `Feature::Charging`, because other nodes cannot read such a token.
     pub fn headers_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> ReportTo {
-        let (origins, terms) = ((self.origins)(), ticket.terms);
-        let origin = origins.first().map_or("", String::as_str);
+        let origins = (self.origins)();
+        let preferred_origin = origins.first().map_or("", String::as_str);
+
+        let terms = ticket.terms;
         let timeout = (JOB_TIMEOUT, terms.timeout_ms.div_ceil(1_000).to_string());
-        let heartbeat = (terms.heartbeat_ms).map(|every_ms| (JOB_HEARTBEAT, (every_ms / 1_000).to_string()));
+        let heartbeat = terms
+            .heartbeat_ms
+            .map(|every_ms| (JOB_HEARTBEAT, (every_ms / 1_000).to_string()));
+
         ReportTo {
-            url: format!("{origin}{REPORTS_PATH}{}", self.token_in(namespace, ticket)),
+            url: format!("{preferred_origin}{REPORTS_PATH}{}", self.token_in(namespace, ticket)),
             origins: origins.join(","),
             others: [timeout].into_iter().chain(heartbeat).collect(),
         }

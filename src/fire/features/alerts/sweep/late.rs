@@ -4,6 +4,7 @@
 //! Each index entry names its flow, and a flow belongs to one namespace, so a backlog can be skipped without reading
 //! its tasks.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use xcron_core::apply::{TimerKind, View};
@@ -43,56 +44,62 @@ impl LateRuns {
         limit: usize,
     ) -> Result<Vec<TaskKey>, StoreError> {
         if self.next.is_none() {
-            (self.resumed, self.next) = (
-                std::mem::take(&mut self.stopped),
-                Some((store.low_water_ms(), TaskKey([0; 16]))),
-            );
+            // Start a new pass. Each namespace resumes where it ran out of budget in the last one.
+            self.resumed = std::mem::take(&mut self.stopped);
+            self.next = Some((store.low_water_ms(), TaskKey([0; 16])));
         }
         if self.owners.len() > WATCHED_FLOWS_MAX {
             self.owners.clear();
         }
-        let (share, mut work) = (limit.div_ceil(watching.len().max(1)), 0);
-        let mut found = BTreeMap::<&str, Vec<TaskKey>>::new();
-        while work < limit * ALERT_SWEEP_ROWS_PER_TASK
-            && let Some(from) = self.next.take().filter(|from| from.0 < before_ms)
-        {
+
+        let share = limit.div_ceil(watching.len().max(1));
+        let mut cost_in_rows = 0;
+        let mut by_namespace = BTreeMap::<&str, Vec<TaskKey>>::new();
+
+        while cost_in_rows < limit * ALERT_SWEEP_ROWS_PER_TASK {
+            let Some(from) = self.next.take().filter(|(at_ms, _)| *at_ms < before_ms) else {
+                break;
+            };
+
             // Read one extra entry, at which the next scan starts.
-            let dues = store.dues_bounded(from, before_ms, ROWS_AT_ONCE + 1)?;
-            self.next = dues
-                .found
-                .get(ROWS_AT_ONCE)
-                .map(|(at_ms, key, _)| (*at_ms, *key))
-                .or(dues.stopped_at);
-            work += ROWS_AT_ONCE;
-            let runs = dues
-                .found
-                .iter()
-                .take(ROWS_AT_ONCE)
-                .filter(|(.., entry)| matches!(entry.kind, TimerKind::Fire | TimerKind::Retry));
-            for &(at_ms, key, entry) in runs {
-                if !self.owners.contains_key(&entry.target) {
-                    work += ALERT_SWEEP_ROWS_PER_TASK;
-                    let id = store.state(key)?.and_then(|state| state.extract.id);
-                    self.owners
-                        .extend(id.map(|id| (entry.target, id.namespace().to_owned())));
+            let page = store.dues_bounded(from, before_ms, ROWS_AT_ONCE + 1)?;
+            let extra_entry = page.found.get(ROWS_AT_ONCE).map(|(at_ms, key, _)| (*at_ms, *key));
+            self.next = extra_entry.or(page.stopped_at);
+            cost_in_rows += ROWS_AT_ONCE;
+
+            for &(at_ms, key, entry) in page.found.iter().take(ROWS_AT_ONCE) {
+                if !matches!(entry.kind, TimerKind::Fire | TimerKind::Retry) {
+                    continue;
                 }
-                let Some(&namespace) = self
-                    .owners
-                    .get(&entry.target)
-                    .and_then(|owner| watching.get(owner.as_str()))
-                else {
+
+                // Read one task of each new flow, to learn the flow's namespace.
+                if let Entry::Vacant(owner) = self.owners.entry(entry.target) {
+                    cost_in_rows += ALERT_SWEEP_ROWS_PER_TASK;
+                    if let Some(id) = store.state(key)?.and_then(|state| state.extract.id) {
+                        owner.insert(id.namespace().to_owned());
+                    }
+                }
+                let owner = self.owners.get(&entry.target);
+                let Some(&namespace) = owner.and_then(|owner| watching.get(owner.as_str())) else {
                     continue;
                 };
-                if self.stopped.contains_key(namespace) || Some(&(at_ms, key)) < self.resumed.get(namespace) {
+
+                let position = (at_ms, key);
+                let was_returned = self.resumed.get(namespace).is_some_and(|resumed| position < *resumed);
+                if was_returned || self.stopped.contains_key(namespace) {
                     continue;
                 }
-                match found.entry(namespace).or_default() {
-                    keys if keys.len() < share => keys.push(key),
-                    _ => _ = self.stopped.insert(namespace.to_owned(), (at_ms, key)),
+
+                let keys = by_namespace.entry(namespace).or_default();
+                if keys.len() < share {
+                    keys.push(key);
+                } else {
+                    self.stopped.insert(namespace.to_owned(), position);
                 }
             }
             tokio::task::yield_now().await;
         }
-        Ok(found.into_values().flatten().collect())
+
+        Ok(by_namespace.into_values().flatten().collect())
     }
 }
