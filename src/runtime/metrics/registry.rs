@@ -15,6 +15,8 @@ pub struct Registry {
     process: registry::Registry,
     /// Their names begin with `xcron_`.
     own: registry::Registry,
+    /// The `HELP` and `TYPE` lines of each metric that was added.
+    declarations: Vec<String>,
 }
 
 impl Default for Registry {
@@ -29,7 +31,11 @@ impl Default for Registry {
             ("tzdata", version::tzdata().unwrap_or_default()),
         ]);
         own.register("build", "Build information", build);
-        Self { process, own }
+        Self {
+            process,
+            own,
+            declarations: Vec::new(),
+        }
     }
 }
 
@@ -42,11 +48,25 @@ impl Registry {
         text
     }
 
+    /// Like [`Self::encode`], but for documentation: it also names the labelled metrics that have no series yet.
+    pub fn encode_declarations(&self) -> String {
+        let encoded = self.encode();
+        let missing = self
+            .declarations
+            .iter()
+            .filter(|lines| !encoded.contains(lines.as_str()));
+        missing.map(String::as_str).collect::<String>() + &encoded
+    }
+
     /// Adds a metric and returns it as the handle. The encoder adds a full stop to the help text.
     pub(super) fn add<M: Metric + Clone>(&mut self, name: &str, help: &str, metric: M) -> M {
         let help = help.trim();
-        self.own
-            .register(name, help.strip_suffix('.').unwrap_or(help), metric.clone());
+        let help = help.strip_suffix('.').unwrap_or(help);
+        self.own.register(name, help, metric.clone());
+
+        let kind = metric.metric_type();
+        let lines = format!("# HELP xcron_{name} {help}.\n# TYPE xcron_{name} {}\n", kind.as_str());
+        self.declarations.push(lines);
         metric
     }
 }
