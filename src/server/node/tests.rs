@@ -36,9 +36,7 @@ impl Node {
     /// Completes once every group has a leader.
     async fn all_led(&self) {
         for group in self.groups.count().iter() {
-            while !self.router.is_led(group) {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            wait_until("the group has a leader", || self.router.is_led(group)).await;
         }
     }
 }
@@ -170,10 +168,13 @@ impl Fixture {
     }
 
     async fn wait_for_attempts(&self, count: usize) {
-        while self.targets.attempts.lock().len() < count {
-            let progress = self.targets.progress.notified();
-            drop(tokio::time::timeout(Duration::from_millis(100), progress).await);
-        }
+        let waiting = async {
+            while self.targets.attempts.lock().len() < count {
+                let progress = self.targets.progress.notified();
+                drop(tokio::time::timeout(Duration::from_millis(100), progress).await);
+            }
+        };
+        in_time("the attempts are made", waiting).await;
     }
 }
 
@@ -208,13 +209,31 @@ async fn read(router: &Router, id: &str) -> CallResult<TaskView> {
 }
 
 async fn settled(router: &Router, id: &str) -> xcron_core::task::TaskState {
-    loop {
-        let view = read(router, id).await.expect("there");
-        if view.state.life == Life::Finished {
-            return view.state;
+    let waiting = async {
+        loop {
+            let view = read(router, id).await.expect("there");
+            if view.state.life == Life::Finished {
+                return view.state;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    };
+    in_time("the task finishes", Box::pin(waiting)).await
+}
+
+/// Fails the test if `waiting` hangs. The limit is far above what a busy machine needs.
+async fn in_time<T>(expectation: &str, waiting: impl Future<Output = T>) -> T {
+    let result = tokio::time::timeout(Duration::from_mins(2), waiting).await;
+    result.expect(expectation)
+}
+
+async fn wait_until(expectation: &str, is_met: impl Fn() -> bool) {
+    let waiting = async {
+        while !is_met() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    in_time(expectation, waiting).await;
 }
 
 async fn stop(node: Node) {

@@ -46,7 +46,10 @@ async fn a_stalled_store_blocks_only_the_thread_that_applies() {
         let _stall = kv.stall.lock();
         kv.backlog.store(BACKLOG_FULL, Ordering::SeqCst);
         let deleted = tokio::spawn(async move { write(&router, "a", Intent::Delete(Condition::None)).await });
+        let mut polls = 0;
         while kv.stalled.load(Ordering::SeqCst) == 0 {
+            polls += 1;
+            assert!(polls < 24_000, "the write never reached the store");
             std::thread::sleep(Duration::from_millis(5));
         }
         tokio::spawn(async move {
@@ -158,9 +161,12 @@ async fn with_history(fixture: &Fixture, node: &Node, id: &str) {
     create(&node.router, id, fixture.task(id, 1_000_000, "ok")).await;
     for runs in 1..=19 {
         write(&node.router, id, Intent::Run).await.expect("accepted");
-        while fires(node, id).await.len() < runs {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        let recorded = async {
+            while fires(node, id).await.len() < runs {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        in_time("the run is recorded", Box::pin(recorded)).await;
     }
 }
 

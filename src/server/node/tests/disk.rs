@@ -118,17 +118,18 @@ async fn the_last_disk_space_is_reserved_for_deletes_and_outcomes() {
     let deleted = write(router, "deleted", Intent::Delete(Condition::None)).await;
     deleted.expect("deletes are still accepted");
     fixture.wait_for_attempts(1).await;
-    while read(router, "due").await.expect("there").state.life == Life::Pending {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    settled(router, "due").await;
     disk.0.store(50 * GIB, Ordering::SeqCst);
-    loop {
-        match new("again").await {
-            Ok(_) => break,
-            Err(failed) if failed == full() => tokio::time::sleep(Duration::from_millis(20)).await,
-            Err(failed) => panic!("{failed:?}"),
+    let accepted = async {
+        loop {
+            match new("again").await {
+                Ok(_) => break,
+                Err(failed) if failed == full() => tokio::time::sleep(Duration::from_millis(20)).await,
+                Err(failed) => panic!("{failed:?}"),
+            }
         }
-    }
+    };
+    in_time("creates are accepted again", Box::pin(accepted)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -150,9 +151,7 @@ async fn on_a_disk_that_is_nearly_full_no_log_keeps_what_is_applied() {
     let entries = || node.groups.iter().map(|group| group.log_entries()).sum::<u64>();
     assert!(entries() > 100, "{}", entries());
     disk.0.store(GIB, Ordering::SeqCst);
-    while entries() > 0 {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait_until("the logs are purged", || entries() == 0).await;
     read(&node.router, "t99").await.expect("it is in the state");
 }
 

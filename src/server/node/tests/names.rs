@@ -15,9 +15,7 @@ async fn a_fire_that_waits_for_a_name_has_no_place_and_no_claim() {
     }
     create(&router, "ok", fixture.task("ok", 600, "ok")).await;
     assert_eq!(settled(&router, "ok").await.counts.delivered, 1);
-    while node.dispatcher.load() != (0, 0) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait_until("the dispatcher is idle", || node.dispatcher.load() == (0, 0)).await;
     assert_eq!(
         fixture.targets.attempts.lock().len(),
         1,

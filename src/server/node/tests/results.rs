@@ -50,9 +50,7 @@ async fn a_client_that_hangs_delays_no_other_task() {
             .filter(|(attempt, _)| attempt.trigger == Trigger::Schedule)
             .count()
     };
-    while delivered() < 301 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    wait_until("all runs are delivered", || delivered() >= 301).await;
     let hanging = fixture.targets.hanging();
     assert!(hanging < node.config.fire.in_flight_max as usize / 8, "{hanging}");
     stop(node).await;

@@ -17,14 +17,18 @@ async fn order(app: &Router, order: Value) -> Answer {
 
 /// Reads the operation until it has this status.
 async fn until(app: &Router, path: &str, status: &str) -> Value {
-    loop {
-        let operation = get(app, path).await.json();
-        if operation["status"] == status {
-            return operation;
+    let polling = async {
+        loop {
+            let operation = get(app, path).await.json();
+            if operation["status"] == status {
+                return operation;
+            }
+            assert_eq!(operation["status"], "running", "{operation}");
+            tokio::task::yield_now().await;
         }
-        assert_eq!(operation["status"], "running", "{operation}");
-        tokio::task::yield_now().await;
-    }
+    };
+    let result = tokio::time::timeout(std::time::Duration::from_mins(2), polling).await;
+    result.expect("the operation ends")
 }
 
 #[tokio::test]
