@@ -9,6 +9,7 @@ mod audit_file;
 mod bootstrap;
 mod certificate;
 mod compat;
+mod damage;
 mod disk_monitor;
 mod error;
 mod flows;
@@ -185,7 +186,8 @@ pub fn run_on_this_machine<'a>(
     ready: &'a dyn Fn(),
     shutdown: LocalBoxFuture<'a, ()>,
 ) -> LocalBoxFuture<'a, Result<(), NodeError>> {
-    let (waiting, shown) = waiting();
+    let (waiting, mut shown) = waiting();
+    shown.awaits_secret = true;
     let open = async move {
         let readiness = waiting.readiness.clone();
         let world = World::open(config, basics, waiting, api).await;

@@ -19,6 +19,11 @@ use crate::node::{ANSWER_GRACE, Basics};
 use xcron_cluster::admin::init::{self, Init, InitRequests};
 use xcron_cluster::router::DirectoryCalls;
 use xcron_runtime::readiness::Readiness;
+use xcron_runtime::secret::ClusterSecret;
+
+/// How long the API waits for the secret. After that it responds anyway, so that health checks work on a stalled disk.
+const SECRET_TIMEOUT: Duration = Duration::from_secs(2);
+const SECRET_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The node's side of the API while it waits for its identity.
 #[derive(Debug)]
@@ -38,6 +43,8 @@ pub struct Shown {
     readiness: watch::Receiver<Readiness>,
     init: Init,
     uploads: Arc<Uploads>,
+    /// Whether the API accepts no connection until the node has read its secret.
+    pub(super) awaits_secret: bool,
 }
 
 pub fn waiting() -> (Waiting, Shown) {
@@ -56,6 +63,7 @@ pub fn waiting() -> (Waiting, Shown) {
             readiness: seen,
             init,
             uploads,
+            awaits_secret: false,
         },
     )
 }
@@ -95,15 +103,7 @@ impl ApiServer {
         };
         let (stop, stopped) = oneshot::channel::<()>();
         let is_loopback = config.listen.ip().to_canonical().is_loopback();
-        let rules = crate::AccessRules {
-            is_open: !config.needs_token(),
-            requests_per_second: NonZeroU32::new(config.requests_per_second),
-            compat_without_token: config.compat_without_token.clone(),
-            trusted_proxies: config.trusted_proxies.clone(),
-        };
-        let secret = basics.secret.clone();
-        let is_operator = move |token| secret.get().is_some_and(|secret| secret.is_operator(token));
-        let access = crate::Access::new(rules, Arc::new(is_operator), basics.clock.clone());
+        let access = access(config, basics);
         let parts = crate::ServerParts {
             app: crate::app_until(state, whole.clone()),
             whole: whole.clone(),
@@ -143,7 +143,11 @@ impl ApiServer {
             .api_runtime
             .clone()
             .unwrap_or_else(tokio::runtime::Handle::current);
+        let secret = basics.secret.clone();
         let task = runtime.spawn(async move {
+            if shown.awaits_secret {
+                wait_for_secret(&secret).await;
+            }
             tokio::select! {
                 () = serving => {}
                 Some(()) = monitoring => {}
@@ -188,5 +192,53 @@ fn limits(config: &Config) -> crate::ServeLimits {
         keep_alive: Duration::from_millis(config.keep_alive_ms),
         // Longer than the router's own deadline, so that its answer can still be sent.
         request_timeout: Duration::from_millis(config.request_timeout_ms) + ANSWER_GRACE,
+    }
+}
+
+fn access(config: &Config, basics: &Basics) -> crate::Access {
+    let rules = crate::AccessRules {
+        is_open: !config.needs_token(),
+        requests_per_second: NonZeroU32::new(config.requests_per_second),
+        compat_without_token: config.compat_without_token.clone(),
+        trusted_proxies: config.trusted_proxies.clone(),
+    };
+    let secret = basics.secret.clone();
+    let is_operator = move |token| secret.get().is_some_and(|secret| secret.is_operator(token));
+    crate::Access::new(rules, Arc::new(is_operator), basics.clock.clone())
+}
+
+/// Waits until the operator token can be verified. Meanwhile, clients wait in the listener's backlog.
+async fn wait_for_secret(secret: &OnceLock<ClusterSecret>) {
+    let polling = async {
+        while secret.get().is_none() {
+            tokio::time::sleep(SECRET_POLL_INTERVAL).await;
+        }
+    };
+    let _ = tokio::time::timeout(SECRET_TIMEOUT, polling).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_runtime::entropy::SystemEntropy;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_api_waits_until_the_secret_is_read() {
+        let secret = OnceLock::new();
+        let mut waiting = std::pin::pin!(wait_for_secret(&secret));
+        assert!(tokio::time::timeout(SECRET_TIMEOUT / 4, &mut waiting).await.is_err());
+
+        secret.get_or_init(|| ClusterSecret::generate(&SystemEntropy::default()).1);
+        assert!(tokio::time::timeout(SECRET_TIMEOUT / 4, waiting).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_secret_that_is_never_read_does_not_block_the_api() {
+        let secret = OnceLock::new();
+        assert!(
+            tokio::time::timeout(2 * SECRET_TIMEOUT, wait_for_secret(&secret))
+                .await
+                .is_ok()
+        );
     }
 }

@@ -13,7 +13,8 @@ use tokio::task::JoinSet;
 use crate::config::Config;
 use crate::node::audit_file::audit_files;
 use crate::node::bootstrap::{self, Bootstrap, Bootstrapped, PeerAccess};
-use crate::node::error::{BootstrapError, NodeError};
+use crate::node::damage::needs_rejoin;
+use crate::node::error::NodeError;
 use crate::node::front::Waiting;
 use crate::node::reload::reload;
 use crate::node::secret;
@@ -73,9 +74,9 @@ impl World<TcpListener> {
         let listener = config.peer_listen.0.map(listen).transpose()?;
         let (secret_path, secret) = secret::secret(config, &data, entropy.as_ref())?;
         secret::warn_about_readable(config, &secret_path);
-        format1::migrate(data.clone(), DiskOf(config.data.clone())).await?;
         // A process opens one world.
         let _ = basics.secret.set(secret.clone());
+        format1::migrate(data.clone(), DiskOf(config.data.clone())).await?;
         let known_secret = secret.clone();
         let sinks = audit_files(&config.data).map_err(NodeError::Audit)?;
         audit.write_to(sinks, config.audit_writes);
@@ -252,15 +253,10 @@ pub fn check_outbound(config: &Config) -> Result<(), DeliverBuildError> {
     HttpDeliver::new(&deliver_options(config)?, any_secret, clock, entropy).map(drop)
 }
 
-/// Notes a fault in the data directory if its text recommends `--rejoin`. From then on `--rejoin` is accepted. Also logs how to save
-/// the tasks, because `--rejoin` gives them up here.
+/// Notes a fault in the data directory if `--rejoin` is its remedy. From then on `--rejoin` is accepted. Also logs how
+/// to save the tasks, because `--rejoin` gives them up here.
 pub fn note_damage(config: &Config, error: &NodeError) {
-    let text = error.to_string();
-    let is_advice = !matches!(
-        error,
-        NodeError::Identity(_) | NodeError::Enter(BootstrapError::Identity(_))
-    );
-    if !is_advice || !text.contains(REJOIN) {
+    if !needs_rejoin(error) {
         return;
     }
     // An export cannot read what a migration cannot.
@@ -271,7 +267,7 @@ pub fn note_damage(config: &Config, error: &NodeError) {
             config.data.display()
         );
     }
-    if let Err(error) = DataDirectory::note_damage(&config.data, &text) {
+    if let Err(error) = DataDirectory::note_damage(&config.data, &error.to_string()) {
         tracing::warn!(%error, "cannot record the damage in the data directory: --rejoin will be refused until this succeeds");
     }
 }
