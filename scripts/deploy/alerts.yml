@@ -32,7 +32,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A run is more than 5 s overdue
+          summary: A node is more than 5 s behind its schedule
           runbook_url: doc/runbooks/overdue.md
       - alert: XcronWorkOverdue
         expr: xcron_work_overdue > 0
