@@ -36,20 +36,25 @@ pub(crate) async fn tokens(v: Arc<Visit>) -> PageResult {
     Ok(v.show(v.t("Tokens"), &page))
 }
 
+/// Handles the three forms of the tokens page: revoking a token, showing a signing secret, and creating a token.
 pub(crate) async fn change_token(v: Arc<Visit>) -> PageResult {
     if let Some(name) = v.fields.given("revoke") {
         v.api.revoke_token(name).await?;
         return Ok(v.go("/tokens?done=edit"));
     }
-    let (created, secrets) = if let Some(name) = v.fields.given("sign_with") {
-        (None, v.scoped(v.api.get_secret(name)).await?.secrets)
+
+    let mut created = None;
+    let mut secrets = Vec::new();
+    if let Some(name) = v.fields.given("sign_with") {
+        secrets = v.scoped(v.api.get_secret(name)).await?.secrets;
     } else {
         // The token's namespace is in the form field `only`, because `namespace` already selects the page's namespace.
         let mut pairs = v.fields.among(&["name", "scope", "expires_in"]);
         pairs.extend(v.fields.given("only").map(|only| ("namespace", only)));
         let token = fields::parse(&pairs)?;
-        (Some(v.api.create_token(&token).await?.token), Vec::new())
-    };
+        created = Some(v.api.create_token(&token).await?.token);
+    }
+
     let page = Tokens {
         v: &v,
         // Ignore a failure to list the tokens, because this page is the only chance to show the new token's secret.
@@ -114,15 +119,19 @@ struct Audit<'a> {
 
 pub(crate) async fn audit(v: Arc<Visit>) -> PageResult {
     let mut entries = v.api.audit().await?.entries;
-    entries.retain(|entry| {
-        let about = [&entry.what, &entry.namespace, &entry.task, &entry.filter];
-        [&entry.who, &entry.from]
-            .into_iter()
-            .chain(about)
-            .flatten()
-            .chain([&entry.path])
-            .any(|text| text.contains(v.fields.get("search")))
-    });
+    entries.retain(|entry| mentions(entry, v.fields.get("search")));
     entries.truncate(AUDIT_ROWS_MAX);
     Ok(v.show(v.t("Audit log"), &Audit { v: &v, entries }))
+}
+
+fn mentions(entry: &AuditEntry, text: &str) -> bool {
+    let fields = [
+        &entry.who,
+        &entry.from,
+        &entry.what,
+        &entry.namespace,
+        &entry.task,
+        &entry.filter,
+    ];
+    entry.path.contains(text) || fields.into_iter().flatten().any(|field| field.contains(text))
 }

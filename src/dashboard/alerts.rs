@@ -35,42 +35,51 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     show(&v, None).await
 }
 
+/// Renders the alerts page. `tested` is the result of a test message that was just sent.
 async fn show(v: &Visit, tested: Option<ChannelTest>) -> PageResult {
     let (channels, rules) = try_join(
         v.scoped(v.api.list_channels()).into_future(),
         v.scoped(v.api.list_alert_rules()).into_future(),
     )
     .await?;
-    let (channels, rules) = (channels.channels, rules.alerts);
-    let chosen = rules
+    let messages = latest_messages(v, &rules.alerts).await;
+
+    let page = Alerts {
+        v,
+        channels: channels.channels,
+        rules: rules.alerts,
+        messages,
+        tested,
+    };
+    Ok(v.show(v.t("Alerts"), &page))
+}
+
+/// Fetches the latest messages of the selected rule, or of the first few rules. Returns `None` if any request fails.
+async fn latest_messages(v: &Visit, rules: &[AlertRule]) -> Option<Vec<ListedMessage>> {
+    let selected_name = v.fields.given("rule");
+    let requests: Vec<_> = rules
         .iter()
-        .filter(|rule| v.fields.given("rule").is_none_or(|name| name == rule.name));
-    let reads = chosen
+        .filter(|rule| selected_name.is_none_or(|name| name == rule.name))
         .take(RULES_READ)
-        .map(|rule| v.scoped(v.api.list_alert_messages(&rule.name)).into_future());
-    let lists: Result<Vec<_>, _> = join_all(reads.collect::<Vec<_>>()).await.into_iter().collect();
-    let messages = lists.ok().map(|lists| {
-        let mut messages: Vec<_> = lists.into_iter().flat_map(|list| list.messages).collect();
-        messages.sort_by_key(|listed| Reverse(listed.message.created_at));
-        messages.truncate(MESSAGES_SHOWN);
-        messages
-    });
-    Ok(v.show(
-        v.t("Alerts"),
-        &Alerts {
-            v,
-            channels,
-            rules,
-            messages,
-            tested,
-        },
-    ))
+        .map(|rule| v.scoped(v.api.list_alert_messages(&rule.name)).into_future())
+        .collect();
+
+    let mut messages = Vec::new();
+    for response in join_all(requests).await {
+        messages.extend(response.ok()?.messages);
+    }
+
+    messages.sort_by_key(|listed| Reverse(listed.message.created_at));
+    messages.truncate(MESSAGES_SHOWN);
+    Some(messages)
 }
 
 pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
     if let Some(name) = v.fields.given("test") {
-        return show(&v, Some(v.scoped(v.api.test_channel(name)).await?)).await;
+        let result = v.scoped(v.api.test_channel(name)).await?;
+        return show(&v, Some(result)).await;
     }
+
     let name = v.fields.get("name");
     match v.fields.get("do") {
         "delete-channel" => v.scoped(v.api.delete_channel(name)).await?,
@@ -94,30 +103,44 @@ impl Alerts<'_> {
         forms::service(self.v, kind.value())
     }
 
+    /// Describes each condition under which the rule alerts.
     fn conditions(&self, rule: &AlertRule) -> Vec<Phrase<'static>> {
-        let (v, when) = (self.v, rule.definition.when.unwrap_or_default());
-        let failed = when.failed.map(|failed| match failed.after.map_or(1, |after| after.0) {
-            1 => v.t("A run fails"),
-            after => v.t("{} runs fail in a row").with(after),
-        });
-        let all = [
-            failed,
-            when.overdue
-                .unwrap_or(when.failed.is_some())
-                .then(|| v.t("Work is overdue")),
-            when.lost.then(|| v.t("A run is lost")),
-            when.skipped.then(|| v.t("A run is skipped")),
-            when.late.map(|time| v.t("A run is {} late").with(time)),
-            when.running_longer_than
-                .map(|time| v.t("A run takes longer than {}").with(time)),
-            when.no_success_for.map(|time| v.t("No success for {}").with(time)),
-        ];
-        all.into_iter().flatten().collect()
+        let v = self.v;
+        let when = rule.definition.when.unwrap_or_default();
+        let mut conditions = Vec::new();
+
+        if let Some(failed) = when.failed {
+            conditions.push(match failed.after.map_or(1, |after| after.0) {
+                1 => v.t("A run fails"),
+                count => v.t("{} runs fail in a row").with(count),
+            });
+        }
+        // By default, a rule that reports failures also reports overdue work.
+        if when.overdue.unwrap_or(when.failed.is_some()) {
+            conditions.push(v.t("Work is overdue"));
+        }
+        if when.lost {
+            conditions.push(v.t("A run is lost"));
+        }
+        if when.skipped {
+            conditions.push(v.t("A run is skipped"));
+        }
+
+        if let Some(limit) = when.late {
+            conditions.push(v.t("A run is {} late").with(limit));
+        }
+        if let Some(limit) = when.running_longer_than {
+            conditions.push(v.t("A run takes longer than {}").with(limit));
+        }
+        if let Some(limit) = when.no_success_for {
+            conditions.push(v.t("No success for {}").with(limit));
+        }
+        conditions
     }
 
     /// The badge for one kind of alert event, with the count if there are several, as in "Failed × 3".
     fn event(&self, kind: &str, count: impl Arg<u64>) -> Badge {
-        let (v, count) = (self.v, count.value());
+        let v = self.v;
         let (tone, text) = match kind {
             "failed" => ("bad", v.t("Failed")),
             "overdue" | "still_overdue" => ("bad", v.t("Overdue")),
@@ -130,13 +153,10 @@ impl Alerts<'_> {
             "calendar_expires" => ("warn", v.t("Calendar expires")),
             other => return Badge::new("idle", other),
         };
-        Badge::new(
-            tone,
-            if count > 1 {
-                format!("{text} × {}", grouped(count))
-            } else {
-                text.into()
-            },
-        )
+
+        match count.value() {
+            0 | 1 => Badge::new(tone, text),
+            count => Badge::new(tone, format!("{text} × {}", grouped(count))),
+        }
     }
 }

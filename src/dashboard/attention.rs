@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::fields::encoded;
-use crate::findings::{Finding, Remedy, Severity};
+use crate::findings::{Finding, Remedy, Severity, Subject};
 use crate::format::{excerpt, grouped};
 use crate::visit::Visit;
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding, HealthReport};
@@ -19,165 +19,194 @@ const ROWS_MAX: usize = 5;
 /// Builds the overview's rows from a health report. `runs` are recent runs in the visitor's namespace, from which the
 /// receivers' responses are quoted.
 pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<Finding> {
-    // The health report lists a failed period both as an open failure and as overdue, but the period needs only one
-    // row.
-    let is_repeated = |own: &HealthFinding| {
-        own.kind == FindingKind::Overdue
-            && !own.periods.is_empty()
-            && report.findings.iter().any(|other| {
-                other.kind == FindingKind::OpenFailures
-                    && (&other.namespace, &other.task, other.count, &other.periods)
-                        == (&own.namespace, &own.task, own.count, &own.periods)
-            })
-    };
+    // The key sorts recurring tasks first.
     let mut groups = BTreeMap::<_, Vec<&HealthFinding>>::new();
-    for finding in report.findings.iter().filter(|finding| !is_repeated(finding)) {
-        groups
-            .entry((
-                !finding.recurring,
-                finding.kind,
-                &finding.namespace,
-                shared_cause(report, finding),
-            ))
-            .or_default()
-            .push(finding);
+    for finding in &report.findings {
+        if !repeats_open_failure(report, finding) {
+            let is_one_shot = !finding.recurring;
+            let cause = shared_cause(report, finding);
+            let key = (is_one_shot, finding.kind, &finding.namespace, cause);
+            groups.entry(key).or_default().push(finding);
+        }
     }
+
     let mut rows = Vec::new();
-    for ((is_one_shot, ..), findings) in groups {
-        // One-shot tasks usually fail in large numbers for one reason, so all with the same cause share one row.
-        let last = if is_one_shot && findings[0].count > 0 && findings[0].kind != FindingKind::Channel {
-            0
-        } else {
-            ROWS_MAX - 1
-        };
-        for (place, finding) in findings.iter().enumerate().take(last + 1) {
-            let further = findings[place + 1..].iter().filter(|_| place == last);
-            rows.push(row(v, finding, further.map(|other| other.count).sum(), runs));
+    for findings in groups.into_values() {
+        let row_count = findings.len().min(rows_max(findings[0]));
+        let (shown, summarised) = findings.split_at(row_count);
+        let summarised_runs = summarised.iter().map(|finding| finding.count).sum();
+
+        for (index, finding) in shown.iter().enumerate() {
+            let is_last = index + 1 == row_count;
+            let further = if is_last { summarised_runs } else { 0 };
+            rows.push(row(v, finding, further, runs));
         }
     }
     rows
 }
 
+/// The number of rows for a group of findings that begins with `first`.
+fn rows_max(first: &HealthFinding) -> usize {
+    match first.kind {
+        // These have no runs that one row could summarise, and each needs its own repair.
+        FindingKind::Cluster | FindingKind::Node => usize::MAX,
+        // One-shot tasks usually fail in large numbers for one reason, so all with the same cause share one row.
+        kind if !first.recurring && first.count > 0 && kind != FindingKind::Channel => 1,
+        _ => ROWS_MAX,
+    }
+}
+
+/// The health report lists a failed period both as an open failure and as overdue, but the period needs only one row.
+fn repeats_open_failure(report: &HealthReport, finding: &HealthFinding) -> bool {
+    if finding.kind != FindingKind::Overdue || finding.periods.is_empty() {
+        return false;
+    }
+
+    report.findings.iter().any(|other| {
+        let is_same_task = other.namespace == finding.namespace && other.task == finding.task;
+        let has_same_periods = other.count == finding.count && other.periods == finding.periods;
+        other.kind == FindingKind::OpenFailures && is_same_task && has_same_periods
+    })
+}
+
 /// Returns the key by which health findings about one-shot tasks share a row on the overview: their cause and reason.
 /// `None` for a recurring task. A summary finding that names no task gets the key of the oldest named one.
 fn shared_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Option<[&'r Option<String>; 2]> {
-    let mut timers = report
-        .findings
-        .iter()
-        .filter(|other| !other.recurring && (other.kind, &other.namespace) == (finding.kind, &finding.namespace));
-    let named = if finding.task.is_some() {
-        finding
-    } else {
-        timers.next()?
-    };
-    (!finding.recurring).then_some([&named.cause, &named.reason])
+    if finding.recurring {
+        return None;
+    }
+    if finding.task.is_some() {
+        return Some([&finding.cause, &finding.reason]);
+    }
+
+    let mut one_shots = report.findings.iter().filter(|other| !other.recurring);
+    let oldest = one_shots.find(|other| other.kind == finding.kind && other.namespace == finding.namespace)?;
+    Some([&oldest.cause, &oldest.reason])
 }
 
 /// Builds the overview row for a finding. `further` is the number of other tasks' runs that the row also summarises.
 fn row(v: &Visit, finding: &HealthFinding, further: u64, runs: &[Run]) -> Finding {
-    let severity = match (finding.severity, finding.kind) {
+    let foreign = finding.namespace.as_deref().filter(|name| *name != v.namespace());
+    let text = description(v, finding, further);
+    let (advice, remedy) = suggested_action(v, finding, further, foreign);
+    let mut row = Finding::new(severity(finding), text, advice, remedy);
+
+    // The recent runs, and the buttons of a task, exist only for the visitor's own namespace.
+    let mut quote = None;
+    if let Some(namespace) = foreign {
+        row.what = v.t("Namespace {}: {}").with(namespace).with(&row.what).into();
+    } else if let Some(task) = &finding.task {
+        let run = runs
+            .iter()
+            .find(|run| run.task == *task && run.reason == finding.reason);
+        quote = run.and_then(|run| run.excerpt.as_ref());
+        if matches!(row.remedy, Remedy::Page(_)) {
+            row.task = Some(task.clone());
+        }
+    }
+
+    if finding.kind == FindingKind::Channel {
+        quote = finding.reason.as_ref();
+    }
+    row.quote = quote.map(excerpt).unwrap_or_default();
+    row
+}
+
+fn severity(finding: &HealthFinding) -> Severity {
+    // A faulty node looks the same here as on the cluster's page.
+    if let Some(problem) = &finding.problem
+        && Subject::of(problem).is_faulty_node()
+    {
+        return Severity::Critical;
+    }
+
+    match (finding.severity, finding.kind) {
         (FindingSeverity::Critical, _) => Severity::Critical,
         (FindingSeverity::Unfinished, _) | (_, FindingKind::Channel) => Severity::Error,
         (FindingSeverity::Note, _) => Severity::Notice,
         _ => Severity::Warning,
-    };
-    let foreign = finding.namespace.as_deref().filter(|name| *name != v.namespace());
-    let (what, advice, remedy) = wording(v, finding, further, foreign);
-    let is_own =
-        |run: &&Run| foreign.is_none() && Some(&run.task) == finding.task.as_ref() && run.reason == finding.reason;
-    let quote = match finding.kind {
-        FindingKind::Channel => finding.reason.as_ref(),
-        _ => runs.iter().find(is_own).and_then(|run| run.excerpt.as_ref()),
-    };
-    Finding {
-        quote: quote.map(excerpt).unwrap_or_default(),
-        task: finding
-            .task
-            .clone()
-            .filter(|_| foreign.is_none() && matches!(remedy, Remedy::Page(_))),
-        ..Finding::new(
-            severity,
-            foreign.map_or_else(
-                || what.clone(),
-                |name| v.t("Namespace {}: {}").with(name).with(&what).into(),
-            ),
-            advice,
-            remedy,
-        )
     }
 }
 
-/// Returns a finding's description, the label of its suggested action, and that action. `foreign` is the finding's
-/// namespace if it differs from the visitor's.
-fn wording(
+/// Words a finding in the visitor's language and time zone.
+fn description(v: &Visit, finding: &HealthFinding, further: u64) -> String {
+    let name = finding.name.as_deref().unwrap_or_default();
+
+    match finding.kind {
+        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => about_work(v, finding, further),
+        FindingKind::ExpiredFailures => {
+            let text = v.t("Failed runs whose tasks have expired unresolved: {}");
+            text.with(grouped(finding.count)).into()
+        }
+        FindingKind::Channel if !name.is_empty() => v.t("Alerts are not reaching channel {}.").with(name).into(),
+        FindingKind::Calendar => about_calendar(v, finding, name),
+        FindingKind::Flow if finding.cause.as_deref() == Some("paused") => {
+            v.t("{} is paused: its callbacks are queued.").with(name).into()
+        }
+        FindingKind::Flow => v.t("{} is not responding to callbacks.").with(name).into(),
+        FindingKind::NoAlertRule => about_rules(v, finding),
+        _ => v.times.in_text(&finding.text(v.locale.0)),
+    }
+}
+
+/// Returns the label of a finding's suggested action, and that action. `foreign` is the finding's namespace if it
+/// differs from the visitor's.
+fn suggested_action(
     v: &Visit,
     finding: &HealthFinding,
     further: u64,
     foreign: Option<&str>,
-) -> (String, Phrase<'static>, Remedy) {
-    let page = |path: &str| {
-        Remedy::Page(match foreign {
-            Some(name) => format!("{path}{}namespace={name}", if path.contains('?') { '&' } else { '?' }),
-            None => v.to(path),
-        })
-    };
-    let [name, task] = [&finding.name, &finding.task].map(|text| text.as_deref().unwrap_or_default());
+) -> (Phrase<'static>, Remedy) {
+    let name = finding.name.as_deref().unwrap_or_default();
+    let task = finding.task.as_deref().unwrap_or_default();
+    let cause = finding.cause.as_deref();
     let command = || Remedy::Pattern(finding.command.clone().unwrap_or_default());
-    let task_page = format!("/tasks/{}", encoded(task));
-    match finding.kind {
+
+    let (label, path) = match finding.kind {
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
-            let has_run = finding.reason.is_some() && finding.periods.is_empty() && finding.count == 1;
-            let (advice, remedy) = match &finding.fire_id {
-                _ if finding.cause.as_deref() == Some("retired") => (v.t("To list its periods:"), command()),
-                _ if further > 0 && finding.kind == FindingKind::OpenFailures => {
-                    (v.t("Review and retry"), page("/failed"))
-                }
-                _ if further > 0 && finding.cause.as_deref() == Some("retrying") && v.may(Scope::Write) => {
-                    (v.t("Retry all…"), page("/retry"))
-                }
-                Some(run) if has_run => (v.t("See why"), page(&format!("{task_page}/runs/{run}"))),
-                Some(_) => (v.t("See why"), page(&task_page)),
-                None => (v.t("View all"), page("/runs")),
-            };
-            (about_work(v, finding, further), advice, remedy)
+            // A retired ledger has no page.
+            if cause == Some("retired") {
+                return (v.t("To list its periods:"), command());
+            }
+            link_for_work(v, finding, further)
         }
-        FindingKind::ExpiredFailures => (
-            v.t("Failed runs whose tasks have expired unresolved: {}")
-                .with(grouped(finding.count))
-                .into(),
-            v.t("Once the work is done, run:"),
-            command(),
-        ),
-        FindingKind::Channel if !name.is_empty() => (
-            v.t("Alerts are not reaching channel {}.").with(name).into(),
-            v.t("Check the channel"),
-            page("/alerts"),
-        ),
-        FindingKind::Calendar => (
-            about_calendar(v, finding, name),
-            v.t("Add holidays"),
-            page(&format!("/calendars/{}", encoded(name))),
-        ),
-        FindingKind::Flow => {
-            let (what, advice) = match finding.cause.as_deref() {
-                Some("paused") => (v.t("{} is paused: its callbacks are queued."), v.t("Resume it")),
-                _ => (v.t("{} is not responding to callbacks."), v.t("View the target")),
-            };
-            (
-                what.with(name).into(),
-                advice,
-                page(&format!("/flows?search={}", encoded(name))),
-            )
-        }
+        FindingKind::ExpiredFailures => return (v.t("Once the work is done, run:"), command()),
+        FindingKind::Channel if !name.is_empty() => (v.t("Check the channel"), "/alerts".to_owned()),
+        FindingKind::Calendar => (v.t("Add holidays"), format!("/calendars/{}", encoded(name))),
+        FindingKind::Flow if cause == Some("paused") => (v.t("Resume it"), format!("/flows?search={}", encoded(name))),
+        FindingKind::Flow => (v.t("View the target"), format!("/flows?search={}", encoded(name))),
         FindingKind::Task | FindingKind::FinishedLate if !task.is_empty() => {
-            (v.times.in_text(&finding.message), v.t("See why"), page(&task_page))
+            (v.t("See why"), format!("/tasks/{}", encoded(task)))
         }
-        FindingKind::NoAlertRule => (about_rules(v, finding), v.t("Set one up"), page("/alerts")),
-        _ => (
-            v.times.in_text(&v.locale.problem(&finding.message)),
-            v.t("Refresh"),
-            Remedy::Page(v.to("/")),
-        ),
+        FindingKind::NoAlertRule => (v.t("Set one up"), "/alerts".to_owned()),
+        _ => return (v.t("Refresh"), Remedy::Page(v.to("/"))),
+    };
+
+    let link = match foreign {
+        Some(namespace) if path.contains('?') => format!("{path}&namespace={namespace}"),
+        Some(namespace) => format!("{path}?namespace={namespace}"),
+        None => v.to(path),
+    };
+    (label, Remedy::Page(link))
+}
+
+/// Returns the label and the path of the most specific page that covers all unfinished runs of a row.
+fn link_for_work(v: &Visit, finding: &HealthFinding, further: u64) -> (Phrase<'static>, String) {
+    if further > 0 {
+        if finding.kind == FindingKind::OpenFailures {
+            return (v.t("Review and retry"), "/failed".to_owned());
+        }
+        if finding.cause.as_deref() == Some("retrying") && v.may(Scope::Write) {
+            return (v.t("Retry all…"), "/retry".to_owned());
+        }
+    }
+
+    let task_page = format!("/tasks/{}", encoded(finding.task.as_deref().unwrap_or_default()));
+    let is_single_run = finding.reason.is_some() && finding.periods.is_empty() && finding.count == 1;
+    match &finding.fire_id {
+        Some(run) if is_single_run => (v.t("See why"), format!("{task_page}/runs/{run}")),
+        Some(_) => (v.t("See why"), task_page),
+        None => (v.t("View all"), "/runs".to_owned()),
     }
 }
 
@@ -190,11 +219,9 @@ fn about_rules(v: &Visit, finding: &HealthFinding) -> String {
     text.into()
 }
 
-fn about_work(v: &Visit, finding: &HealthFinding, further: u64) -> String {
-    let (Some(task), Some(since)) = (finding.name.as_ref().or(finding.task.as_ref()), finding.since) else {
-        return finding.message.clone();
-    };
-    let why = match finding.cause.as_deref().unwrap_or_default() {
+/// Says why the finding's work is unfinished.
+fn cause_text(v: &Visit, finding: &HealthFinding) -> String {
+    match finding.cause.as_deref().unwrap_or_default() {
         "redriving" => v.t("The retry has not succeeded yet").into(),
         "queued" => v.t("Waiting behind other runs").into(),
         "running" => v.t("Running").into(),
@@ -205,46 +232,53 @@ fn about_work(v: &Visit, finding: &HealthFinding, further: u64) -> String {
         "retired" => v.t("The task was deleted, or no longer has periods").into(),
         "parent" => v.reason("waiting_for_parent"),
         other => v.reason(finding.reason.as_deref().unwrap_or(other)),
+    }
+}
+
+/// Describes a task's overdue, failed or retrying runs, and counts the `further` runs of other tasks.
+fn about_work(v: &Visit, finding: &HealthFinding, further: u64) -> String {
+    let task = finding.name.as_ref().or(finding.task.as_ref());
+    let (Some(task), Some(since)) = (task, finding.since) else {
+        return finding.message.clone();
     };
-    let more = if finding.count > finding.periods.len() as u64 {
-        ", …"
-    } else {
-        ""
-    };
-    let (periods, due) = (finding.periods.join(", ") + more, v.times.absolute(since));
-    let what = match (finding.kind, finding.periods.is_empty()) {
-        (FindingKind::Retrying, _) => v.t("A run of {} is being retried: {}").with(task),
-        (FindingKind::Overdue, true) => v.t("{} is overdue, due {}: {}").with(task).with(due),
-        (FindingKind::Overdue, false) => v
+    let due = v.times.absolute(since);
+
+    let has_periods = !finding.periods.is_empty();
+    let mut periods = finding.periods.join(", ");
+    if finding.count > finding.periods.len() as u64 {
+        periods.push_str(", …");
+    }
+
+    // The last placeholder of each sentence is for the cause.
+    let sentence = match finding.kind {
+        FindingKind::Retrying => v.t("A run of {} is being retried: {}").with(task),
+        FindingKind::Overdue if has_periods => v
             .t("{} is overdue for {}, due {}: {}")
             .with(task)
             .with(periods)
             .with(due),
-        (_, false) => v.t("{} has open periods, {}: {}").with(task).with(periods),
+        FindingKind::Overdue => v.t("{} is overdue, due {}: {}").with(task).with(due),
+        _ if has_periods => v.t("{} has open periods, {}: {}").with(task).with(periods),
         _ if finding.count == 1 => v.t("A run of {} failed: {}").with(task),
         _ => v.t("{} runs of {} failed: {}").with(grouped(finding.count)).with(task),
     };
-    match further {
-        0 => what.with(why).into(),
-        _ => v
-            .t("{} (and {} more of other tasks)")
-            .with(what.with(why))
-            .with(grouped(further))
-            .into(),
+    let sentence = sentence.with(cause_text(v, finding));
+    if further == 0 {
+        return sentence.into();
     }
+
+    let summary = v.t("{} (and {} more of other tasks)");
+    summary.with(sentence).with(grouped(further)).into()
 }
 
 fn about_calendar(v: &Visit, finding: &HealthFinding, name: &str) -> String {
     let last_day = finding
         .since
         .and_then(|at| at.to_string().get(..10)?.parse::<Date>().ok());
-    last_day.map_or_else(
-        || finding.message.clone(),
-        |day| {
-            v.t("Calendar {} has no holidays after {}: only its weekend counts then.")
-                .with(name)
-                .with(v.times.date(day.0))
-                .into()
-        },
-    )
+    let Some(Date(last_day)) = last_day else {
+        return finding.message.clone();
+    };
+
+    let text = v.t("Calendar {} has no holidays after {}: only its weekend counts then.");
+    text.with(name).with(v.times.date(last_day)).into()
 }

@@ -41,15 +41,18 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
     if action == BulkAction::Pause {
         bulk.note = v.fields.given("note").map(str::to_owned);
     }
+
     let is_irreversible = matches!(action, BulkAction::Delete | BulkAction::Run);
     if let Some(confirm) = v.fields.given("confirm") {
-        if !is_irreversible || v.fields.is("typed", v.fields.get("count")) {
+        let has_typed_count = v.fields.is("typed", v.fields.get("count"));
+        if !is_irreversible || has_typed_count {
             bulk.confirm = Some(confirm.to_owned());
             let operation = v.scoped(v.api.bulk(&bulk)).await?;
             return Ok(v.go(format!("/operations/{}", operation.id)));
         }
         v.fail(PageError::bad_request(v.t("Type the number of tasks to confirm.")));
     }
+
     let page = Confirm {
         v: &v,
         dry_run: v.scoped(v.api.bulk_preview(&bulk)).await?,

@@ -46,11 +46,12 @@ fn path(v: &Visit, name: &str, rest: &str) -> String {
 }
 
 fn validity(v: &Visit, calendar: &Calendar) -> Badge {
+    let has_warning = calendar.warning.is_some();
     match calendar.definition.valid_until {
-        None => Badge::new(calendar.warning.as_ref().map_or("idle", |_| "warn"), v.t("No end date")),
+        None => Badge::new(if has_warning { "warn" } else { "idle" }, v.t("No end date")),
         Some(day) if day.0 < v.times.today() => Badge::new("bad", v.t("Expired on {}").with(v.times.date(day.0))),
         Some(day) => {
-            let tone = if calendar.warning.is_some() { "warn" } else { "good" };
+            let tone = if has_warning { "warn" } else { "good" };
             Badge::new(tone, v.t("Valid until {}").with(v.times.date(day.0)))
         }
     }
@@ -66,12 +67,14 @@ pub(crate) async fn list(v: Arc<Visit>) -> PageResult {
     Ok(v.show(v.t("Calendars"), &Calendars { v: &v, list }))
 }
 
+/// Deletes a calendar, or creates an empty one and opens its page.
 pub(crate) async fn change(v: Arc<Visit>) -> PageResult {
     let name = v.fields.get("name");
     if v.fields.is("do", "delete-calendar") {
         v.scoped(v.api.delete_calendar(name)).await?;
         return Ok(v.go("/calendars?done=remove"));
     }
+
     let existing = v.scoped(v.api.list_calendars()).await?.calendars;
     if existing.iter().any(|calendar| calendar.name == name) {
         return Err(PageError::new(
@@ -79,32 +82,36 @@ pub(crate) async fn change(v: Arc<Visit>) -> PageResult {
             v.t("The name {} is already taken.").with(name),
         ));
     }
+
     v.scoped(v.api.put_calendar(name, &CalendarDefinition::default()))
         .await?;
     Ok(crate::frame::redirect(&path(&v, name, "")))
 }
 
 impl<'a> CalendarPage<'a> {
+    /// Loads the calendar, and applies a submitted form to a draft of it.
     async fn read(v: &'a Visit) -> Result<Self, PageError> {
         let stored = v.scoped(v.api.get_calendar(&v.id)).await?;
         let year = v.fields.get("year").parse().unwrap_or(v.times.today().year());
-        let (year, draft) = (year.clamp(YEARS.0, YEARS.1), stored.definition.clone());
-        let mut page = Self {
+        let year = year.clamp(YEARS.0, YEARS.1);
+
+        let mut draft = stored.definition.clone();
+        if v.is_post {
+            draft.weekend = Some(v.fields.all("weekend").map(str::to_owned).collect());
+            draft.valid_until = read_date(v.fields.get("valid_until")).ok().map(json::Date);
+
+            let days_off: Vec<&str> = v.fields.all("off").collect();
+            let is_off = |day: Date| days_off.contains(&day.to_string().as_str());
+            toggle(&mut draft, &stored.definition, year, is_off);
+        }
+
+        Ok(Self {
             v,
             stored,
             draft,
             year,
             effect: None,
-        };
-        if v.is_post {
-            page.draft.weekend = Some(v.fields.all("weekend").map(str::to_owned).collect());
-            let off: Vec<&str> = v.fields.all("off").collect();
-            toggle(&mut page.draft, &page.stored.definition, page.year, |day| {
-                off.contains(&day.to_string().as_str())
-            });
-            page.draft.valid_until = read_date(v.fields.get("valid_until")).ok().map(json::Date);
-        }
-        Ok(page)
+        })
     }
 
     fn months(&self) -> impl Iterator<Item = Date> + use<> {
@@ -160,6 +167,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     Ok(CalendarPage::read(&v).await?.show())
 }
 
+/// Saves the draft if the visitor has reviewed exactly this change. Otherwise shows its effect for review.
 pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
     let mut page = CalendarPage::read(&v).await?;
     if let Some(Err(error)) = v.fields.given("valid_until").map(read_date) {
@@ -169,15 +177,19 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
         let detail = v.t("Somebody else has saved this calendar in the meantime.");
         return Err(PageError::new(StatusCode::PRECONDITION_FAILED, detail));
     }
-    if v.fields.is("do", "save") && v.fields.is("compared", &page.checksum()) {
+
+    let is_reviewed = v.fields.is("compared", &page.checksum());
+    if v.fields.is("do", "save") && is_reviewed {
         let saved = v.scoped(v.api.put_calendar(&v.id, &page.draft)).await?;
-        let done = if saved.unconfirmed_groups.is_empty() {
+        let notice = if saved.unconfirmed_groups.is_empty() {
             "edit"
         } else {
             "partly"
         };
-        return Ok(v.done(done, &path(&v, &v.id, &format!("?year={}", page.year))));
+        let year_page = path(&v, &v.id, &format!("?year={}", page.year));
+        return Ok(v.done(notice, &year_page));
     }
+
     page.effect = v.scoped(v.api.preview_calendar(&v.id, &page.draft)).await?.effect;
     Ok(page.show())
 }

@@ -45,45 +45,30 @@ impl Bar {
 impl Chart {
     /// Creates a chart and its axes. The bars must be in time order, and cover intervals of equal length.
     pub(crate) fn new(v: &Visit, bars: Vec<Bar>) -> Self {
-        let span_ms = bars
-            .first()
-            .zip(bars.last())
-            .map_or(0, |(first, last)| last.at.as_millis() - first.at.as_millis());
-        let mut minutes = [10, 30, 60, 240, 1_440].into_iter();
-        let every = minutes.find(|minutes| span_ms / (minutes * 60_000) < TICKS_MAX as u64);
-        let every = every.unwrap_or(1_440);
-        let period = |bar: &Bar| {
-            let local = v.times.zoned(bar.at);
-            let minute = i64::from(local.hour()) * 60 + i64::from(local.minute());
-            (local.date(), minute.unsigned_abs() / every)
-        };
-        let tick = |(number, pair): (usize, &[Bar])| {
-            let label = match every {
-                1_440 => v.times.weekday(period(&pair[1]).0.weekday()).into(),
-                _ => v.times.clock(pair[1].at),
-            };
-            (period(&pair[0]) != period(&pair[1])).then_some((number, label))
-        };
+        let highest = bars.iter().map(Bar::total).max().unwrap_or(0);
         Self {
-            top: round_up(bars.iter().map(Bar::total).max().unwrap_or(0)),
-            ticks: (1..).zip(bars.windows(2)).filter_map(tick).collect(),
+            top: round_up(highest),
+            ticks: time_ticks(v, &bars),
             bars,
         }
     }
 
     /// Charts the finished runs by result. Each bar links to the list of its runs.
     pub(crate) fn of_stats(v: &Visit, stats: &Stats) -> Self {
-        let bar = |StatsBucket { at, counts }: &StatsBucket| {
-            let step_ms = stats.step.as_millis();
+        let step_ms = stats.step.as_millis();
+
+        let mut bars = Vec::with_capacity(stats.buckets.len());
+        for StatsBucket { at, counts } in &stats.buckets {
+            // The first bucket may begin in the middle of a step, but every bucket ends with one.
             let until = Timestamp::from_millis((at.as_millis() / step_ms + 1) * step_ms);
             let title = v
                 .t("{}: {} succeeded, {} failed, {} skipped")
-                .with(v.times.absolute(at));
-            let title = [counts.delivered, counts.failed, counts.skipped]
-                .map(grouped)
-                .into_iter()
-                .fold(title, xcron_types::language::Phrase::with);
-            Bar {
+                .with(v.times.absolute(at))
+                .with(grouped(counts.delivered))
+                .with(grouped(counts.failed))
+                .with(grouped(counts.skipped));
+
+            bars.push(Bar {
                 at: *at,
                 parts: vec![
                     ("good", counts.delivered),
@@ -92,9 +77,9 @@ impl Chart {
                 ],
                 title: title.into(),
                 link: v.to(format!("/runs?since={at}&until={until}")),
-            }
-        };
-        Self::new(v, stats.buckets.iter().map(bar).collect())
+            });
+        }
+        Self::new(v, bars)
     }
 
     fn x(&self, number: impl Arg<usize>) -> String {
@@ -107,17 +92,16 @@ impl Chart {
 
     /// The colour class, top y coordinate and height of each non-empty segment of the bar.
     fn rectangles(&self, bar: &Bar) -> Vec<(&'static str, u64, u64)> {
+        let mut rectangles = Vec::new();
         let mut y = BOTTOM;
-        let rectangle = |&(tone, value): &(&'static str, u64)| {
-            let height = (value.saturating_mul(BOTTOM - TOP) / self.top).max(HEIGHT_MIN);
-            y = y.saturating_sub(height);
-            (tone, y, height)
-        };
-        bar.parts
-            .iter()
-            .filter(|(_, value)| *value > 0)
-            .map(rectangle)
-            .collect()
+        for &(tone, value) in &bar.parts {
+            if value > 0 {
+                let height = (value.saturating_mul(BOTTOM - TOP) / self.top).max(HEIGHT_MIN);
+                y = y.saturating_sub(height);
+                rectangles.push((tone, y, height));
+            }
+        }
+        rectangles
     }
 }
 
@@ -126,6 +110,39 @@ fn round_up(value: u64) -> u64 {
     let power = 10_u64.pow(value.max(1).ilog10());
     let mut steps = [1, 2, 4, 6, 10].into_iter().map(|factor| power.saturating_mul(factor));
     steps.find(|step| *step >= value.max(4)).unwrap_or(value)
+}
+
+/// Labels each bar that begins a new interval of the viewer's clock, such as an hour or a day.
+fn time_ticks(v: &Visit, bars: &[Bar]) -> Vec<(usize, String)> {
+    const DAY_MINUTES: u64 = 24 * 60;
+    let [first, .., last] = bars else {
+        return Vec::new();
+    };
+
+    // Choose the shortest interval that does not crowd the axis.
+    let span_minutes = (last.at.as_millis() - first.at.as_millis()) / 60_000;
+    let interval_minutes = [10, 30, 60, 240]
+        .into_iter()
+        .find(|minutes| span_minutes / minutes < TICKS_MAX as u64)
+        .unwrap_or(DAY_MINUTES);
+
+    let mut ticks = Vec::new();
+    let mut previous_interval = None;
+    for (index, bar) in bars.iter().enumerate() {
+        let local = v.times.zoned(bar.at);
+        let minute_of_day = i64::from(local.hour()) * 60 + i64::from(local.minute());
+        let interval = (local.date(), minute_of_day.unsigned_abs() / interval_minutes);
+
+        if previous_interval.is_some_and(|previous| previous != interval) {
+            let label = match interval_minutes {
+                DAY_MINUTES => v.times.weekday(local.weekday()).into(),
+                _ => v.times.clock(bar.at),
+            };
+            ticks.push((index, label));
+        }
+        previous_interval = Some(interval);
+    }
+    ticks
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::findings::{self, Finding, Remedy};
 use crate::format::{grouped, short, tenths};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
-use xcron_types::cluster::{ClusterStatus, GroupStatus, NamedStatus, NodeDisk, NodeStatus};
+use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeDisk, NodeStatus};
 use xcron_types::limits::SHARDS;
 use xcron_types::tokens::Scope;
 
@@ -27,6 +27,8 @@ struct ClusterPage<'a> {
     cluster: ClusterStatus,
     names: BTreeMap<String, String>,
     findings: Vec<Finding>,
+    /// All problems of the cluster, in the visitor's language.
+    problems: Vec<String>,
 }
 
 impl ClusterPage<'_> {
@@ -93,19 +95,20 @@ fn is_moving(group: &GroupStatus) -> bool {
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let NamedStatus {
-        status: cluster, names, ..
-    } = v.api.cluster_with_names().param("cached", true).await?;
-    let findings = findings::of_cluster(&v, &cluster);
-    Ok(v.show(
-        v.t("Cluster"),
-        &ClusterPage {
-            v: &v,
-            cluster,
-            names,
-            findings,
-        },
-    ))
+    let named = v.api.cluster_with_names().param("cached", true).await?;
+    let problems = named.problems();
+
+    let page = ClusterPage {
+        v: &v,
+        findings: findings::of_cluster(&v, &named),
+        problems: problems
+            .iter()
+            .map(|problem| findings::problem_text(&v, problem))
+            .collect(),
+        cluster: named.status,
+        names: named.names,
+    };
+    Ok(v.show(v.t("Cluster"), &page))
 }
 
 pub(crate) async fn drain(v: Arc<Visit>) -> PageResult {

@@ -11,8 +11,10 @@ use askama::Template;
 use crate::error::PageError;
 use crate::failed;
 use crate::format::{short, title_of};
+use crate::task::section_of;
 use crate::visit::{PageResult, Visit};
 use xcron_types::explain::RenderedRequest;
+use xcron_types::json::Timestamp;
 use xcron_types::language::Phrase;
 use xcron_types::v1::{Method, TaskInfo};
 
@@ -48,23 +50,20 @@ impl ManualRun {
     async fn of(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let open = failed::of_task(v, &task.id).await?.pop();
         let waiting = failed::waiting_runs(v, &task.id).await?.pop();
+        let request = v.scoped(v.api.get_request(&task.id, None)).await.ok();
+
         let times = v.times.of(&task.definition.schedule);
+        let label_and_link = |fire_id: Option<&str>, due_at: Timestamp| {
+            let link = v.run_page(&task.id, fire_id, due_at);
+            (times.absolute(due_at), link)
+        };
+
         Ok(Self {
             is_beside_job: !task.running.is_empty(),
             method: task.definition.callback.method.unwrap_or_default(),
-            request: v.scoped(v.api.get_request(&task.id, None)).await.ok(),
-            waiting: waiting.map(|run| {
-                (
-                    times.absolute(run.due_at),
-                    v.run_page(&task.id, Some(&run.fire_id), run.due_at),
-                )
-            }),
-            open: open.map(|open| {
-                (
-                    times.absolute(open.due_at),
-                    v.run_page(&task.id, open.fire_id.as_deref(), open.due_at),
-                )
-            }),
+            request,
+            waiting: waiting.map(|run| label_and_link(Some(&run.fire_id), run.due_at)),
+            open: open.map(|run| label_and_link(run.fire_id.as_deref(), run.due_at)),
         })
     }
 }
@@ -79,150 +78,141 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     Ok(v.show(&question.title, &question))
 }
 
-async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Question<'a>, PageError> {
-    let (id, fire_id) = name.split_once(' ').unwrap_or((name, ""));
+/// Builds the question for an action on a task. `object` is the task's id, optionally followed by a run or a period.
+async fn about_task<'a>(v: &'a Visit, action: &'a str, object: &'a str) -> Result<Question<'a>, PageError> {
+    let (id, fire_id) = object.split_once(' ').unwrap_or((object, ""));
     let task = v.scoped(v.api.tasks().get(id)).await?;
-    let (schedule, (title, effect, button)) = (&task.definition.schedule, wording(v, what, &task)?);
-    let effect = match (what, &task.definition.period) {
-        ("run", Some(_)) => v.t("This runs the oldest period that has failed or was missed."),
-        ("pause" | "skip-next", Some(_)) => v.t("No period is lost: a later due time catches up."),
+    let has_period = task.definition.period.is_some();
+
+    let (title, effect, button) = wording(v, action, &task)?;
+    let effect = match action {
+        "run" if has_period => v.t("This runs the oldest period that has failed or was missed."),
+        "pause" | "skip-next" if has_period => v.t("No period is lost: a later due time catches up."),
         _ => effect,
     };
-    let loses_page = what == "delete" && v.back().is_none_or(|back| back.starts_with("/tasks/"));
-    let list = if schedule.is_recurring() {
-        "/schedules"
+
+    let run = if action == "run" && !has_period {
+        Some(ManualRun::of(v, &task).await?)
     } else {
-        "/timers"
+        None
     };
+
+    // A deleted task has no page to return to, so its list is shown instead.
+    let returns_to_task = v.back().is_none_or(|back| back.starts_with("/tasks/"));
+    let then = if action == "delete" && returns_to_task {
+        Some(v.to(section_of(&task)))
+    } else {
+        v.back().map(str::to_owned)
+    };
+
     Ok(Question {
         v,
         title: title.with(title_of(&task)),
         effect,
         button,
-        is_destructive: ["delete", "cancel-run"].contains(&what),
+        is_destructive: matches!(action, "delete" | "cancel-run"),
         action: v.task(id, ""),
-        run: if what == "run" && task.definition.period.is_none() {
-            Some(ManualRun::of(v, &task).await?)
-        } else {
-            None
-        },
-        fields: vec![("do", what), ("fire_id", fire_id)],
-        then: if loses_page {
-            Some(v.to(list))
-        } else {
-            v.back().map(str::to_owned)
-        },
+        run,
+        fields: vec![("do", action), ("fire_id", fire_id)],
+        then,
     })
 }
 
-/// The texts for confirming the task action `what`: the title, the description of its effect, and the button's label.
-fn wording<'a>(v: &'a Visit, what: &str, task: &TaskInfo) -> Result<(Phrase<'a>, Phrase<'a>, Phrase<'a>), PageError> {
-    let (schedule, callback) = (&task.definition.schedule, &task.definition.callback);
-    let next = task
-        .next_due_at
-        .map(|at| v.times.of(schedule).absolute(at))
-        .unwrap_or_default();
-    Ok(match (what, schedule.is_recurring()) {
-        ("run", _) => {
+/// The texts for confirming an action on a task: the title, the description of its effect, and the button's label.
+fn wording<'a>(v: &'a Visit, action: &str, task: &TaskInfo) -> Result<(Phrase<'a>, Phrase<'a>, Phrase<'a>), PageError> {
+    let schedule = &task.definition.schedule;
+    let callback = &task.definition.callback;
+
+    match action {
+        "run" => {
             let effect = v.t("This sends {} {} now. The schedule stays as it is.");
             let effect = effect.with(callback.method.unwrap_or_default()).with(&callback.url);
-            (v.t("Run {} now?"), effect, v.t("Run now"))
+            Ok((v.t("Run {} now?"), effect, v.t("Run now")))
         }
-        ("skip-next", is_recurring) => {
-            let effect = if is_recurring {
+        "skip-next" => {
+            let effect = if schedule.is_recurring() {
                 v.t("The run due at {} will not happen. Later runs stay as they are.")
             } else {
                 v.t("The run due at {} will not happen, and the task finishes.")
             };
-            (v.t("Skip the next run of {}?"), effect.with(next), v.t("Skip run"))
+            let next_due = task.next_due_at.map(|at| v.times.of(schedule).absolute(at));
+            let effect = effect.with(next_due.unwrap_or_default());
+            Ok((v.t("Skip the next run of {}?"), effect, v.t("Skip run")))
         }
-        ("pause", true) => (
-            v.t("Pause {}?"),
-            v.t("Runs that are due during the pause are skipped."),
-            v.t("Pause"),
-        ),
-        ("pause", false) => (
-            v.t("Pause {}?"),
-            v.t("The run waits until the pause ends."),
-            v.t("Pause"),
-        ),
-        ("cancel-run", _) => {
+        "pause" => {
+            let effect = if schedule.is_recurring() {
+                v.t("Runs that are due during the pause are skipped.")
+            } else {
+                v.t("The run waits until the pause ends.")
+            };
+            Ok((v.t("Pause {}?"), effect, v.t("Pause")))
+        }
+        "cancel-run" => {
             let effect = v.t("There are no further attempts, and a running job is told to stop at its next heartbeat. The schedule stays as it is.");
-            (v.t("Cancel this run of {}?"), effect, v.t("Cancel run"))
+            Ok((v.t("Cancel this run of {}?"), effect, v.t("Cancel run")))
         }
-        ("resolve", _) => {
+        "resolve" => {
             let effect = v.t("Nothing is sent, and the run cannot be retried afterwards.");
-            (v.t("Resolve this failure of {}?"), effect, v.t("Resolve"))
+            Ok((v.t("Resolve this failure of {}?"), effect, v.t("Resolve")))
         }
-        ("resolve-period", _) => (
-            v.t("Resolve period {} of {}?")
-                .with(v.fields.get("what").rsplit(' ').next().unwrap_or_default()),
-            v.t("Nothing is sent. The period counts as done, and tasks that wait for it go on."),
-            v.t("Resolve"),
-        ),
-        ("delete", _) => {
+        "resolve-period" => {
+            let period = v.fields.get("what").rsplit(' ').next().unwrap_or_default();
+            let effect = v.t("Nothing is sent. The period counts as done, and tasks that wait for it go on.");
+            Ok((v.t("Resolve period {} of {}?").with(period), effect, v.t("Resolve")))
+        }
+        "delete" => {
             let effect = v.t("The task stops running and its history is deleted. This cannot be undone.");
-            (v.t("Delete {}?"), effect, v.t("Delete"))
+            Ok((v.t("Delete {}?"), effect, v.t("Delete")))
         }
-        _ => return Err(v.unknown_action()),
-    })
+        _ => Err(v.unknown_action()),
+    }
 }
 
-fn about_setting<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Option<Question<'a>> {
-    let (title, effect, button, path, fields) = match what {
-        "drain" => (
-            v.t("Drain node {}?").with(short(name)),
-            v.t("All replicas move off this node, and then it stops."),
-            v.t("Drain"),
-            "/cluster",
-            vec![("node", name), ("sure", "yes")],
-        ),
+/// Builds the question for an action on anything but a task. Returns `None` for other actions.
+fn about_setting<'a>(v: &'a Visit, action: &'a str, name: &'a str) -> Option<Question<'a>> {
+    let (path, effect) = match action {
+        "drain" => ("/cluster", v.t("All replicas move off this node, and then it stops.")),
         "revoke" => (
-            v.t("Revoke token {}?").with(name),
-            v.t("Programs that use it lose access at once. This cannot be undone."),
-            v.t("Revoke"),
             "/tokens",
-            vec![("revoke", name)],
+            v.t("Programs that use it lose access at once. This cannot be undone."),
         ),
-        "pause-flow" => (
-            v.t("Pause {}?").with(name),
-            v.t("Its callbacks are queued until you resume it."),
-            v.t("Pause"),
-            "/flows",
-            vec![("do", "pause"), ("name", name)],
+        "pause-flow" => ("/flows", v.t("Its callbacks are queued until you resume it.")),
+        "delete-channel" => (
+            "/alerts",
+            v.t("The channel and its secrets are deleted. This cannot be undone."),
         ),
-        "delete-channel" | "delete-rule" | "delete-calendar" => {
-            let (effect, path) = match what {
-                "delete-channel" => (
-                    v.t("The channel and its secrets are deleted. This cannot be undone."),
-                    "/alerts",
-                ),
-                "delete-rule" => (
-                    v.t("The rule stops alerting, and its unsent messages are dropped."),
-                    "/alerts",
-                ),
-                _ => (
-                    v.t("The calendar and its dates are deleted. This cannot be undone."),
-                    "/calendars",
-                ),
-            };
-            (
-                v.t("Delete {}?").with(name),
-                effect,
-                v.t("Delete"),
-                path,
-                vec![("do", what), ("name", name)],
-            )
-        }
+        "delete-rule" => (
+            "/alerts",
+            v.t("The rule stops alerting, and its unsent messages are dropped."),
+        ),
+        "delete-calendar" => (
+            "/calendars",
+            v.t("The calendar and its dates are deleted. This cannot be undone."),
+        ),
         _ => return None,
     };
-    let is_destructive = what != "pause-flow";
+
+    let (title, button) = match action {
+        "drain" => (v.t("Drain node {}?").with(short(name)), v.t("Drain")),
+        "revoke" => (v.t("Revoke token {}?").with(name), v.t("Revoke")),
+        "pause-flow" => (v.t("Pause {}?").with(name), v.t("Pause")),
+        _ => (v.t("Delete {}?").with(name), v.t("Delete")),
+    };
+
+    // The hidden inputs that the form handler at `path` expects.
+    let fields = match action {
+        "drain" => vec![("node", name), ("sure", "yes")],
+        "revoke" => vec![("revoke", name)],
+        "pause-flow" => vec![("do", "pause"), ("name", name)],
+        _ => vec![("do", action), ("name", name)],
+    };
+
     Some(Question {
         v,
         title,
         effect,
         button,
-        is_destructive,
+        is_destructive: action != "pause-flow",
         action: v.to(path),
         fields,
         then: None,

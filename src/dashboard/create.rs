@@ -45,25 +45,31 @@ pub(crate) struct Review {
     pub(crate) checksum: String,
 }
 
-/// Builds an empty task form. `own` is the task being edited, if any; its calendar is always among the choices.
-pub(crate) async fn empty_form(v: &Visit, own: Option<&TaskInfo>) -> Form {
+/// Builds an empty task form. `edited` is the task being edited, if any; its calendar is always among the choices.
+pub(crate) async fn empty_form(v: &Visit, edited: Option<&TaskInfo>) -> Form {
     let list = v.scoped(v.api.list_calendars()).await.unwrap_or_default();
-    let named = own.and_then(|task| task.definition.schedule.calendar.as_ref()?.name.as_deref());
+    let task_calendar = edited.and_then(|task| task.definition.schedule.calendar.as_ref()?.name.as_deref());
+
     let mut names: Vec<&str> = list.calendars.iter().map(|calendar| calendar.name.as_str()).collect();
-    names.extend(named.into_iter().chain(v.fields.given("calendar")));
+    names.extend(task_calendar.into_iter().chain(v.fields.given("calendar")));
     names.sort_unstable();
     names.dedup();
-    task_form::form(v, &names, own.is_none())
+
+    task_form::form(v, &names, edited.is_none())
 }
 
 /// Builds the task form from the submitted fields or the query string. `kind=cron&value=X` is shorthand for setting the
 /// field `cron` to X.
-async fn typed_form(v: &Visit) -> Form {
-    let (mut form, value) = (empty_form(v, None).await, v.fields.get("value"));
+async fn submitted_form(v: &Visit) -> Form {
+    let mut form = empty_form(v, None).await;
     form.read(v);
+
+    let value = v.fields.get("value");
     form.suggest("kind", if value.is_empty() { "cron" } else { "after" });
     let kind = form.get("kind").to_owned();
     form.suggest(&kind, value);
+
+    // Defaults apply only to a fresh form, so that the visitor can clear them.
     if !v.is_post && form.get(&kind).is_empty() {
         form.suggest("timezone", v.times.browser_name());
     }
@@ -75,33 +81,32 @@ async fn typed_form(v: &Visit) -> Form {
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
-    Ok(v.show(v.t("New task"), &FormPage::new(&v, typed_form(&v).await, None).await))
+    Ok(v.show(
+        v.t("New task"),
+        &FormPage::new(&v, submitted_form(&v).await, None).await,
+    ))
 }
 
+/// Handles the form's buttons: creates the task, or shows the form again with a preview or a test call's result.
 pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let form = typed_form(&v).await;
+    let form = submitted_form(&v).await;
     let tested = match v.fields.get("do") {
         "preview" => None,
         "test" => Some(test(&v, &form, v.fields.given("id")).await?),
         // The form comes back with a warning, whose button sends `create-anyway`.
         "create" if task_form::unfilled_placeholder(&form).is_some() => None,
         "create" | "create-anyway" => {
-            let create = v
-                .api
-                .tasks()
-                .create(&TaskSpec::default())
-                .json(form.json(&v, |_| true)?);
-            return Ok(redirect(&v.task(&v.keyed(create).await?.id, "?done=create")));
+            let json = form.json(&v, |_| true)?;
+            let request = v.api.tasks().create(&TaskSpec::default()).json(json);
+            let task = v.keyed(request).await?;
+            return Ok(redirect(&v.task(&task.id, "?done=create")));
         }
         _ => return Err(v.unknown_action()),
     };
-    Ok(v.show(
-        v.t("New task"),
-        &FormPage {
-            tested,
-            ..FormPage::new(&v, form, None).await
-        },
-    ))
+
+    let mut page = FormPage::new(&v, form, None).await;
+    page.tested = tested;
+    Ok(v.show(v.t("New task"), &page))
 }
 
 /// Sets `id` in a JSON request body.
@@ -117,43 +122,53 @@ pub(crate) async fn test(v: &Visit, form: &Form, id: Option<&str>) -> Result<Tes
             || path == "flow"
             || (has_placeholders && (path.starts_with("schedule.") || path.starts_with("period.")))
     };
-    let request = with_id(&form.json(v, is_wanted)?, id);
-    Ok(
-        v.scoped(v.api.tasks().test_callback(&TestCallRequest::default()).json(request))
-            .await?,
-    )
+
+    let json = with_id(&form.json(v, is_wanted)?, id);
+    let request = v.api.tasks().test_callback(&TestCallRequest::default()).json(json);
+    Ok(v.scoped(request).await?)
 }
 
 async fn preview(v: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, bool), PageError> {
-    let request = with_id(&form.json(v, |path| path.starts_with("schedule."))?, id);
-    let preview = v.scoped(v.api.tasks().preview_schedule(&PreviewRequest::default()).json(request));
-    let preview = preview.param("language", v.locale.tag()).await?;
-    let Some(first) = preview.next.first().filter(|_| form.get("jitter").is_empty()) else {
-        return Ok((preview, false));
+    let json = with_id(&form.json(v, |path| path.starts_with("schedule."))?, id);
+    let request = v.api.tasks().preview_schedule(&PreviewRequest::default()).json(json);
+    let preview = v.scoped(request).param("language", v.locale.tag()).await?;
+
+    // Jitter moves a run out of a crowded second anyway.
+    let is_crowded = match preview.next.first() {
+        Some(first) if form.get("jitter").is_empty() => is_crowded_second(v, first.at).await,
+        _ => false,
     };
-    let second = |later: u64| Some(Timestamp::from_millis((first.at.as_millis() / 1_000 + later) * 1_000));
+    Ok((preview, is_crowded))
+}
+
+/// Whether many tasks are known to be due in the same second as `at`.
+async fn is_crowded_second(v: &Visit, at: Timestamp) -> bool {
+    let start_ms = at.as_millis() / 1_000 * 1_000;
     let same_second = Filter {
-        due_after: second(0),
-        due_before: second(1),
+        due_after: Some(Timestamp::from_millis(start_ms)),
+        due_before: Some(Timestamp::from_millis(start_ms + 1_000)),
         ..Filter::default()
     };
-    let others = v.scoped(v.api.tasks().list().query(&same_second)).page_size(CROWD);
-    let others = list::tasks(others, None, CROWD).await;
-    Ok((preview, others.is_ok_and(|others| others.entries.len() >= CROWD)))
+
+    let request = v.scoped(v.api.tasks().list().query(&same_second)).page_size(CROWD);
+    let tasks = list::tasks(request, None, CROWD).await;
+    tasks.is_ok_and(|tasks| tasks.entries.len() >= CROWD)
 }
 
 impl<'a> FormPage<'a> {
+    /// Builds the page around a form, and previews its schedule if one has been entered.
     pub(crate) async fn new(v: &'a Visit, form: Form, stored: Option<&'a TaskInfo>) -> Self {
-        let (kind, id) = (
-            form.get("kind"),
-            stored.map(|task| task.id.as_str()).or(v.fields.given("id")),
-        );
+        let id = stored.map(|task| task.id.as_str()).or(v.fields.given("id"));
+
+        // Each kind of schedule has a field of the same name.
+        let kind = form.get("kind");
         let has_schedule = kind == "manual" || !form.get(kind).is_empty();
         let preview = if has_schedule {
             Some(preview(v, &form, id).await)
         } else {
             None
         };
+
         Self {
             v,
             form,

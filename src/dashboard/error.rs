@@ -33,13 +33,19 @@ impl From<Error> for PageError {
     fn from(error: Error) -> Self {
         let status = error.status().filter(|status| !status.is_success());
         let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+
         match error {
             Error::Unknown { source, .. } => (*source).into(),
             Error::Invalid(detail) => Self::bad_request(detail),
-            Error::Rejected { problem, .. } => Self {
-                field: (problem.errors.first()).map(|error| error.pointer.trim_start_matches('/').replace('/', ".")),
-                ..Self::new(status, problem.detail)
-            },
+            Error::Rejected { problem, .. } => {
+                // The API names a field by a JSON pointer, and a form by a dotted path.
+                let pointer = problem.errors.first().map(|error| &error.pointer);
+                let field = pointer.map(|pointer| pointer.trim_start_matches('/').replace('/', "."));
+                Self {
+                    field,
+                    ..Self::new(status, problem.detail)
+                }
+            }
             other => Self::new(status, other),
         }
     }

@@ -56,14 +56,17 @@ struct Failed<'a> {
 }
 
 impl Failures {
+    /// Fetches a page of open failures that are not being retried, and recent runs from which to quote responses.
     pub(crate) async fn read(
         v: &Visit,
         filter: &FailedFilter,
         token: Option<&str>,
         count: usize,
     ) -> Result<Self, PageError> {
-        let mut list = list::read(v.scoped(v.api.list_open_failures(filter)).page_size(count), token, 1).await?;
+        let request = v.scoped(v.api.list_open_failures(filter)).page_size(count);
+        let mut list = list::read(request, token, 1).await?;
         list.entries.retain(|fire| !fire.outcome.redriving);
+
         let mut latest = Vec::new();
         if !list.entries.is_empty() {
             let filter = RunFilter {
@@ -80,20 +83,27 @@ impl Failures {
 
     /// Fetches one page of `count` open failures that match the visitor's filters.
     pub(crate) async fn matching(v: &Visit, count: usize) -> Result<Self, PageError> {
-        let (is_own, period) = (v.section() == "/failed", TimeRange::of(v)?);
-        let filter = FailedFilter {
-            since: if is_own {
-                v.instant("since")?
-            } else {
-                Some(period.since)
-            },
-            ..query::parse(&v.fields.query(&["label", "target"])).map_err(PageError::bad_request)?
+        let range = TimeRange::of(v)?;
+
+        // On `/runs`, the default time range applies, and the page token belongs to the list of runs.
+        let (since, token) = if v.section() == "/failed" {
+            (v.instant("since")?, v.fields.given("page_token"))
+        } else {
+            (Some(range.since), None)
         };
-        let mut failures = Self::read(v, &filter, v.fields.given("page_token").filter(|_| is_own), count).await?;
-        failures.list.entries.retain(|fire| {
-            period.until.is_none_or(|until| fire.outcome.at < until)
-                && v.fields.given("task").is_none_or(|task| task == fire.task)
-        });
+
+        let parameters = v.fields.query(&["label", "target"]);
+        let mut filter: FailedFilter = query::parse(&parameters).map_err(PageError::bad_request)?;
+        filter.since = since;
+        let mut failures = Self::read(v, &filter, token, count).await?;
+
+        // `FailedFilter` has no fields for these two.
+        if let Some(until) = range.until {
+            failures.list.entries.retain(|fire| fire.outcome.at < until);
+        }
+        if let Some(task) = v.fields.given("task") {
+            failures.list.entries.retain(|fire| fire.task == task);
+        }
         Ok(failures)
     }
 
@@ -111,19 +121,23 @@ impl Failures {
 
     /// Groups the matching failures by target and reason. The group with the latest failure comes first.
     pub(crate) fn groups(&self, is_wanted: impl Fn(&FailedFire) -> bool) -> Vec<Group<'_>> {
-        let mut groups: BTreeMap<(&str, &str), Vec<&FailedFire>> = BTreeMap::new();
+        let mut by_cause: BTreeMap<(&str, &str), Vec<&FailedFire>> = BTreeMap::new();
         for fire in self.list.entries.iter().rev().filter(|fire| is_wanted(fire)) {
             let key = (fire.target.as_deref().unwrap_or_default(), fire.outcome.reason.as_str());
-            groups.entry(key).or_default().push(fire);
+            by_cause.entry(key).or_default().push(fire);
         }
-        let mut groups: Vec<_> = (groups.into_iter())
-            .map(|((target, reason), fires)| Group {
-                quote: self.quote(|run| fires.iter().any(|fire| fire.outcome.fire_id == run.fire_id)),
+
+        let mut groups = Vec::new();
+        for ((target, reason), fires) in by_cause {
+            let quote = self.quote(|run| fires.iter().any(|fire| fire.outcome.fire_id == run.fire_id));
+            groups.push(Group {
                 target,
                 reason,
                 fires,
-            })
-            .collect();
+                quote,
+            });
+        }
+
         groups.sort_by_key(|group| Reverse(group.fires[0].outcome.at));
         groups
     }
@@ -153,31 +167,32 @@ pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
         Some(_) => Failures::matching(&v, READ_MAX).await?,
         None => Failures::default(),
     };
-    let shown = v.instant("shown")?.unwrap_or_default();
-    let groups = failures.groups(|fire| fire.outcome.at <= shown && !fire.outcome.in_doubt);
-    for group in groups
-        .iter()
-        .filter(|group| v.fields.all("group").any(|key| key == group.key()))
-    {
-        selected.extend(
-            group
-                .fires
-                .iter()
-                .filter_map(|fire| Some((fire.task.as_str(), fire.outcome.fire_id.as_deref()?))),
-        );
+
+    // A run in doubt may have done its work, so it is never retried as part of a group.
+    let shown_at = v.instant("shown")?.unwrap_or_default();
+    for group in failures.groups(|fire| fire.outcome.at <= shown_at && !fire.outcome.in_doubt) {
+        if !v.fields.all("group").any(|key| key == group.key()) {
+            continue;
+        }
+        for fire in group.fires {
+            if let Some(fire_id) = &fire.outcome.fire_id {
+                selected.push((&fire.task, fire_id));
+            }
+        }
     }
+
     selected.sort_unstable();
     selected.dedup();
     if selected.is_empty() {
         return Err(PageError::bad_request(v.t("Select the runs to retry.")));
     }
+
     let response = v.keyed(v.api.redrive(&request(&selected))).await?;
-    let path = with_parameter(&v.here_without(&["page_token"]), "sent", &response.redriven.to_string());
-    Ok(redirect(&with_parameter(
-        &path,
-        "refused",
-        &response.refused.len().to_string(),
-    )))
+
+    let path = v.here_without(&["page_token"]);
+    let path = with_parameter(&path, "sent", &response.redriven.to_string());
+    let path = with_parameter(&path, "refused", &response.refused.len().to_string());
+    Ok(redirect(&path))
 }
 
 /// The open failures of one task, oldest first.
@@ -211,7 +226,7 @@ pub(crate) async fn waiting_runs(v: &Visit, id: &str) -> Result<Vec<FireInProgre
 pub(crate) fn waits_in_doubt(run: &FireInProgress, retrying: &[RetryingRun]) -> bool {
     retrying
         .iter()
-        .any(|own| own.due_at == run.due_at && own.reason == "heartbeat_lost")
+        .any(|retry| retry.due_at == run.due_at && retry.reason == "heartbeat_lost")
 }
 
 /// Whether this entry is only a count of failures that are too old to retry, rather than a single run.
@@ -221,10 +236,11 @@ pub(crate) fn is_count(failure: &TrackedOutcome) -> bool {
 
 /// Turns the first refusal, if any, into a page error.
 pub(crate) fn accepted(refused: &[RefusedFire]) -> Result<(), PageError> {
-    refused.first().map_or(Ok(()), |refused| {
-        let status = StatusCode::from_u16(refused.code.status()).unwrap_or(StatusCode::CONFLICT);
-        Err(PageError::new(status, &refused.detail))
-    })
+    let Some(first) = refused.first() else {
+        return Ok(());
+    };
+    let status = StatusCode::from_u16(first.code.status()).unwrap_or(StatusCode::CONFLICT);
+    Err(PageError::new(status, &first.detail))
 }
 
 /// Builds the request to retry these runs, each given as a task id and a `webhook-id`.

@@ -3,7 +3,7 @@
 use crate::format::short;
 use crate::status::Badge;
 use crate::visit::Visit;
-use xcron_types::cluster::{ClusterStatus, NodeStatus};
+use xcron_types::cluster::{ClusterProblem, NamedStatus, NodeStatus};
 use xcron_types::language::Phrase;
 use xcron_types::limits::CLOCK_OFFSET_MS_MAX;
 
@@ -28,6 +28,34 @@ pub(crate) struct Finding {
     pub(crate) task: Option<String>,
     pub(crate) advice: Phrase<'static>,
     pub(crate) remedy: Remedy,
+    /// The cluster problem that this row describes in its own words.
+    pub(crate) subject: Option<Subject>,
+}
+
+/// Identifies a cluster problem, without the figures that differ between two readings of the status.
+#[derive(PartialEq)]
+pub(crate) enum Subject {
+    DeadNode(String),
+    FullDisk(String),
+    WrongClock(String),
+    Replicas,
+    Other(ClusterProblem),
+}
+
+impl Subject {
+    pub(crate) fn of(problem: &ClusterProblem) -> Self {
+        match problem {
+            ClusterProblem::NodeDead { node, .. } => Self::DeadNode(node.clone()),
+            ClusterProblem::DiskFull { node } => Self::FullDisk(node.clone()),
+            ClusterProblem::ClockSkew { node, .. } => Self::WrongClock(node.clone()),
+            ClusterProblem::TooFewReplicas { .. } => Self::Replicas,
+            other => Self::Other(other.clone()),
+        }
+    }
+
+    pub(crate) fn is_faulty_node(&self) -> bool {
+        matches!(self, Self::DeadNode(_) | Self::FullDisk(_) | Self::WrongClock(_))
+    }
 }
 
 pub(crate) enum Remedy {
@@ -47,7 +75,13 @@ impl Finding {
             task: None,
             advice,
             remedy,
+            subject: None,
         }
+    }
+
+    fn about(mut self, subject: Subject) -> Self {
+        self.subject = Some(subject);
+        self
     }
 
     pub(crate) fn badge(&self, v: &Visit) -> Badge {
@@ -61,7 +95,8 @@ impl Finding {
 }
 
 /// Empty exactly if the status has no problem.
-pub(crate) fn of_cluster(v: &Visit, status: &ClusterStatus) -> Vec<Finding> {
+pub(crate) fn of_cluster(v: &Visit, cluster: &NamedStatus) -> Vec<Finding> {
+    let status = &cluster.status;
     let mut found: Vec<Finding> = status.nodes.iter().filter_map(|node| of_node(v, node)).collect();
     if !found.is_empty() || status.problems.is_empty() {
         return found;
@@ -82,9 +117,11 @@ pub(crate) fn of_cluster(v: &Visit, status: &ClusterStatus) -> Vec<Finding> {
             v.t("Restart the stopped nodes, or add a node:"),
             Remedy::Pattern(join),
         )
+        .about(Subject::Replicas)
     } else if status.unsettled() == 0 || status.has_impaired_node() {
-        let what = v.times.in_text(&v.locale.problem(&status.problems[0]));
-        Finding::new(Severity::Critical, what, v.t("To list all problems:"), show_status)
+        let problem = &cluster.problems()[0];
+        let what = problem_text(v, problem);
+        Finding::new(Severity::Critical, what, v.t("To list all problems:"), show_status).about(Subject::of(problem))
     } else {
         let advice = v.t("This usually resolves itself. Do not stop any node until this command reports no problems:");
         Finding::new(
@@ -95,6 +132,11 @@ pub(crate) fn of_cluster(v: &Visit, status: &ClusterStatus) -> Vec<Finding> {
         )
     });
     found
+}
+
+/// Words a problem in the visitor's language and time zone.
+pub(crate) fn problem_text(v: &Visit, problem: &ClusterProblem) -> String {
+    v.times.in_text(&problem.text(v.locale.0))
 }
 
 fn of_node(v: &Visit, node: &NodeStatus) -> Option<Finding> {
@@ -129,5 +171,13 @@ fn of_node(v: &Visit, node: &NodeStatus) -> Option<Finding> {
         return None;
     };
     let what = what.with(short(&node.id)).with(&node.api);
-    Some(Finding::new(Severity::Critical, what, advice, remedy))
+
+    let subject = if !node.alive {
+        Subject::DeadNode(node.id.clone())
+    } else if node.disk_reserve {
+        Subject::FullDisk(node.id.clone())
+    } else {
+        Subject::WrongClock(node.id.clone())
+    };
+    Some(Finding::new(Severity::Critical, what, advice, remedy).about(subject))
 }

@@ -26,12 +26,15 @@ struct Flows<'a> {
 
 impl Flows<'_> {
     fn badge(&self, flow: &Flow) -> Badge {
-        let (v, activity) = (self.v, flow.activity.as_ref());
-        match activity.map(|activity| (activity.breaker.as_str(), activity.failing)) {
-            _ if flow.paused.is_some() => Badge::new("paused", v.t("Paused")),
-            Some(("open", _)) => Badge::new("bad", v.t("Not responding")),
-            Some((_, true)) => Badge::new("warn", v.t("Last callback failed")),
-            Some(("slowed", _)) => Badge::new("warn", v.t("Throttled")),
+        let v = self.v;
+        if flow.paused.is_some() {
+            return Badge::new("paused", v.t("Paused"));
+        }
+
+        match &flow.activity {
+            Some(activity) if activity.breaker.as_str() == "open" => Badge::new("bad", v.t("Not responding")),
+            Some(activity) if activity.failing => Badge::new("warn", v.t("Last callback failed")),
+            Some(activity) if activity.breaker.as_str() == "slowed" => Badge::new("warn", v.t("Throttled")),
             _ => Badge::new("good", v.t("Healthy")),
         }
     }
@@ -39,11 +42,9 @@ impl Flows<'_> {
 
 /// Fetches the flows with their current activity, sorted with paused and failing ones first.
 pub(crate) async fn list(v: &Visit) -> Result<Vec<MeasuredFlow>, PageError> {
-    let mut flows = v
-        .scoped(v.api.list_flows().decode_as::<MeasuredFlows>())
-        .param("activity", true)
-        .await?
-        .flows;
+    let request = v.scoped(v.api.list_flows().decode_as::<MeasuredFlows>());
+    let mut flows = request.param("activity", true).await?.flows;
+
     let is_failing = |flow: &MeasuredFlow| flow.activity.as_ref().is_some_and(|activity| activity.failing);
     flows.sort_by_key(|flow| Reverse((flow.paused.is_some(), is_failing(flow))));
     Ok(flows)

@@ -35,15 +35,13 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         Some(at_ms) => at_ms..at_ms + BAR_MS,
         None => from_ms..from_ms + BARS * BAR_MS,
     };
-    Ok(v.show_in(
-        "/",
-        v.t("Next 24 hours"),
-        &ForecastPage {
-            v: &v,
-            forecast,
-            chosen,
-        },
-    ))
+
+    let page = ForecastPage {
+        v: &v,
+        forecast,
+        chosen,
+    };
+    Ok(v.show_in("/", v.t("Next 24 hours"), &page))
 }
 
 /// Selects the run counts within `span_ms` from `minutes`, which has one count per minute of the forecast.
@@ -60,27 +58,29 @@ impl ForecastPage<'_> {
     /// Builds the forecast chart. A bar's height is its busiest minute, so that a burst stands out from a steady load.
     /// Bars start on the quarter hour, so their links stay the same between page loads.
     fn chart(&self) -> Chart {
-        let (v, forecast) = (self.v, &self.forecast);
-        let bar = |number| {
-            let from_ms = (forecast.from.as_millis() / BAR_MS + number) * BAR_MS;
-            let (at, minutes) = (
-                Timestamp::from_millis(from_ms),
-                within(forecast, &forecast.minutes, &(from_ms..from_ms + BAR_MS)),
-            );
-            let title = v.t("{}: {} runs in 15 minutes").with(v.times.absolute(at));
-            let tone = if self.chosen == (from_ms..from_ms + BAR_MS) {
-                "warn"
-            } else {
-                "busy"
-            };
-            Bar {
-                at,
-                parts: vec![(tone, minutes.clone().copied().max().unwrap_or(0))],
-                title: title.with(grouped(minutes.sum::<u64>())).into(),
-                link: v.to(format!("/forecast?at={at}")),
-            }
-        };
-        Chart::new(v, (0..BARS).map(bar).collect())
+        let first_ms = self.forecast.from.as_millis() / BAR_MS * BAR_MS;
+        let bars = (0..BARS).map(|index| self.bar(first_ms + index * BAR_MS));
+        Chart::new(self.v, bars.collect())
+    }
+
+    /// Builds the bar for the quarter of an hour that begins at `start_ms`.
+    fn bar(&self, start_ms: u64) -> Bar {
+        let v = self.v;
+        let at = Timestamp::from_millis(start_ms);
+        let span_ms = start_ms..start_ms + BAR_MS;
+
+        let runs_per_minute = within(&self.forecast, &self.forecast.minutes, &span_ms);
+        let peak = runs_per_minute.clone().copied().max().unwrap_or(0);
+        let total: u64 = runs_per_minute.sum();
+
+        let tone = if self.chosen == span_ms { "warn" } else { "busy" };
+        let title = v.t("{}: {} runs in 15 minutes");
+        Bar {
+            at,
+            parts: vec![(tone, peak)],
+            title: title.with(v.times.absolute(at)).with(grouped(total)).into(),
+            link: v.to(format!("/forecast?at={at}")),
+        }
     }
 
     fn span(&self) -> (Timestamp, Timestamp) {

@@ -127,31 +127,28 @@ impl Field {
         self.value.split([',', '，', ' ', '\n']).filter(|word| !word.is_empty())
     }
 
+    /// Sets the field's input from its stored JSON value.
     fn fill(&mut self, json: &str, times: &Times) {
-        let string = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let value: Value = serde_json::from_str(json).unwrap_or_default();
         let text = match (self.kind, &value) {
             (Kind::Json, _) => json.to_owned(),
-            (Kind::Choice, Value::Bool(_)) => string(&value),
+            (Kind::Choice, Value::Bool(_)) => unquoted(&value),
             (_, Value::Null | Value::Bool(false)) => String::new(),
-            (Kind::Pairs(separator), Value::Object(pairs)) => {
-                let space = if separator == ':' { " " } else { "" };
-                pairs
-                    .iter()
-                    .map(|(name, value)| format!("{name}{separator}{space}{}", string(value)))
-                    .collect::<Vec<_>>()
-                    .join("\n")
-            }
+            (Kind::Pairs(separator), Value::Object(pairs)) => pairs_to_text(pairs, separator),
             (_, Value::Object(_)) => CUSTOM.to_owned(),
-            (_, Value::Array(items)) => items.iter().map(string).collect::<Vec<_>>().join(", "),
-            (Kind::Time, _) => string(&value)
-                .parse::<Timestamp>()
-                .map_or_else(|_| string(&value), |at| times.typed(at)),
-            _ => string(&value),
+            (_, Value::Array(items)) => items.iter().map(unquoted).collect::<Vec<_>>().join(", "),
+            (Kind::Time, _) => match unquoted(&value).parse::<Timestamp>() {
+                Ok(at) => times.typed(at),
+                Err(_) => unquoted(&value),
+            },
+            _ => unquoted(&value),
         };
+
         // Normalise the text to the form in which the browser will send it back.
-        let kept: &[char] = if self.is_multiline() { &['\n', '\t'] } else { &[] };
-        self.value = escaped_except(text.replace("\r\n", "\n").replace('\r', "\n").trim(), kept).into_owned();
+        let allowed_controls: &[char] = if self.is_multiline() { &['\n', '\t'] } else { &[] };
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        self.value = escaped_except(text.trim(), allowed_controls).into_owned();
+
         // In a selection, `example` holds the default value, which the option with the empty value represents.
         if !self.options.is_empty() && self.value == self.example {
             self.value.clear();
@@ -161,42 +158,65 @@ impl Field {
     /// Converts the field's input to JSON text, or to `None` if it should be omitted. Most validation is left to the
     /// API.
     fn json(&self, v: &Visit) -> Result<Option<String>, PageError> {
-        let string = || Value::from(self.value.as_str()).to_string();
-        Ok(Some(match self.kind {
-            Kind::Implied => "true".to_owned(),
-            _ if self.value.is_empty() => return Ok(None),
-            Kind::Switch if self.value == CUSTOM => return Ok(None),
-            Kind::Flag => "true".to_owned(),
+        let is_blank = self.value.is_empty() && self.kind != Kind::Implied;
+        let is_set_by_other_fields = self.kind == Kind::Switch && self.value == CUSTOM;
+        if is_blank || is_set_by_other_fields {
+            return Ok(None);
+        }
+
+        let quoted = || Value::from(self.value.as_str()).to_string();
+        let json = match self.kind {
+            Kind::Implied | Kind::Flag => "true".to_owned(),
             // A choice between default, true and false is sent as a boolean, not as a string.
             Kind::Choice if self.options.iter().map(|(value, _)| value).eq(["", "true", "false"]) => {
                 (self.value == "true").to_string()
             }
-            Kind::Number => self
-                .value
-                .parse::<serde_json::Number>()
-                .map_or_else(|_| string(), |number| number.to_string()),
-            Kind::Json => {
-                let invalid =
-                    |error| PageError::bad_request(v.t("“{}” must be valid JSON: {}").with(&self.label).with(error));
-                self.value.parse::<RawJson>().map_err(invalid)?.into_string()
-            }
+            Kind::Number => match self.value.parse::<serde_json::Number>() {
+                Ok(number) => number.to_string(),
+                Err(_) => quoted(),
+            },
+            Kind::Json => match self.value.parse::<RawJson>() {
+                Ok(json) => json.into_string(),
+                Err(error) => {
+                    let detail = v.t("“{}” must be valid JSON: {}").with(&self.label).with(error);
+                    return Err(PageError::bad_request(detail));
+                }
+            },
             Kind::Choices | Kind::List => self.words().collect::<Value>().to_string(),
-            Kind::Pairs(separator) => pairs(v, &self.value, separator)?,
-            Kind::Text | Kind::LongText | Kind::Time | Kind::Choice | Kind::Switch => string(),
-        }))
+            Kind::Pairs(separator) => pairs_to_json(v, &self.value, separator)?,
+            Kind::Text | Kind::LongText | Kind::Time | Kind::Choice | Kind::Switch => quoted(),
+        };
+        Ok(Some(json))
     }
 }
 
-fn pairs(v: &Visit, text: &str, separator: char) -> Result<String, PageError> {
-    let pair = |line: &str| {
-        let (name, value) = line.split_once(separator).ok_or_else(|| {
+/// Converts lines such as `name=value` to a JSON object.
+fn pairs_to_json(v: &Visit, text: &str, separator: char) -> Result<String, PageError> {
+    let mut members = Vec::new();
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let Some((name, value)) = line.split_once(separator) else {
             let detail = v.t("The line “{}” must have “{}” between the name and the value.");
-            PageError::bad_request(detail.with(line).with(separator))
-        })?;
-        Ok((name.trim().to_owned(), Value::from(value.trim()).to_string()))
-    };
-    let lines = text.lines().filter(|line| !line.trim().is_empty());
-    Ok(object(lines.map(pair).collect::<Result<_, PageError>>()?))
+            return Err(PageError::bad_request(detail.with(line).with(separator)));
+        };
+        members.push((name.trim().to_owned(), Value::from(value.trim()).to_string()));
+    }
+    Ok(object(members))
+}
+
+fn pairs_to_text(pairs: &serde_json::Map<String, Value>, separator: char) -> String {
+    let space = if separator == ':' { " " } else { "" };
+    let lines = pairs
+        .iter()
+        .map(|(name, value)| format!("{name}{separator}{space}{}", unquoted(value)));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the content of a string, or the JSON text of any other value.
+fn unquoted(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
 }
 
 impl Section {
@@ -266,28 +286,36 @@ impl Form {
                 Kind::Choices => v.fields.all(field.name).collect::<Vec<_>>().join(", "),
                 _ => v.fields.get(field.name).to_owned(),
             };
+
+            // The API's message names the field by its path, but the visitor knows it by its label.
             let error = v.error().filter(|error| error.field.as_deref() == Some(field.path));
-            let (path, label) = (format!("`{}`", field.path), format!("“{}”", field.label));
+            let path = format!("`{}`", field.path);
+            let label = format!("“{}”", field.label);
             field.error = error.map(|error| error.detail.replace(&path, &label));
         }
     }
 
     /// Builds the JSON object from the fields whose `only` condition holds and whose path passes `is_wanted`.
     pub(crate) fn json(&self, v: &Visit, is_wanted: impl Fn(&str) -> bool) -> Result<String, PageError> {
-        let is_chosen = |value| {
-            self.fields()
-                .any(|field| field.kind == Kind::Switch && field.value == value)
-        };
         let mut values = Vec::new();
-        for field in self
-            .fields()
-            .filter(|field| !field.path.is_empty() && is_wanted(field.path))
-        {
-            if field.only.is_empty() || field.only.split(' ').any(is_chosen) {
-                values.extend(field.json(v)?.map(|json| (field.path, json)));
+        for field in self.fields() {
+            if field.path.is_empty() || !is_wanted(field.path) || !self.applies(field) {
+                continue;
+            }
+            if let Some(json) = field.json(v)? {
+                values.push((field.path, json));
             }
         }
         Ok(nested(values))
+    }
+
+    /// Whether the field's `only` condition holds.
+    fn applies(&self, field: &Field) -> bool {
+        if field.only.is_empty() {
+            return true;
+        }
+        let mut switches = self.fields().filter(|other| other.kind == Kind::Switch);
+        switches.any(|switch| field.only.split(' ').any(|value| switch.value == value))
     }
 
     #[cfg(test)]
@@ -296,18 +324,19 @@ impl Form {
     }
 }
 
+/// Builds a JSON object from dotted paths and their JSON values, so that `a.b` becomes `{"a": {"b": …}}`.
 fn nested(values: Vec<(&str, String)>) -> String {
-    let (mut members, mut below) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut members = Vec::new();
+    let mut children = BTreeMap::<_, Vec<_>>::new();
     for (path, json) in values {
         match path.split_once('.') {
-            Some((name, rest)) => below.entry(name).or_default().push((rest, json)),
+            Some((name, rest)) => children.entry(name).or_default().push((rest, json)),
             None => members.push((path.to_owned(), json)),
         }
     }
-    members.extend(
-        below
-            .into_iter()
-            .map(|(name, values)| (name.to_owned(), nested(values))),
-    );
+
+    for (name, values) in children {
+        members.push((name.to_owned(), nested(values)));
+    }
     object(members)
 }

@@ -66,7 +66,8 @@ pub(crate) fn elapsed(ms: impl Arg<u64>) -> String {
 
 /// Formats the signed time from a run's due time to `at`, such as `+12 ms`.
 pub(crate) fn offset(due_at: impl Arg<Timestamp>, at: impl Arg<Timestamp>) -> String {
-    let (due_at, at) = (due_at.value(), at.value());
+    let due_at = due_at.value();
+    let at = at.value();
     let sign = if at < due_at { '−' } else { '+' };
     format!("{sign}{}", elapsed(at.as_millis().abs_diff(due_at.as_millis())))
 }

@@ -6,6 +6,7 @@ use axum::response::Response;
 use futures_util::future::BoxFuture;
 
 use xcron_client::Client;
+use xcron_types::problem::{Code, Problem};
 
 /// The `cache-control` value with which an API read accepts a cached response. That response may be two seconds old,
 /// and shared among visitors with the same permissions.
@@ -31,6 +32,11 @@ pub trait Host: Send + Sync + 'static {
     /// Whether every node of the cluster accepts the retry policy `persistent`, so that forms can suggest it.
     fn supports_persistent_retry(&self) -> bool {
         false
+    }
+
+    /// Whether the API has refused to preview a stored schedule only because that schedule has no further runs.
+    fn is_end_of_schedule(&self, problem: &Problem) -> bool {
+        problem.code == Code::BadSchedule
     }
 
     /// Reads the body of a submitted form, within the server's limits on size, time and memory.

@@ -45,14 +45,14 @@ impl<T> List<T> {
         self.next_page_token.is_none() && self.incomplete.is_empty()
     }
 
-    fn append<P: Page<Item = T>>(&mut self, page: P, keep: fn(T) -> T) {
+    fn append<P: Page<Item = T>>(&mut self, page: P, shrink: fn(T) -> T) {
         for missing in page.incomplete() {
             if self.incomplete.iter().all(|known| known.group != missing.group) {
                 self.incomplete.push(missing.clone());
             }
         }
         self.next_page_token = page.next_page_token().map(str::to_owned);
-        self.entries.extend(page.into_items().into_iter().map(keep));
+        self.entries.extend(page.into_items().into_iter().map(shrink));
     }
 }
 
@@ -79,28 +79,31 @@ pub(crate) async fn tasks(
     read_with(request, token, count, url_only).await
 }
 
+/// Like [`read`], but passes each entry through `shrink` as soon as its page arrives.
 async fn read_with<P: Page + Send + 'static>(
     request: Request<P>,
     token: Option<&str>,
     count: usize,
-    keep: fn(P::Item) -> P::Item,
+    shrink: fn(P::Item) -> P::Item,
 ) -> Result<List<P::Item>, PageError> {
-    let page = |token: Option<&str>| match token {
+    let request_for = |token: Option<&str>| match token {
         Some(token) => request.clone().param("page_token", token),
         None => request.clone(),
     };
     let mut list = List::default();
-    list.append(page(token).await?, keep);
-    let more = async {
+    list.append(request_for(token).await?, shrink);
+
+    // Only the first page is essential. If the others take too long, the list ends early, with a token for the rest.
+    let further_pages = async {
         for _ in 0..PAGES_MAX {
             if list.next_page_token.is_none() || list.entries.len() >= count {
                 break;
             }
-            let next = page(list.next_page_token.as_deref()).await?;
-            list.append(next, keep);
+            let next = request_for(list.next_page_token.as_deref()).await?;
+            list.append(next, shrink);
         }
         Ok::<_, PageError>(())
     };
-    timeout(PAGES_TIMEOUT, more).await.unwrap_or(Ok(()))?;
+    timeout(PAGES_TIMEOUT, further_pages).await.unwrap_or(Ok(()))?;
     Ok(list)
 }

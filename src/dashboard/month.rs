@@ -14,8 +14,7 @@ use crate::times::{Times, zone_of};
 use crate::visit::Visit;
 use xcron_types::calendars::{Calendar, CalendarDefinition};
 use xcron_types::instant::read_date;
-use xcron_types::json::{Bounded, Timestamp};
-use xcron_types::problem::Code;
+use xcron_types::json::{Bounded, ScheduleTime, Timestamp};
 use xcron_types::task::{Trigger, Verdict};
 use xcron_types::v1::{PreviewRequest, Schedule, TaskInfo};
 
@@ -70,20 +69,23 @@ pub(crate) struct PastRuns {
 /// Lays out the month that starts on `first` as weeks from Monday to Sunday. Cells outside the month are `None`.
 pub(crate) fn weeks(first: impl Arg<Date>) -> Vec<Vec<Option<Date>>> {
     let first = first.value();
-    let mut cells = vec![None; first.weekday().to_monday_zero_offset().unsigned_abs().into()];
-    cells.extend(
-        first
-            .series(1.day())
-            .take(first.days_in_month().unsigned_abs().into())
-            .map(Some),
-    );
+    let days_since_monday = first.weekday().to_monday_zero_offset().unsigned_abs();
+    let days = first.series(1.day()).take(first.days_in_month().unsigned_abs().into());
+
+    let mut cells = vec![None; days_since_monday.into()];
+    cells.extend(days.map(Some));
     cells.resize(cells.len().next_multiple_of(7), None);
     cells.chunks(7).map(<[_]>::to_vec).collect()
 }
 
 pub(crate) fn is_weekend(calendar: &CalendarDefinition, day: impl Arg<Weekday>) -> bool {
-    let (name, _) = WEEK[usize::from(day.value().to_monday_zero_offset().unsigned_abs())];
-    (calendar.weekend.as_ref()).map_or(name.starts_with('S'), |days| days.iter().any(|day| day == name))
+    let day = day.value();
+    let Some(weekend) = &calendar.weekend else {
+        return matches!(day, Weekday::Saturday | Weekday::Sunday);
+    };
+
+    let (name, _) = WEEK[usize::from(day.to_monday_zero_offset().unsigned_abs())];
+    weekend.iter().any(|weekend_day| weekend_day == name)
 }
 
 pub(crate) fn is_day_off(calendar: &CalendarDefinition, date: impl Arg<Date>) -> bool {
@@ -91,15 +93,19 @@ pub(crate) fn is_day_off(calendar: &CalendarDefinition, date: impl Arg<Date>) ->
     calendar.holidays.contains(&date) || (is_weekend(calendar, date.0.weekday()) && !calendar.workdays.contains(&date))
 }
 
+fn date_parameter(v: &Visit, name: &str) -> Result<Option<Date>, PageError> {
+    let date = v.fields.given(name).map(read_date).transpose();
+    date.map_err(|error| PageError::bad_request(format!("`{name}` {error}")))
+}
+
 impl Month {
     /// Loads the task's runs for the month selected by the parameter `day` or `month`, or else for the current month.
     pub(crate) async fn read(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
-        let date = |name| {
-            let read = v.fields.given(name).map(read_date).transpose();
-            read.map_err(|error| PageError::bad_request(format!("`{name}` {error}")))
-        };
-        let (times, asked) = (v.times.in_zone(zone_of(&task.definition.schedule)), date("day")?);
-        let first = asked.or(date("month")?).unwrap_or(times.today()).first_of_month();
+        let times = v.times.in_zone(zone_of(&task.definition.schedule));
+        let asked = date_parameter(v, "day")?;
+        let selected = asked.or(date_parameter(v, "month")?);
+        let first = selected.unwrap_or(times.today()).first_of_month();
+
         let mut month = Self {
             times,
             first,
@@ -109,30 +115,46 @@ impl Month {
             later: None,
             error: None,
         };
-        let read = async {
-            if let Some(name) = (task.definition.schedule.calendar.as_ref()).and_then(|rule| rule.name.as_ref()) {
-                month.calendar = Some(v.scoped(v.api.get_calendar(name)).await?);
-            }
-            month.add_past(v, task).await?;
-            month.add_coming(v, task).await
-        };
-        month.error = read.await.err().map(|error| error.detail);
+
+        // After an error, the page still shows the runs that were loaded.
+        if let Err(error) = month.load(v, task).await {
+            month.error = Some(error.detail);
+        }
         Ok(month)
     }
 
+    async fn load(&mut self, v: &Visit, task: &TaskInfo) -> Result<(), PageError> {
+        if let Some(rule) = &task.definition.schedule.calendar
+            && let Some(name) = &rule.name
+        {
+            self.calendar = Some(v.scoped(v.api.get_calendar(name)).await?);
+        }
+        self.add_past(v, task).await?;
+        self.add_coming(v, task).await
+    }
+
+    /// Counts the runs in the latest page of the task's history, by day and by verdict.
     async fn add_past(&mut self, v: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         if self.first > self.times.today() {
             return Ok(());
         }
-        let history = list::read(v.scoped(v.api.list_fires(&task.id)).page_size(HISTORY_RUNS), None, 1).await?;
-        let (mut seen, mut oldest) = (Vec::new(), None);
+
+        let request = v.scoped(v.api.list_fires(&task.id)).page_size(HISTORY_RUNS);
+        let history = list::read(request, None, 1).await?;
+
+        let mut counted_ids = Vec::new();
+        let mut oldest_date = None;
         for outcome in history.entries.iter().map(|fire| &fire.outcome) {
             // Count each run once. The history is newest first, so a manual retry's result replaces the original one.
-            if outcome.trigger == Trigger::Result || (outcome.fire_id.is_some() && seen.contains(&&outcome.fire_id)) {
+            let is_counted = outcome.fire_id.is_some() && counted_ids.contains(&&outcome.fire_id);
+            if is_counted || outcome.trigger == Trigger::Result {
                 continue;
             }
-            seen.push(&outcome.fire_id);
-            let date = *oldest.insert(self.times.zoned(outcome.due_at).date());
+            counted_ids.push(&outcome.fire_id);
+
+            let date = self.times.zoned(outcome.due_at).date();
+            oldest_date = Some(date);
+
             let past = &mut self.days.entry(date).or_default().past;
             match past.iter_mut().find(|runs| runs.verdict == outcome.verdict) {
                 Some(runs) => runs.count += outcome.dues,
@@ -144,7 +166,10 @@ impl Month {
                 }),
             }
         }
-        if let Some(date) = oldest.filter(|_| !history.is_complete()) {
+
+        if !history.is_complete()
+            && let Some(date) = oldest_date
+        {
             self.days.entry(date).or_default().has_earlier = true;
         }
         Ok(())
@@ -154,37 +179,49 @@ impl Month {
     /// after it.
     async fn add_coming(&mut self, v: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         let Some(next) = task.next_due_at else { return Ok(()) };
-        let (schedule, end) = (&task.definition.schedule, self.times.start_of(self.shifted(1)));
-        self.add(next, end);
-        let used = task.counts.delivered + task.counts.failed + 1;
-        let mut left = schedule.max_runs.map(|most| u64::from(most).saturating_sub(used));
+        let schedule = &task.definition.schedule;
+        let month_end = self.times.start_of(self.shifted(1));
+        self.add(next, month_end);
+
+        let runs_used = task.counts.delivered + task.counts.failed + 1;
+        let mut runs_left = schedule
+            .max_runs
+            .map(|max_runs| u64::from(max_runs).saturating_sub(runs_used));
         // With `max_runs`, start at the next run, because runs before this month also use up the limit.
-        let start = if left.is_some() {
+        let start = if runs_left.is_some() {
             next
         } else {
             self.times.start_of(self.first)
         };
         let mut from = start.max(Timestamp::from_millis(next.as_millis() + 1));
+
         for _ in 0..PREVIEWS_MAX {
-            if self.later.is_some() || left == Some(0) {
+            if self.later.is_some() || runs_left == Some(0) {
                 return Ok(());
             }
-            let count = left.map_or(PREVIEW_RUNS, |left| left.min(PREVIEW_RUNS));
+
+            let count = runs_left.map_or(PREVIEW_RUNS, |runs_left| runs_left.min(PREVIEW_RUNS));
             let runs = preview(v, task, from, count).await?;
             for at in &runs {
-                self.add(*at, end);
+                self.add(*at, month_end);
             }
-            let Some(last) = runs.last().filter(|_| runs.len() as u64 == count) else {
-                return Ok(());
+
+            let last = match runs.last() {
+                Some(last) if runs.len() as u64 == count => last,
+                // A short preview means that the schedule has ended.
+                _ => return Ok(()),
             };
-            left = left.map(|left| left - count);
-            let date = self.times.zoned(last).date();
+            runs_left = runs_left.map(|runs_left| runs_left - count);
             from = Timestamp::from_millis(last.as_millis() + 1);
-            if left.is_none() && self.times.zoned(runs[0]).date() == date {
+
+            // If one day fills a whole preview, skip the rest of that day.
+            let date = self.times.zoned(last).date();
+            if runs_left.is_none() && self.times.zoned(runs[0]).date() == date {
                 self.days.entry(date).or_default().has_later = true;
                 from = self.times.start_of(date.saturating_add(1.day()));
             }
         }
+
         Err(PageError::bad_request(
             v.t("The task has too many runs to show them all."),
         ))
@@ -194,11 +231,8 @@ impl Month {
         if at >= end {
             self.later.get_or_insert(at);
         } else {
-            self.days
-                .entry(self.times.zoned(at).date())
-                .or_default()
-                .coming
-                .push(at);
+            let date = self.times.zoned(at).date();
+            self.days.entry(date).or_default().coming.push(at);
         }
     }
 
@@ -223,49 +257,60 @@ impl Month {
     /// A colour class and a sentence that says whether the task runs on the date in `asked`. `None` if no date was
     /// asked about, or the runs could not be loaded.
     pub(crate) fn answer(&self, v: &Visit) -> Option<(&'static str, String)> {
-        let date = self.asked.filter(|_| self.error.is_none())?;
-        let (day, name) = (self.day(date), self.times.date(date));
+        if self.error.is_some() {
+            return None;
+        }
+        let date = self.asked?;
+        let day = self.day(date);
+        let date_text = self.times.date(date);
+
         if let Some(at) = day.coming.first() {
             let text = v
                 .t("Yes: it runs on {} at {} ({}).")
-                .with(name)
-                .with(self.times.clock(at));
-            return Some(("good", text.with(self.times.zone_name()).into()));
+                .with(date_text)
+                .with(self.times.clock(at))
+                .with(self.times.zone_name());
+            return Some(("good", text.into()));
         }
+
         if let Some(runs) = day.past.first() {
-            return Some((
-                tone(runs.verdict),
-                v.t("It had a run on {}: {}.")
-                    .with(name)
-                    .with(v.verdict(runs.verdict).text)
-                    .into(),
-            ));
+            let verdict = v.verdict(runs.verdict).text;
+            let text = v.t("It had a run on {}: {}.").with(date_text).with(verdict);
+            return Some((tone(runs.verdict), text.into()));
         }
-        if date < self.times.today() {
-            return Some(("off", v.t("The history has no run on {}.").with(name).into()));
-        }
-        let why = match &self.calendar {
+
+        let text = if date < self.times.today() {
+            v.t("The history has no run on {}.").with(date_text).into()
+        } else {
+            self.explain_day_without_run(v, date)
+        };
+        Some(("off", text))
+    }
+
+    /// Says why the task does not run on a future date, and when it runs next.
+    fn explain_day_without_run(&self, v: &Visit, date: Date) -> String {
+        let date_text = self.times.date(date);
+        let reason = match &self.calendar {
             Some(calendar) if self.is_holiday(date) => v
                 .t("No run on {}, a holiday in calendar {}.")
-                .with(name)
+                .with(date_text)
                 .with(&calendar.name),
             Some(calendar) if self.is_off(date) => v
                 .t("No run on {}, a weekend day in calendar {}.")
-                .with(name)
+                .with(date_text)
                 .with(&calendar.name),
-            _ => v.t("No run on {}.").with(name),
+            _ => v.t("No run on {}.").with(date_text),
         };
-        let next = self
-            .days
-            .range(date..)
-            .find_map(|(_, day)| day.coming.first().copied())
-            .or(self.later);
-        let next = next.map(|at| {
-            v.t("The next one after that is on {}.")
+
+        let next_in_month = self.days.range(date..).find_map(|(_, day)| day.coming.first().copied());
+        let outlook = match next_in_month.or(self.later) {
+            Some(at) => v
+                .t("The next one after that is on {}.")
                 .with(self.times.absolute(at))
-                .to_string()
-        });
-        Some(("off", format!("{why} {}", next.unwrap_or_default())))
+                .into(),
+            None => String::new(),
+        };
+        format!("{reason} {outlook}")
     }
 
     /// The calendar's `valid_until` date, if the displayed month extends beyond it.
@@ -277,18 +322,38 @@ impl Month {
 
 /// Fetches up to `count` due times of the task's schedule, starting at `from`.
 async fn preview(v: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Result<Vec<Timestamp>, PageError> {
-    let mut schedule: Schedule = task.definition.schedule.clone();
-    let has_ended = schedule
-        .end_at
-        .and_then(xcron_types::json::ScheduleTime::timestamp)
-        .is_some_and(|end| end <= from);
+    let schedule = &task.definition.schedule;
+    let end = schedule.end_at.and_then(ScheduleTime::timestamp);
+    let has_ended = end.is_some_and(|end| end <= from);
     if has_ended || !schedule.is_recurring() || schedule.manual {
         return Ok(Vec::new());
     }
+
+    let request = PreviewRequest::new(remaining_schedule(task, from))
+        .with_count(Bounded(count))
+        .with_id(&task.id);
+    match v.scoped(v.api.tasks().preview_schedule(&request)).await {
+        Ok(preview) => Ok(preview.next.into_iter().map(|run| run.at).collect()),
+        Err(error)
+            if error
+                .problem()
+                .is_some_and(|problem| v.host.is_end_of_schedule(problem)) =>
+        {
+            Ok(Vec::new())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Rewrites a task's schedule so that a preview, which assumes a new task, lists this task's runs from `from` on.
+fn remaining_schedule(task: &TaskInfo, from: Timestamp) -> Schedule {
+    let mut schedule = task.definition.schedule.clone();
+
     // If runs take no time, a fixed delay is an interval that counts from the next run.
     if schedule.fixed_delay.take() == Some(true) {
         schedule.anchor = task.next_due_at.map(Into::into);
     }
+
     // Anchor intervals at the task's creation, because a preview would count them from now.
     let created = task.created_at.into();
     if schedule.every.is_some() {
@@ -297,23 +362,13 @@ async fn preview(v: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Res
     for entry in schedule.any.iter_mut().flatten().filter(|entry| entry.every.is_some()) {
         entry.anchor.get_or_insert(created);
     }
-    let start = schedule.start_at.and_then(xcron_types::json::ScheduleTime::timestamp);
-    (schedule.start_at, schedule.max_runs) = (Some(start.map_or(from, |start| start.max(from)).into()), None);
-    let request = PreviewRequest::new(schedule)
-        .with_count(Bounded(count))
-        .with_id(&task.id);
-    match v.scoped(v.api.tasks().preview_schedule(&request)).await {
-        Ok(preview) => Ok(preview.next.into_iter().map(|run| run.at).collect()),
-        // The stored schedule is valid, so this error means that it has no runs after `from`.
-        Err(error)
-            if error
-                .problem()
-                .is_some_and(|problem| problem.code == Code::BadSchedule && !problem.detail.contains("`count`")) =>
-        {
-            Ok(Vec::new())
-        }
-        Err(error) => Err(error.into()),
-    }
+
+    let start = schedule.start_at.and_then(ScheduleTime::timestamp).unwrap_or(from);
+    schedule.start_at = Some(start.max(from).into());
+
+    // The caller applies this limit, because past runs count towards it.
+    schedule.max_runs = None;
+    schedule
 }
 
 #[cfg(test)]

@@ -11,13 +11,13 @@ use tokio::time::timeout;
 use crate::attention;
 use crate::charts::Chart;
 use crate::error::PageError;
-use crate::findings::{self, Finding, Remedy, Severity};
+use crate::findings::{self, Finding, Remedy, Severity, Subject};
 use crate::format::{grouped, percent, tenths, title_of};
 use crate::host::ACCEPTS_RECENT;
 use crate::list::{self, List};
 use crate::visit::{PageResult, Visit};
 use xcron_types::cluster::ClusterStatus;
-use xcron_types::health::{FindingKind, HealthReport};
+use xcron_types::health::{HealthFinding, HealthReport};
 use xcron_types::runs::{Run, RunFilter, Stats, StatsQuery};
 use xcron_types::tasks::{Filter, KindFilter, ListOrder};
 use xcron_types::tokens::Scope;
@@ -168,7 +168,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let cluster = async {
         // A denied request would appear in the audit log.
         v.sees_cluster().then_some(())?;
-        v.api.cluster().param("cached", true).await.ok()
+        v.api.cluster_with_names().param("cached", true).await.ok()
     };
     let stats = v.scoped(v.api.stats(&StatsQuery::default())).param("step", "30m");
     let (cluster, (stats, running), upcoming, health) = Box::pin(join4(
@@ -184,10 +184,8 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         .collect();
     let lacks_report = health.is_none();
     if let Some((mut report, runs)) = health {
-        // The rows above word the cluster's problems together with their remedies.
-        report
-            .findings
-            .retain(|finding| findings.is_empty() || !matches!(finding.kind, FindingKind::Cluster));
+        // The rows above word some of the cluster's problems together with their remedies.
+        report.findings.retain(|finding| !has_row(&findings, finding));
         findings.extend(attention::of_report(&v, &report, &runs));
     }
     if lacks_report || reader.has_gaps.into_inner() || stats.iter().any(|stats| !stats.incomplete.is_empty()) {
@@ -204,13 +202,18 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         v.t("Overview"),
         &Overview {
             v: &v,
-            cluster,
+            cluster: cluster.map(|named| named.status),
             findings,
             stats,
             running,
             upcoming,
         },
     ))
+}
+
+fn has_row(rows: &[Finding], finding: &HealthFinding) -> bool {
+    let subject = finding.problem.as_deref().map(Subject::of);
+    subject.is_some() && rows.iter().any(|row| row.subject == subject)
 }
 
 /// An invalid or forbidden namespace is an error, not a gap.

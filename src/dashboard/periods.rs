@@ -35,49 +35,24 @@ pub(crate) struct PeriodRow {
 }
 
 impl Periods {
+    /// Loads the selected month: by default that of the most urgent unfinished period, or else that of yesterday.
     pub(crate) async fn read(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
-        let mut query = PeriodQuery::default();
-        query.state = vec![
-            PeriodState::Waiting,
-            PeriodState::Running,
-            PeriodState::Failed,
-            PeriodState::Missed,
-        ];
-        let mut unclosed = v
-            .scoped(v.api.list_periods(&task.id, &query))
-            .page_size(1_000)
-            .await?
-            .periods;
-        unclosed.reverse();
-        unclosed.sort_by_key(|period| !period.is_open());
-        let date = |label: &str| label.parse().or_else(|_| format!("{label}-01").parse::<Date>()).ok();
-        let chosen = v
-            .fields
-            .given("month")
-            .or(unclosed.first().map(|oldest| oldest.period.as_str()))
-            .and_then(date);
-        let month = chosen
-            .unwrap_or_else(|| v.times.today().saturating_sub(1.day()))
-            .first_of_month();
-        let rows = pipeline(v, task)
-            .await?
-            .into_iter()
-            .filter_map(|task| Some((task.id, task.definition.period?.unit.into())))
-            .map(async |(task, unit)| {
-                let request = v
-                    .scoped(v.api.list_periods(&task, &PeriodQuery::default()))
-                    .page_size(31);
-                Ok::<_, PageError>(PeriodRow {
-                    list: request.page_token(&month.last_of_month().to_string()).await?,
-                    task,
-                    unit,
-                })
-            });
-        Ok(Self {
-            rows: try_join_all(rows).await?,
-            unclosed,
-            month,
-        })
+        let unclosed = read_unclosed(v, &task.id).await?;
+
+        let most_urgent = unclosed.first().map(|period| period.period.as_str());
+        let selected = v.fields.given("month").or(most_urgent).and_then(date_of_label);
+        let yesterday = v.times.today().saturating_sub(1.day());
+        let month = selected.unwrap_or(yesterday).first_of_month();
+
+        let mut reads = Vec::new();
+        for member in pipeline(v, task).await? {
+            if let Some(period) = member.definition.period {
+                reads.push(PeriodRow::read(v, member.id, period.unit.into(), month));
+            }
+        }
+        let rows = try_join_all(reads).await?;
+
+        Ok(Self { unclosed, month, rows })
     }
 
     pub(crate) fn shifted(&self, months: i8) -> Date {
@@ -95,20 +70,32 @@ impl Periods {
     /// The row's cells for the displayed month: each cell's width in days, and its period if the task has one there.
     pub(crate) fn cells<'r>(&self, row: &'r PeriodRow) -> Vec<(usize, Option<&'r PeriodStatus>)> {
         self.days()
-            .chunk_by(|one, next| row.label(*one) == row.label(*next))
+            .chunk_by(|day, next| row.label(*day) == row.label(*next))
             .map(|days| (days.len(), row.on(days[0])))
             .collect()
     }
 }
 
 impl PeriodRow {
+    async fn read(v: &Visit, task: String, unit: PeriodUnit, month: Date) -> Result<Self, PageError> {
+        // Periods are listed newest first, and a date serves as the token of the page that begins there.
+        let last_day = month.last_of_month().to_string();
+        let request = v.scoped(v.api.list_periods(&task, &PeriodQuery::default()));
+        let list = request.page_size(31).page_token(&last_day).await?;
+        Ok(Self { task, unit, list })
+    }
+
     pub(crate) fn is_daily(&self) -> bool {
         matches!(self.unit, PeriodUnit::Day | PeriodUnit::BusinessDay)
     }
 
     fn label(&self, date: Date) -> String {
-        date.strftime(["%F", "%F", "%G-W%V", "%Y-%m"][self.unit as usize])
-            .to_string()
+        let format = match self.unit {
+            PeriodUnit::Day | PeriodUnit::BusinessDay => "%F",
+            PeriodUnit::Week => "%G-W%V",
+            PeriodUnit::Month => "%Y-%m",
+        };
+        date.strftime(format).to_string()
     }
 
     pub(crate) fn on(&self, date: impl Arg<Date>) -> Option<&PeriodStatus> {
@@ -119,35 +106,66 @@ impl PeriodRow {
 
 /// Returns the task and those connected to it through `needs` in either direction, with parents before their children.
 async fn pipeline(v: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
-    let list = v
-        .scoped(v.api.tasks().list())
-        .param("with_period", true)
-        .page_size(TASKS_READ);
-    let mut others = list.await?.tasks;
+    let request = v.scoped(v.api.tasks().list()).param("with_period", true);
+    let mut others = request.page_size(TASKS_READ).await?.tasks;
     others.retain(|other| other.id != task.id);
-    let needs = |child: &TaskInfo, parent: &TaskInfo| {
-        child
-            .definition
-            .needs
-            .iter()
-            .any(|needs| needs.tasks.contains(&parent.id))
-    };
-    let (mut found, mut sorted) = (vec![task.clone()], Vec::new());
-    while found.len() < PIPELINE_ROWS
-        && let Some(place) = found
-            .iter()
-            .find_map(|own| others.iter().position(|other| needs(own, other) || needs(other, own)))
-    {
-        found.push(others.remove(place));
+
+    // Grow the set by one neighbour at a time, so that the nearest tasks are kept if there are too many.
+    let mut connected = vec![task.clone()];
+    while connected.len() < PIPELINE_ROWS {
+        let Some(index) = connected.iter().find_map(|member| find_neighbour(member, &others)) else {
+            break;
+        };
+        connected.push(others.remove(index));
     }
-    found.sort_by(|one, other| one.id.cmp(&other.id));
-    while !found.is_empty() {
-        let place = found
-            .iter()
-            .position(|child| !found.iter().any(|parent| needs(child, parent)));
-        sorted.push(found.remove(place.unwrap_or(0)));
+    Ok(parents_first(connected))
+}
+
+fn find_neighbour(task: &TaskInfo, others: &[TaskInfo]) -> Option<usize> {
+    others.iter().position(|other| needs(task, other) || needs(other, task))
+}
+
+fn needs(child: &TaskInfo, parent: &TaskInfo) -> bool {
+    child
+        .definition
+        .needs
+        .iter()
+        .any(|needs| needs.tasks.contains(&parent.id))
+}
+
+/// Sorts tasks so that each follows those that it needs, and otherwise by id.
+fn parents_first(mut remaining: Vec<TaskInfo>) -> Vec<TaskInfo> {
+    remaining.sort_by(|a, b| a.id.cmp(&b.id));
+
+    let mut sorted = Vec::new();
+    while !remaining.is_empty() {
+        let is_ready = |child: &TaskInfo| !remaining.iter().any(|parent| needs(child, parent));
+        let index = remaining.iter().position(is_ready).unwrap_or(0);
+        sorted.push(remaining.remove(index));
     }
-    Ok(sorted)
+    sorted
+}
+
+/// Fetches a task's unfinished periods: failed and missed ones before the others, and oldest first within each.
+async fn read_unclosed(v: &Visit, task: &str) -> Result<Vec<PeriodStatus>, PageError> {
+    let mut query = PeriodQuery::default();
+    query.state = vec![
+        PeriodState::Waiting,
+        PeriodState::Running,
+        PeriodState::Failed,
+        PeriodState::Missed,
+    ];
+    let request = v.scoped(v.api.list_periods(task, &query)).page_size(1_000);
+
+    let mut periods = request.await?.periods;
+    periods.reverse();
+    periods.sort_by_key(|period| !period.is_open());
+    Ok(periods)
+}
+
+/// Parses the label of a day, or that of a month as its first day.
+fn date_of_label(label: &str) -> Option<Date> {
+    label.parse().or_else(|_| format!("{label}-01").parse::<Date>()).ok()
 }
 
 impl Visit {

@@ -90,6 +90,7 @@ impl Tally {
         Ok(())
     }
 
+    /// Adds one page of the API's response to the totals.
     fn add(&mut self, page: RetryRunsResponse) {
         for run in page.fires {
             if run.waiting {
@@ -128,6 +129,7 @@ fn selection(v: &Visit) -> Result<RetryRunsRequest, PageError> {
     Ok(request)
 }
 
+/// Shows which runs a retry with the visitor's filters would send.
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
 

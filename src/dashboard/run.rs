@@ -39,7 +39,7 @@ struct RunPage<'a> {
     task: TaskInfo,
     due_at: Timestamp,
     trigger: Trigger,
-    found: Found,
+    history: RunHistory,
     output: JobOutput,
     /// The run's callback request with its placeholders filled in. `None` without a template, or if the values are no
     /// longer known.
@@ -57,7 +57,7 @@ struct ListedRun<'a> {
 /// Everything that a task's history has about one run. There can be several entries, because a manual retry keeps the
 /// run's id.
 #[derive(Default)]
-struct Found {
+struct RunHistory {
     open: Option<FireInProgress>,
     /// The outcome of the run's latest history entry.
     outcome: Option<TrackedOutcome>,
@@ -67,61 +67,94 @@ struct Found {
     started_at: Option<Timestamp>,
 }
 
-fn is_named(v: &Visit, fire_id: Option<&str>, due_at: Timestamp) -> bool {
-    fire_id.map_or_else(|| due_at.as_millis().to_string() == v.run, |id| id == v.run)
+fn is_requested_run(v: &Visit, fire_id: Option<&str>, due_at: Timestamp) -> bool {
+    match fire_id {
+        Some(id) => id == v.run,
+        None => due_at.as_millis().to_string() == v.run,
+    }
 }
 
-async fn find(v: &Visit) -> Result<Found, PageError> {
-    let (mut found, mut unsent_retries) = (Found::default(), Vec::new());
-    let mut next = Some(
-        v.scoped(v.api.list_fires(&v.id))
-            .decode_as::<FirePage<TrackedOutcome>>()
-            .page_size(PAGE_SIZE),
-    );
-    for _ in 0..PAGES_MAX {
-        let Some(request) = next.take() else { break };
-        let response = request.send().await?;
-        if let Some(open) = response
-            .value
-            .in_progress
-            .into_iter()
-            .find(|open| open.fire_id == v.run)
-        {
-            found.attempts.clone_from(&open.log);
-            found.started_at = open.log.first().map(|attempt| attempt.started_at);
-            found.open = Some(open);
+/// Collects what the task knows about the run in the page's URL.
+async fn find(v: &Visit) -> Result<RunHistory, PageError> {
+    let mut history = search_history(v).await?;
+
+    // Also search the open failures, which can be older than the retained history.
+    let mut failures = failed::of_task(v, &v.id).await?.into_iter();
+    if let Some(failure) = failures.find(|failure| failure.fire_id.as_ref() == Some(&v.run)) {
+        if failed::is_count(&failure) {
+            history.outcome = Some(failure);
+        } else if history.outcome.is_none() {
+            if history.attempts.is_empty() {
+                history.attempts = attempts_of_open_failure(v).await;
+            }
+            history.outcome = Some(failure);
         }
-        let mut is_whole = found.open.as_ref().is_some_and(|open| open.trigger != Trigger::Redrive);
-        for fire in response.value.fires {
-            if fire.outcome.trigger == Trigger::Redrive && fire.outcome.fire_id.is_none() {
+    }
+
+    let surplus = history.attempts.len().saturating_sub(ATTEMPTS_SHOWN);
+    history.attempts.drain(..surplus);
+    Ok(history)
+}
+
+/// Reads the task's history, newest first, through the run's manual retries and back to its original entry.
+async fn search_history(v: &Visit) -> Result<RunHistory, PageError> {
+    let mut history = RunHistory::default();
+    let mut unsent_retries = Vec::new();
+    let mut request = v
+        .scoped(v.api.list_fires(&v.id))
+        .decode_as::<FirePage<TrackedOutcome>>()
+        .page_size(PAGE_SIZE);
+
+    for _ in 0..PAGES_MAX {
+        let response = request.send().await?;
+        let page = response.value;
+
+        if let Some(open) = page.in_progress.into_iter().find(|open| open.fire_id == v.run) {
+            let is_original = open.trigger != Trigger::Redrive;
+            history.attempts.clone_from(&open.log);
+            history.started_at = open.log.first().map(|attempt| attempt.started_at);
+            history.open = Some(open);
+            if is_original {
+                return Ok(history);
+            }
+        }
+
+        for fire in page.fires {
+            let is_original = fire.outcome.trigger != Trigger::Redrive;
+            if !is_original && fire.outcome.fire_id.is_none() {
                 // A retry that ended before its first attempt has no id, so it is matched by due time below.
                 unsent_retries.push(fire.outcome.clone());
             }
-            if !is_whole && is_named(v, fire.outcome.fire_id.as_deref(), fire.outcome.due_at) {
-                is_whole = fire.outcome.trigger != Trigger::Redrive;
-                found.started_at = found.started_at.or(fire.log.first().map(|attempt| attempt.started_at));
-                found.attempts.splice(..0, fire.log);
-                let retry = unsent_retries.iter().find(|retry| retry.due_at == fire.outcome.due_at);
-                found.outcome.get_or_insert(retry.cloned().unwrap_or(fire.outcome));
+            if !is_requested_run(v, fire.outcome.fire_id.as_deref(), fire.outcome.due_at) {
+                continue;
+            }
+
+            let retry = unsent_retries.iter().find(|retry| retry.due_at == fire.outcome.due_at);
+            history.add_earlier(retry.cloned().unwrap_or(fire.outcome), fire.log);
+            if is_original {
+                return Ok(history);
             }
         }
-        next = response.next.filter(|_| !is_whole);
+
+        let Some(next) = response.next else { break };
+        request = next;
     }
-    // Also search the open failures, which can be older than the retained history.
-    let open = failed::of_task(v, &v.id)
-        .await?
-        .into_iter()
-        .find(|open| open.fire_id.as_ref() == Some(&v.run));
-    if let Some(open) = open.filter(|open| found.outcome.is_none() || failed::is_count(open)) {
-        if found.attempts.is_empty() && !failed::is_count(&open) {
-            found.attempts = attempts_of_open_failure(v).await;
+    Ok(history)
+}
+
+impl RunHistory {
+    /// Adds an entry that is older than all entries so far.
+    fn add_earlier(&mut self, outcome: TrackedOutcome, attempts: Vec<Attempt>) {
+        if self.started_at.is_none() {
+            self.started_at = attempts.first().map(|attempt| attempt.started_at);
         }
-        found.outcome = Some(open);
+        self.outcome.get_or_insert(outcome);
+        self.attempts.splice(..0, attempts);
     }
-    found
-        .attempts
-        .drain(..found.attempts.len().saturating_sub(ATTEMPTS_SHOWN));
-    Ok(found)
+
+    fn is_running(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.status == RunStatus::Running)
+    }
 }
 
 /// Reads the attempt that an open failure keeps after it has left the history. An error is shown on the page, which
@@ -136,73 +169,56 @@ async fn attempts_of_open_failure(v: &Visit) -> Vec<Attempt> {
     }
 }
 
+/// Shows one run. If its task or its history is gone, falls back on the run's entry in the list of all runs.
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let (task, found) = join(v.scoped(v.api.tasks().get(&v.id)).into_future(), find(&v)).await;
-    let (task, found) = match (task.map_err(PageError::from), found) {
-        (Ok(task), Ok(found)) => (task, found),
-        (Err(error), _) | (_, Err(error)) if error.status == StatusCode::NOT_FOUND => return listed(&v).await,
+    let (task, history) = join(v.scoped(v.api.tasks().get(&v.id)).into_future(), find(&v)).await;
+    let (task, history) = match (task.map_err(PageError::from), history) {
+        (Ok(task), Ok(history)) => (task, history),
+        (Err(error), _) | (_, Err(error)) if error.status == StatusCode::NOT_FOUND => return reduced_page(&v).await,
         (Err(error), _) | (_, Err(error)) => return Err(error),
     };
-    let open = found.open.as_ref().map(|open| (open.due_at, open.trigger));
-    let Some((due_at, trigger)) = open.or(found.outcome.as_ref().map(|outcome| (outcome.due_at, outcome.trigger)))
-    else {
-        return listed(&v).await;
+    let (due_at, trigger) = match (&history.open, &history.outcome) {
+        (Some(open), _) => (open.due_at, open.trigger),
+        (None, Some(outcome)) => (outcome.due_at, outcome.trigger),
+        (None, None) => return reduced_page(&v).await,
     };
+
     let request = if task.definition.callback.template == Some(true) {
         v.scoped(v.api.get_request(&v.id, Some(&v.run))).await.ok()
     } else {
         None
     };
-    let is_running = found
-        .open
-        .as_ref()
-        .is_some_and(|open| open.status == RunStatus::Running);
-    let output = match found.attempts.last() {
-        Some(last) => JobOutput::read(&v, last, is_running).await,
+    let output = match history.attempts.last() {
+        Some(last) => JobOutput::read(&v, last, history.is_running()).await,
         None => JobOutput::default(),
     };
 
-    let (title, times) = (
-        v.t("Run of {}").with(title_of(&task)),
-        v.times.of(&task.definition.schedule),
-    );
-    Ok(v.show_in(
-        "/runs",
-        title,
-        &RunPage {
-            v: &v,
-            times,
-            task,
-            due_at,
-            trigger,
-            found,
-            output,
-            request,
-        },
-    ))
+    let title = v.t("Run of {}").with(title_of(&task));
+    let page = RunPage {
+        v: &v,
+        times: v.times.of(&task.definition.schedule),
+        task,
+        due_at,
+        trigger,
+        history,
+        output,
+        request,
+    };
+    Ok(v.show_in("/runs", title, &page))
 }
 
-async fn listed(v: &Visit) -> PageResult {
+async fn reduced_page(v: &Visit) -> PageResult {
     let filter = RunFilter {
         task: Some(v.id.clone()),
         ..RunFilter::default()
     };
-    let runs = list::read(
-        v.scoped(v.api.list_runs(&filter)).page_size(PAGE_SIZE),
-        None,
-        4 * PAGE_SIZE,
-    )
-    .await?;
-    let run = runs
-        .entries
-        .into_iter()
-        .find(|run| is_named(v, run.fire_id.as_deref(), run.due_at));
-    let run = run.ok_or_else(|| {
-        PageError::new(
-            StatusCode::NOT_FOUND,
-            v.t("This run is not in the history of task {}.").with(&v.id),
-        )
-    })?;
+    let request = v.scoped(v.api.list_runs(&filter)).page_size(PAGE_SIZE);
+    let mut runs = list::read(request, None, 4 * PAGE_SIZE).await?.entries.into_iter();
+
+    let Some(run) = runs.find(|run| is_requested_run(v, run.fire_id.as_deref(), run.due_at)) else {
+        let detail = v.t("This run is not in the history of task {}.").with(&v.id);
+        return Err(PageError::new(StatusCode::NOT_FOUND, detail));
+    };
     Ok(v.show_in("/runs", v.t("Run of {}").with(&v.id), &ListedRun { v, run }))
 }
 
@@ -215,20 +231,23 @@ pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
 impl RunPage<'_> {
     /// Whether a manual retry of this run is queued and has made no attempt yet.
     fn is_queued(&self) -> bool {
-        let is_own = |due_at| self.found.open.is_none() && due_at == self.due_at;
-        self.task
-            .queued
-            .iter()
-            .any(|queued| queued.trigger == Trigger::Redrive.into() && is_own(queued.due_at))
+        if self.history.open.is_some() {
+            return false;
+        }
+        let mut queued = self.task.queued.iter();
+        queued.any(|run| run.trigger == Trigger::Redrive.into() && run.due_at == self.due_at)
     }
 
     /// The run's final outcome. `None` while the run is in progress or queued for a retry.
     fn outcome(&self) -> Option<&TrackedOutcome> {
-        (self.found.outcome.as_ref()).filter(|_| self.found.open.is_none() && !self.is_queued())
+        if self.history.open.is_some() || self.is_queued() {
+            return None;
+        }
+        self.history.outcome.as_ref()
     }
 
     fn badge(&self) -> Badge {
-        match (&self.found.open, self.outcome()) {
+        match (&self.history.open, self.outcome()) {
             (Some(open), _) => self.v.in_progress(open.status),
             (None, Some(outcome)) => self.v.verdict(outcome.verdict),
             (None, None) => Badge::new("idle", self.v.t("Queued")),
@@ -241,15 +260,10 @@ impl RunPage<'_> {
 
     /// Whether this run's long job was reported as succeeded more than once, meaning that its work was done twice.
     fn was_done_twice(&self) -> bool {
-        let reports = self
-            .found
-            .attempts
-            .iter()
-            .flat_map(|attempt| attempt.report.iter().chain(&attempt.late_report));
-        reports
-            .filter(|report| report.status == ReportedStatus::Succeeded)
-            .count()
-            > 1
+        let attempts = self.history.attempts.iter();
+        let reports = attempts.flat_map(|attempt| attempt.report.iter().chain(&attempt.late_report));
+        let successes = reports.filter(|report| report.status == ReportedStatus::Succeeded);
+        successes.count() > 1
     }
 
     fn is_open(&self) -> bool {
@@ -257,11 +271,11 @@ impl RunPage<'_> {
     }
 
     fn is_between_attempts(&self) -> bool {
-        self.trigger != Trigger::Result && self.found.open.as_ref().is_some_and(|open| open.retry_at.is_some())
+        self.trigger != Trigger::Result && self.history.open.as_ref().is_some_and(|open| open.retry_at.is_some())
     }
 
     fn waits_in_doubt(&self) -> bool {
-        self.found
+        self.history
             .open
             .as_ref()
             .is_some_and(|run| failed::waits_in_doubt(run, &self.task.retrying))
@@ -296,13 +310,8 @@ impl RunPage<'_> {
     }
 
     fn is_running(&self, attempt: &Attempt) -> bool {
-        let is_last = self.found.attempts.last() == Some(attempt);
-        is_last
-            && self
-                .found
-                .open
-                .as_ref()
-                .is_some_and(|open| open.status == RunStatus::Running)
+        let is_last = self.history.attempts.last() == Some(attempt);
+        is_last && self.history.is_running()
     }
 
     /// The duration of an attempt, including the long job that it started, if any.
@@ -318,7 +327,7 @@ impl RunPage<'_> {
 
     /// The timeline's start and length in milliseconds, from the start of the first attempt to the end of the last.
     fn axis(&self) -> (u64, u64) {
-        let attempts = self.found.attempts.iter();
+        let attempts = self.history.attempts.iter();
         let start_ms = attempts
             .clone()
             .map(|attempt| attempt.started_at.as_millis())
@@ -333,25 +342,26 @@ impl RunPage<'_> {
     /// The run's duration. After a manual retry, only that retry counts. `None` if there was no attempt.
     fn duration_ms(&self) -> Option<u64> {
         let (start_ms, length_ms) = self.axis();
-        Some((start_ms + length_ms).saturating_sub(self.found.started_at?.as_millis()))
+        Some((start_ms + length_ms).saturating_sub(self.history.started_at?.as_millis()))
     }
 
     /// An attempt's offset and width on the timeline, as percentages. The width is at least 1%, to keep it visible.
     fn extent(&self, attempt: &Attempt) -> (String, String) {
         let (start_ms, length_ms) = self.axis();
-        let (at, whole) = ((attempt.started_at.as_millis() - start_ms) * 99, length_ms.max(1) * 100);
-        (
-            share(at, whole),
-            share((self.took_ms(attempt) * 99).max(whole / 100), whole),
-        )
+        let offset_ms = attempt.started_at.as_millis() - start_ms;
+
+        // The timeline fills 99% of the width, which leaves room for the minimum width of its last attempt.
+        let whole = length_ms.max(1) * 100;
+        let width = (self.took_ms(attempt) * 99).max(whole / 100);
+        (share(offset_ms * 99, whole), share(width, whole))
     }
 
     fn tone(&self, attempt: &Attempt) -> &'static str {
-        let is_last = self.found.attempts.last() == Some(attempt);
-        match self.outcome().filter(|outcome| is_last && outcome.attempts > 0) {
-            Some(outcome) => crate::status::tone(outcome.verdict),
-            None if self.is_running(attempt) => "busy",
-            None => "bad",
+        let is_last = self.history.attempts.last() == Some(attempt);
+        match self.outcome() {
+            Some(outcome) if is_last && outcome.attempts > 0 => crate::status::tone(outcome.verdict),
+            _ if self.is_running(attempt) => "busy",
+            _ => "bad",
         }
     }
 }

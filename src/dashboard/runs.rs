@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
-use futures_util::future::{join, join3};
+use futures_util::future::join5;
 
 use crate::charts::Chart;
 use crate::error::PageError;
@@ -38,6 +38,7 @@ struct Runs<'a> {
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
+
     let mut page = Runs {
         v: &v,
         page: None,
@@ -52,68 +53,88 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 }
 
 impl Runs<'_> {
+    /// Loads all sections of the page concurrently.
     async fn read(&mut self) -> Result<(), PageError> {
-        let (v, period) = (self.v, TimeRange::of(self.v)?);
-        let given = v.fields.query(&["status", "verdict", "task", "label", "target"]);
-        let given: RunFilter = query::parse(&given).map_err(PageError::bad_request)?;
-        let is_first = v.fields.given("page_token").is_none();
-        let list = |filter: &RunFilter, token, count| {
-            list::read(v.scoped(v.api.list_runs(filter)).page_size(count), token, count)
-        };
-        let open = async |status| {
-            let is_shown = is_first && given.status.is_none() && given.verdict.is_none() && period.until.is_none();
-            let filter = RunFilter {
-                status: Some(status),
-                ..given.clone()
-            };
-            if is_shown {
-                list(&filter, None, OPEN_ROWS).await
-            } else {
-                Ok(List::default())
-            }
-        };
-        let filter = RunFilter {
-            since: given.status.is_none().then_some(period.since),
-            until: period.until,
-            ..given.clone()
-        };
-        let stats = async {
-            (given.task.is_none() && given.label.is_empty() && given.target.is_none()).then_some(())?;
-            v.scoped(v.api.stats(&period.stats(v.times.now()))).await.ok()
-        };
-        let failures = async {
-            // Skip the failures on a live refresh, which leaves that section alone to preserve the visitor's selection.
-            let is_shown = is_first
-                && !v.is_refresh
-                && given.status.is_none()
-                && given.verdict.is_none_or(|verdict| verdict == Verdict::Failed);
-            if is_shown {
-                Some(Failures::matching(v, READ_MAX).await)
-            } else {
-                None
-            }
-        };
-        let lists = join3(
-            list(&filter, v.fields.given("page_token"), ROWS),
-            open(RunStatus::Running),
-            open(RunStatus::Retrying),
-        );
-        let ((page, running, retrying), (stats, failures)) = join(lists, join(stats, failures)).await;
-        let (mut page, open) = (page?, [running?, retrying?]);
-        page.entries.splice(
-            ..0,
-            open.into_iter()
-                .flat_map(|list| list.entries.into_iter().take(OPEN_ROWS)),
-        );
-        (self.page, self.stats, self.since) = (Some(page), stats, period.since.to_string());
-        self.failures = failures.transpose()?;
+        let v = self.v;
+        let range = TimeRange::of(v)?;
+        let parameters = v.fields.query(&["status", "verdict", "task", "label", "target"]);
+        let filter: RunFilter = query::parse(&parameters).map_err(PageError::bad_request)?;
+
+        let (page, running, retrying, stats, failures) = join5(
+            read_page(v, &filter, &range),
+            read_in_progress(v, &filter, &range, RunStatus::Running),
+            read_in_progress(v, &filter, &range, RunStatus::Retrying),
+            read_stats(v, &filter, &range),
+            read_failures(v, &filter),
+        )
+        .await;
+
+        // Runs in progress go above the finished ones.
+        let mut page = page?;
+        let in_progress = running?.into_iter().chain(retrying?);
+        page.entries.splice(..0, in_progress);
+
+        self.page = Some(page);
+        self.stats = stats;
+        self.since = range.since.to_string();
+        self.failures = failures?;
         Ok(())
     }
 
     fn is_preset(&self, last: &str) -> bool {
         let fields = &self.v.fields;
-        fields.given("since").is_none()
-            && fields.given("until").is_none()
-            && fields.given("last").unwrap_or("24h") == last
+        let has_own_range = fields.given("since").is_some() || fields.given("until").is_some();
+        !has_own_range && fields.given("last").unwrap_or("24h") == last
     }
+}
+
+async fn read_page(v: &Visit, filter: &RunFilter, range: &TimeRange) -> Result<List<Run>, PageError> {
+    let mut filter = filter.clone();
+    filter.until = range.until;
+    // A run in progress is listed however long ago it began.
+    if filter.status.is_none() {
+        filter.since = Some(range.since);
+    }
+
+    let request = v.scoped(v.api.list_runs(&filter)).page_size(ROWS);
+    list::read(request, v.fields.given("page_token"), ROWS).await
+}
+
+/// Fetches the first few runs with `status`, if the page shows the latest runs of every status and verdict.
+async fn read_in_progress(
+    v: &Visit,
+    filter: &RunFilter,
+    range: &TimeRange,
+    status: RunStatus,
+) -> Result<Vec<Run>, PageError> {
+    let shows_latest = v.fields.given("page_token").is_none() && range.until.is_none();
+    if !shows_latest || filter.status.is_some() || filter.verdict.is_some() {
+        return Ok(Vec::new());
+    }
+
+    let mut filter = filter.clone();
+    filter.status = Some(status);
+    let request = v.scoped(v.api.list_runs(&filter)).page_size(OPEN_ROWS);
+
+    let mut runs = list::read(request, None, OPEN_ROWS).await?.entries;
+    runs.truncate(OPEN_ROWS);
+    Ok(runs)
+}
+
+async fn read_stats(v: &Visit, filter: &RunFilter, range: &TimeRange) -> Option<Stats> {
+    if filter.task.is_some() || !filter.label.is_empty() || filter.target.is_some() {
+        return None;
+    }
+    v.scoped(v.api.stats(&range.stats(v.times.now()))).await.ok()
+}
+
+async fn read_failures(v: &Visit, filter: &RunFilter) -> Result<Option<Failures>, PageError> {
+    let is_first_page = v.fields.given("page_token").is_none();
+    let includes_failures = filter.status.is_none() && matches!(filter.verdict, None | Some(Verdict::Failed));
+
+    // A live refresh leaves this section alone, to preserve the visitor's selection.
+    if !is_first_page || !includes_failures || v.is_refresh {
+        return Ok(None);
+    }
+    Failures::matching(v, READ_MAX).await.map(Some)
 }

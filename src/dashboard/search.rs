@@ -5,6 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use futures_util::future::{join_all, join4};
 
+use crate::error::PageError;
 use crate::fields::encoded;
 use crate::format::title_of;
 use crate::frame::redirect;
@@ -41,6 +42,7 @@ struct Search<'a> {
     all_timers: String,
 }
 
+/// Redirects to the task or the label that the text names exactly, or else lists the tasks that resemble it.
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
     let Some(text) = v.fields.given("q") else {
@@ -55,25 +57,16 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         return Ok(redirect(&v.tasks("label", format!("{}={}", name.trim(), value.trim()))));
     }
 
-    let is_id = TaskId::parse(text).is_ok();
-    let (by_name, by_id) = (
-        [("kind", "periodic"), ("search", text)],
-        [("kind", "one_shot"), ("id_prefix", text)],
-    );
+    let by_name = [("kind", "periodic"), ("search", text)];
+    let key_searches = KEY_SCOPES.map(async |scope| {
+        let filters = [scope, ("kind", "one_shot"), ("search", text)];
+        rows(&v, &filters, None, ROWS).await
+    });
     let (is_exact, schedules, by_prefix, by_key) = join4(
-        async { is_id && v.scoped(v.api.tasks().get(text)).await.is_ok() },
+        is_task_id(&v, text),
         rows(&v, &by_name, None, ROWS),
-        // Search all one-shot tasks by id prefix only: names are not indexed, and there may be millions of tasks.
-        async {
-            if is_id {
-                rows(&v, &by_id, None, ROWS).await
-            } else {
-                Ok(List::default())
-            }
-        },
-        join_all(
-            KEY_SCOPES.map(async |scope| rows(&v, &[scope, ("kind", "one_shot"), ("search", text)], None, ROWS).await),
-        ),
+        timers_by_id_prefix(&v, text),
+        join_all(key_searches),
     )
     .await;
     if is_exact && !is_key {
@@ -88,21 +81,38 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         "id_prefix"
     };
     let all_timers = v.to(format!("/timers?{filter}={}", encoded(text)));
-    for found in std::iter::once(Ok(by_prefix)).chain(by_key) {
-        for timer in found?.entries {
-            if timers.entries.iter().all(|known| known.id != timer.id) {
-                timers.entries.push(timer);
-            }
+
+    add_distinct(&mut timers.entries, by_prefix.entries);
+    for matches in by_key {
+        add_distinct(&mut timers.entries, matches?.entries);
+    }
+
+    let page = Search {
+        v: &v,
+        text,
+        schedules,
+        timers,
+        all_timers,
+    };
+    Ok(v.show(v.t("Search"), &page))
+}
+
+async fn is_task_id(v: &Visit, text: &str) -> bool {
+    TaskId::parse(text).is_ok() && v.scoped(v.api.tasks().get(text)).await.is_ok()
+}
+
+/// Searches all one-shot tasks by id only, because names are not indexed, and there may be millions of tasks.
+async fn timers_by_id_prefix(v: &Visit, prefix: &str) -> Result<List<TaskInfo>, PageError> {
+    if TaskId::parse(prefix).is_err() {
+        return Ok(List::default());
+    }
+    rows(v, &[("kind", "one_shot"), ("id_prefix", prefix)], None, ROWS).await
+}
+
+fn add_distinct(tasks: &mut Vec<TaskInfo>, candidates: Vec<TaskInfo>) {
+    for candidate in candidates {
+        if tasks.iter().all(|task| task.id != candidate.id) {
+            tasks.push(candidate);
         }
     }
-    Ok(v.show(
-        v.t("Search"),
-        &Search {
-            v: &v,
-            text,
-            schedules,
-            timers,
-            all_timers,
-        },
-    ))
 }

@@ -39,15 +39,17 @@ pub(crate) fn runs_of(task: &TaskInfo) -> Vec<&Outcome> {
 }
 
 impl Visit {
+    /// The badge for a task. Overdue work and open failures take precedence over a harmless state.
     pub(crate) fn health(&self, task: &TaskInfo) -> Badge {
-        let is_proven = runs_of(task).iter().any(|run| run.verdict == Verdict::Delivered);
+        let has_succeeded = runs_of(task).iter().any(|run| run.verdict == Verdict::Delivered);
+
         match task.health {
             Health::Failing => Badge::new("bad", self.t("Failing")),
             _ if task.unfinished.overdue > 0 => Badge::new("bad", self.t("Overdue")),
             Health::Scheduled | Health::Succeeded if task.unfinished.open_failures > 0 => {
                 Badge::new("bad", self.t("Open failure"))
             }
-            Health::Scheduled if is_proven && task.definition.schedule.is_recurring() => {
+            Health::Scheduled if has_succeeded && task.definition.schedule.is_recurring() => {
                 Badge::new("good", self.t("Healthy"))
             }
             Health::Running => Badge::new("busy", self.t("Running")),
@@ -78,7 +80,10 @@ impl Visit {
     }
 
     pub(crate) fn run_status(&self, run: &Run) -> Badge {
-        (run.verdict).map_or_else(|| self.in_progress(run.status), |verdict| self.verdict(verdict))
+        match run.verdict {
+            Some(verdict) => self.verdict(verdict),
+            None => self.in_progress(run.status),
+        }
     }
 
     /// The label for what started a run. `None` for an ordinary scheduled run, which needs no label.
@@ -106,7 +111,8 @@ impl Visit {
         if let Some(status) = reason.strip_prefix("http_") {
             return format!("HTTP {status}");
         }
-        match reason {
+
+        let label = match reason {
             "bad_url" => self.t("Invalid URL"),
             "dns" => self.t("DNS lookup failed"),
             "refused" => self.t("Connection refused"),
@@ -138,7 +144,7 @@ impl Visit {
             "nothing_due" => self.t("No period was due"),
             "restored" => self.t("In doubt after a restore or an import"),
             other => return other.to_owned(),
-        }
-        .into()
+        };
+        label.into()
     }
 }

@@ -51,16 +51,60 @@ struct TaskDetails<'a> {
     month: Option<Month>,
 }
 
-impl TaskDetails<'_> {
+impl<'a> TaskDetails<'a> {
+    /// A page with only the task itself.
+    fn new(v: &'a Visit, task: TaskInfo) -> Self {
+        Self {
+            v,
+            times: v.times.of(&task.definition.schedule),
+            definition: DefinitionText::of_task(&task),
+            task,
+            periods: None,
+            explanation: None,
+            in_progress: Vec::new(),
+            fires: List::default(),
+            open: Vec::new(),
+            month: None,
+        }
+    }
+
+    /// Loads the periods or the month view, and the open failures. An error in the first two is shown on the page.
+    async fn load_sections(&mut self) -> Result<(), PageError> {
+        let v = self.v;
+        let schedule = &self.task.definition.schedule;
+
+        if self.task.definition.period.is_some() {
+            match Box::pin(Periods::read(v, &self.task)).await {
+                Ok(periods) => self.periods = Some(periods),
+                Err(error) => v.fail(error),
+            }
+        }
+
+        // A live refresh does not update the month view.
+        let has_month = self.periods.is_none() && schedule.is_recurring() && !schedule.manual;
+        if has_month && !v.is_refresh {
+            match Month::read(v, &self.task).await {
+                Ok(month) => self.month = Some(month),
+                Err(error) => v.fail(error),
+            }
+        }
+
+        self.open = failed::of_task(v, &v.id).await?;
+        Ok(())
+    }
+
     /// The latest run and its last attempt, if that run has failed.
     fn failure(&self) -> Option<(&Fire, &Attempt)> {
-        let latest = self
-            .fires
-            .entries
-            .iter()
-            .find(|fire| is_run(&fire.outcome.clone().into()))?;
-        let is_shown = latest.outcome.verdict == Verdict::Failed && self.v.fields.given("page_token").is_none();
-        is_shown.then_some(latest).zip(latest.log.last())
+        if self.v.fields.given("page_token").is_some() {
+            return None;
+        }
+
+        let mut history = self.fires.entries.iter();
+        let latest = history.find(|fire| is_run(&fire.outcome.clone().into()))?;
+        if latest.outcome.verdict != Verdict::Failed {
+            return None;
+        }
+        Some((latest, latest.log.last()?))
     }
 
     fn has_waiting_run(&self) -> bool {
@@ -75,21 +119,21 @@ impl TaskDetails<'_> {
     /// the viewer's.
     fn at_home(&self, at: impl Arg<Timestamp>) -> Option<String> {
         let at = at.value();
-        let own = self.times.in_zone(zone_of(&self.task.definition.schedule));
-        let is_different = own.zoned(at).offset() != self.times.zoned(at).offset();
-        (is_different && self.task.definition.schedule.timezone.is_some())
-            .then(|| format!("{} {}", own.clock(at), own.zone_name()))
+        let schedule = &self.task.definition.schedule;
+        let task_times = self.times.in_zone(zone_of(schedule));
+
+        let has_same_offset = task_times.zoned(at).offset() == self.times.zoned(at).offset();
+        if has_same_offset || schedule.timezone.is_none() {
+            return None;
+        }
+        Some(format!("{} {}", task_times.clock(at), task_times.zone_name()))
     }
 }
 
 /// A run's duration, from the start of its first attempt to its outcome. `None` if it had no attempt.
 fn took_ms(fire: &Fire) -> Option<u64> {
-    Some(
-        fire.outcome
-            .at
-            .as_millis()
-            .saturating_sub(fire.log.first()?.started_at.as_millis()),
-    )
+    let started_ms = fire.log.first()?.started_at.as_millis();
+    Some(fire.outcome.at.as_millis().saturating_sub(started_ms))
 }
 
 fn quote(log: &[Attempt]) -> String {
@@ -105,75 +149,53 @@ pub(crate) fn section_of(task: &TaskInfo) -> &'static str {
     }
 }
 
+/// Shows a task. If its group has no leader, shows a possibly stale copy without the runs.
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let query = ExplainQuery {
         language: Some(v.locale.0.into()),
         due: v.instant("due")?,
     };
-    let task = v.scoped(v.api.tasks().get(&v.id)).param("describe", v.locale.tag());
-    let fires = v
-        .scoped(v.api.list_fires(&v.id))
-        .page_size(HISTORY_ROWS)
-        .decode_as::<FirePage<TrackedOutcome>>();
-    let fires = v
-        .fields
-        .given("page_token")
-        .into_iter()
-        .fold(fires, xcron_client::Request::page_token);
-    let all = try_join3(
-        task.clone().into_future().err_into::<PageError>(),
-        v.scoped(v.api.explain_task(&v.id, &query)).into_future().err_into(),
-        fires.into_future().err_into(),
+    let task_request = v.scoped(v.api.tasks().get(&v.id)).param("describe", v.locale.tag());
+    let explain_request = v.scoped(v.api.explain_task(&v.id, &query));
+    let responses = try_join3(
+        task_request.clone().into_future().err_into::<PageError>(),
+        explain_request.into_future().err_into(),
+        read_history(&v),
     );
-    let (task, explanation, in_progress, fires) = match all.await {
-        Ok((task, explanation, mut page)) => (
-            task,
-            Some(explanation),
-            std::mem::take(&mut page.in_progress),
-            List::of(page),
-        ),
+
+    let page = match responses.await {
+        Ok((task, explanation, mut history)) => {
+            let mut page = TaskDetails::new(&v, task);
+            page.explanation = Some(explanation);
+            page.in_progress = std::mem::take(&mut history.in_progress);
+            page.fires = List::of(history);
+            page.load_sections().await?;
+            page
+        }
         Err(error) if error.status.is_server_error() => {
-            let stale = task.param("consistency", "stale").await;
-            (stale.map_err(|_| error)?, None, Vec::new(), List::default())
+            let stale_task = task_request.param("consistency", "stale").await.map_err(|_| error)?;
+            TaskDetails::new(&v, stale_task)
         }
         Err(error) if error.status == StatusCode::NOT_FOUND => {
-            v.fail(deleted(&v).await.ok_or(error)?);
+            let deletion_notice = deleted(&v).await.ok_or(error)?;
+            v.fail(deletion_notice);
             return Ok(v.titled_error_page(&v.t("This task was deleted")));
         }
         Err(error) => return Err(error),
     };
-    let schedule = &task.definition.schedule;
-    let reading =
-        (task.definition.period.is_some() && explanation.is_some()).then(|| Box::pin(Periods::read(&v, &task)));
-    let periods = optional(&v, reading).await;
-    // Skip the month view on a live refresh, which does not update it.
-    let has_month =
-        periods.is_none() && schedule.is_recurring() && !schedule.manual && explanation.is_some() && !v.is_refresh;
-    let month = optional(&v, has_month.then(|| Month::read(&v, &task))).await;
-    let open = if explanation.is_some() {
-        failed::of_task(&v, &v.id).await?
-    } else {
-        Vec::new()
-    };
-    let page = TaskDetails {
-        open,
-        periods,
-        v: &v,
-        times: v.times.of(schedule),
-        month,
-        definition: DefinitionText::of_task(&task),
-        task,
-        explanation,
-        in_progress,
-        fires,
-    };
+
     Ok(v.show_in(section_of(&page.task), title_of(&page.task), &page))
 }
 
-/// Loads an optional part of the page. On failure, records the error and returns `None`, so that the rest is still
-/// shown.
-async fn optional<T>(v: &Visit, part: Option<impl Future<Output = Result<T, PageError>>>) -> Option<T> {
-    part?.await.map_err(|error| v.fail(error)).ok()
+async fn read_history(v: &Visit) -> Result<FirePage<TrackedOutcome>, PageError> {
+    let mut request = v
+        .scoped(v.api.list_fires(&v.id))
+        .page_size(HISTORY_ROWS)
+        .decode_as::<FirePage<TrackedOutcome>>();
+    if let Some(token) = v.fields.given("page_token") {
+        request = request.page_token(token);
+    }
+    Ok(request.await?)
 }
 
 /// Builds the 404 message for a deleted task, which says when it was deleted and whether its callback was sent. `None`
@@ -185,10 +207,9 @@ async fn deleted(v: &Visit) -> Option<PageError> {
         Some(Fired::Yes) => v.t("Task {} was deleted at {}. Its callback came first: it had already been sent."),
         Some(Fired::Maybe) | None => v.t("Task {} was deleted at {}. Its callback may have been sent before that."),
     };
-    Some(PageError::new(
-        StatusCode::NOT_FOUND,
-        text.with(&v.id).with(v.times.absolute(deletion.deleted_at)),
-    ))
+
+    let detail = text.with(&v.id).with(v.times.absolute(deletion.deleted_at));
+    Some(PageError::new(StatusCode::NOT_FOUND, detail))
 }
 
 /// Handles the action buttons on a task's page and in the rows of task lists.
@@ -205,11 +226,10 @@ pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
         }
         "cancel-run" => v.keyed(v.api.cancel_run(&v.id, &v.fields.parse()?)).raw().await?,
         "resolve" => {
-            let request = ResolveRequest::new(
-                failed::request(&[(&v.id, v.fields.get("fire_id"))]),
-                v.fields.get("note"),
-            );
-            failed::accepted(&v.keyed(v.api.resolve_fires(&request)).await?.refused)?;
+            let runs = failed::request(&[(&v.id, v.fields.get("fire_id"))]);
+            let request = ResolveRequest::new(runs, v.fields.get("note"));
+            let response = v.keyed(v.api.resolve_fires(&request)).await?;
+            failed::accepted(&response.refused)?;
             return Ok(v.done(action, &v.task(&v.id, "")));
         }
         "retry" => {
@@ -219,11 +239,10 @@ pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
         }
         "retry-waiting" => return retry_waiting(&v).await,
         "resolve-period" => {
-            v.keyed(
-                v.api
-                    .resolve_period(&v.id, v.fields.get("fire_id"), v.fields.get("note")),
-            )
-            .await?;
+            // The confirmation form carries the period's label in the field for a run's id.
+            let period = v.fields.get("fire_id");
+            let request = v.api.resolve_period(&v.id, period, v.fields.get("note"));
+            v.keyed(request).await?;
             return Ok(v.done("resolve", &v.task(&v.id, "")));
         }
         "resume" => v.keyed(v.api.tasks().resume(&v.id)).raw().await?,
@@ -234,6 +253,7 @@ pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
         }
         _ => return Err(v.unknown_action()),
     };
+
     Ok(v.done(action, &v.task(&v.id, "")))
 }
 

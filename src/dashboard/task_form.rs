@@ -10,19 +10,20 @@ const BY_CRON: &str = "cron any";
 
 /// Builds the empty task form. `calendars` are the calendar names to offer.
 pub(crate) fn form(v: &Visit, calendars: &[&str], is_new: bool) -> Form {
-    let mut task = vec![Field::new("name", "name", Kind::Text, v.t("Name"))];
-    let mut more = organization(v);
+    let mut task_fields = vec![Field::new("name", "name", Kind::Text, v.t("Name"))];
+    let mut other_fields = organization(v);
     if is_new {
-        task.push(Field::new("id", "id", Kind::Text, v.t("ID")).help(v.t("Generated if you leave it empty.")));
-        more.push(Field::new(
+        task_fields.push(Field::new("id", "id", Kind::Text, v.t("ID")).help(v.t("Generated if you leave it empty.")));
+        other_fields.push(Field::new(
             "paused",
             "paused",
             Kind::Flag,
             v.t("Create the task paused"),
         ));
     }
+
     Form(vec![
-        Section::new(v.t("Task"), task),
+        Section::new(v.t("Task"), task_fields),
         Section::new(v.t("Schedule"), schedule(v, calendars)),
         Section::new(v.t("Callback"), callback(v)),
         Section::optional(v.t("Schedule options"), schedule_options(v)),
@@ -31,7 +32,7 @@ pub(crate) fn form(v: &Visit, calendars: &[&str], is_new: bool) -> Form {
         Section::optional(v.t("Responses"), responses(v)),
         Section::optional(v.t("Retries"), retries(v)),
         Section::optional(v.t("Long job"), long_job(v)),
-        Section::optional(v.t("Labels and more"), more),
+        Section::optional(v.t("Labels and more"), other_fields),
     ])
 }
 
@@ -53,45 +54,36 @@ pub(crate) fn unfilled_placeholder(form: &Form) -> Option<&str> {
 
 /// The value of the form's schedule type selector, `kind`, for this schedule.
 pub(crate) fn kind_of(schedule: &Schedule) -> &'static str {
-    let kinds = [
-        ("cron", schedule.cron.is_some()),
-        ("at", schedule.at.is_some()),
-        ("after", schedule.after.is_some()),
-        ("fixed_delay", schedule.fixed_delay == Some(true)),
-        ("every", schedule.every.is_some()),
-        ("any", schedule.any.is_some()),
-    ];
-    kinds
-        .into_iter()
-        .find(|(_, is_set)| *is_set)
-        .map_or("manual", |(kind, _)| kind)
+    if schedule.cron.is_some() {
+        "cron"
+    } else if schedule.at.is_some() {
+        "at"
+    } else if schedule.after.is_some() {
+        "after"
+    } else if schedule.fixed_delay == Some(true) {
+        "fixed_delay"
+    } else if schedule.every.is_some() {
+        "every"
+    } else if schedule.any.is_some() {
+        "any"
+    } else {
+        "manual"
+    }
 }
 
+/// The fields that say when a task runs. The selected type decides which of the others are shown.
 fn schedule(v: &Visit, calendars: &[&str]) -> Vec<Field> {
-    let kind = Field::new("kind", "", Kind::Switch, v.t("Type"))
-        .option("cron", v.t("On a cron expression"))
-        .option("every", v.t("At an interval"))
-        .option("fixed_delay", v.t("With a fixed delay"))
-        .option("at", v.t("Once, at a time"))
-        .option("after", v.t("Once, after a delay"))
-        .option("any", v.t("On several schedules"))
-        .option("manual", v.t("Only when run by hand"));
-    let cron = Field::new("cron", "schedule.cron", Kind::Text, v.t("Cron expression"));
-    let any = Field::new("any", "schedule.any", Kind::Json, v.t("Schedules (JSON)"));
-    let calendar = Field::new("calendar", "schedule.calendar.name", Kind::Choice, v.t("Calendar"));
-    let on_holiday = Field::new(
-        "on_holiday",
-        "schedule.calendar.on_holiday",
-        Kind::Choice,
-        v.t("On days off"),
-    )
-    .example("skip")
-    .option("", v.t("Do not run"))
-    .option("next", v.t("Move to the next business day"))
-    .option("previous", v.t("Move to the previous business day"));
     vec![
-        kind,
-        cron.example("0 1 * * *")
+        Field::new("kind", "", Kind::Switch, v.t("Type"))
+            .option("cron", v.t("On a cron expression"))
+            .option("every", v.t("At an interval"))
+            .option("fixed_delay", v.t("With a fixed delay"))
+            .option("at", v.t("Once, at a time"))
+            .option("after", v.t("Once, after a delay"))
+            .option("any", v.t("On several schedules"))
+            .option("manual", v.t("Only when run by hand")),
+        Field::new("cron", "schedule.cron", Kind::Text, v.t("Cron expression"))
+            .example("0 1 * * *")
             .help(v.t("Minute, hour, day, month, weekday."))
             .only("cron"),
         Field::new("every", "schedule.every", Kind::Text, v.t("Interval"))
@@ -114,15 +106,26 @@ fn schedule(v: &Visit, calendars: &[&str]) -> Vec<Field> {
         Field::new("after", "schedule.after", Kind::Text, v.t("Delay"))
             .example("30m")
             .only("after"),
-        any.example(r#"[{"cron": "0 1 * * MON-FRI"}, {"cron": "0 1 1 * *"}]"#)
+        Field::new("any", "schedule.any", Kind::Json, v.t("Schedules (JSON)"))
+            .example(r#"[{"cron": "0 1 * * MON-FRI"}, {"cron": "0 1 1 * *"}]"#)
             .only("any"),
         Field::new("manual", "schedule.manual", Kind::Implied, v.t("Type")).only("manual"),
         Field::new("timezone", "schedule.timezone", Kind::Text, v.t("Time zone")).example("UTC"),
-        calendar
+        Field::new("calendar", "schedule.calendar.name", Kind::Choice, v.t("Calendar"))
             .option("", v.t("None"))
             .options(calendars.iter().copied())
             .only(BY_CRON),
-        on_holiday.only(BY_CRON),
+        Field::new(
+            "on_holiday",
+            "schedule.calendar.on_holiday",
+            Kind::Choice,
+            v.t("On days off"),
+        )
+        .example("skip")
+        .option("", v.t("Do not run"))
+        .option("next", v.t("Move to the next business day"))
+        .option("previous", v.t("Move to the previous business day"))
+        .only(BY_CRON),
         period(v),
     ]
 }
@@ -138,6 +141,7 @@ fn period(v: &Visit) -> Field {
         .only(RECURRING)
 }
 
+/// The fields that refine `period`, and that name the tasks to wait for.
 fn periods(v: &Visit) -> Vec<Field> {
     vec![
         Field::new("needs", "needs.tasks", Kind::List, v.t("Wait for these tasks"))
@@ -163,41 +167,26 @@ fn periods(v: &Visit) -> Vec<Field> {
     ]
 }
 
+/// The less common schedule fields, and the policies for overlapping and missed runs.
 fn schedule_options(v: &Visit) -> Vec<Field> {
-    let dialect = Field::new("dialect", "schedule.dialect", Kind::Choice, v.t("Cron dialect")).example("linux");
-    let nth = Field::new(
-        "business_day",
-        "schedule.calendar.business_day",
-        Kind::Number,
-        v.t("Business day of the month"),
-    );
-    let exclude = Field::new("exclude", "schedule.exclude", Kind::Json, v.t("Exclusions (JSON)"));
-    let overlap = Field::new(
-        "overlap",
-        "overlap",
-        Kind::Choice,
-        v.t("If the previous run is not done"),
-    )
-    .option("", v.t("Default"))
-    .option("queue_one", v.t("Wait for it"))
-    .option("skip", v.t("Skip the new run"))
-    .option("allow", v.t("Start anyway"));
-    let misfire = Field::new("misfire", "misfire.policy", Kind::Choice, v.t("Missed runs"))
-        .example("latest")
-        .option("", v.t("Run the latest"))
-        .option("all", v.t("Run all"))
-        .option("skip", v.t("Skip all"));
     vec![
         Field::new("jitter", "schedule.jitter", Kind::Text, v.t("Jitter"))
             .help(v.t("Delays each run by up to this long, such as 30s.")),
-        dialect
+        Field::new("dialect", "schedule.dialect", Kind::Choice, v.t("Cron dialect"))
+            .example("linux")
             .option("", "Linux")
             .option("quartz", "Quartz, XXL-JOB")
             .option("spring", "Spring")
             .option("aws", "AWS")
             .only(BY_CRON),
-        nth.help(v.t("1 is the first, and -1 the last. Needs a calendar."))
-            .only(BY_CRON),
+        Field::new(
+            "business_day",
+            "schedule.calendar.business_day",
+            Kind::Number,
+            v.t("Business day of the month"),
+        )
+        .help(v.t("1 is the first, and -1 the last. Needs a calendar."))
+        .only(BY_CRON),
         Field::new("anchor", "schedule.anchor", Kind::Time, v.t("Align the interval to")).only("every"),
         Field::new("start_at", "schedule.start_at", Kind::Time, v.t("No runs before")).only(RECURRING_OR_FIXED_DELAY),
         Field::new("end_at", "schedule.end_at", Kind::Time, v.t("No runs from")).only(RECURRING),
@@ -208,8 +197,21 @@ fn schedule_options(v: &Visit) -> Vec<Field> {
             v.t("Maximum number of runs"),
         )
         .only(RECURRING_OR_FIXED_DELAY),
-        overlap,
-        misfire,
+        Field::new(
+            "overlap",
+            "overlap",
+            Kind::Choice,
+            v.t("If the previous run is not done"),
+        )
+        .option("", v.t("Default"))
+        .option("queue_one", v.t("Wait for it"))
+        .option("skip", v.t("Skip the new run"))
+        .option("allow", v.t("Start anyway")),
+        Field::new("misfire", "misfire.policy", Kind::Choice, v.t("Missed runs"))
+            .example("latest")
+            .option("", v.t("Run the latest"))
+            .option("all", v.t("Run all"))
+            .option("skip", v.t("Skip all")),
         Field::new(
             "grace",
             "misfire.grace",
@@ -217,43 +219,45 @@ fn schedule_options(v: &Visit) -> Vec<Field> {
             v.t("Skip a run that is later than"),
         )
         .example("1h"),
-        exclude.example(r#"[{"cron": "* * * * SAT,SUN"}]"#).only(RECURRING),
+        Field::new("exclude", "schedule.exclude", Kind::Json, v.t("Exclusions (JSON)"))
+            .example(r#"[{"cron": "* * * * SAT,SUN"}]"#)
+            .only(RECURRING),
     ]
 }
 
 fn callback(v: &Visit) -> Vec<Field> {
-    let headers = Field::new("headers", "callback.headers", Kind::Pairs(':'), v.t("Headers"));
     vec![
         Field::new("url", "callback.url", Kind::Text, v.t("URL"))
             .example("https://api.example/clearing")
             .wide(),
         Field::new("body", "callback.body", Kind::Json, v.t("JSON body")).example("{}"),
-        headers
+        Field::new("headers", "callback.headers", Kind::Pairs(':'), v.t("Headers"))
             .example("x-api-key: …")
             .help(v.t("One on each line. *** keeps a stored secret.")),
     ]
 }
 
+/// The less common fields of the callback's request.
 fn request_options(v: &Visit) -> Vec<Field> {
-    let method = Field::new("method", "callback.method", Kind::Choice, v.t("Method")).example("POST");
-    let secret = Field::new(
-        "secret_headers",
-        "callback.secret_headers",
-        Kind::List,
-        v.t("Further secret headers"),
-    );
-    let batch = Field::new("batch", "callback.batch.max", Kind::Number, v.t("Runs per request"));
     vec![
-        method
+        Field::new("method", "callback.method", Kind::Choice, v.t("Method"))
+            .example("POST")
             .option("", "POST")
             .options(["PUT", "PATCH", "DELETE", "GET", "HEAD"]),
         Field::new("timeout", "callback.timeout", Kind::Text, v.t("Timeout")).example("10s"),
         Field::new("sign_with", "callback.sign_with", Kind::Text, v.t("Signing secret"))
             .help(v.t("Its name, such as billing.")),
-        secret.help(v.t("Their names, separated by commas.")),
+        Field::new(
+            "secret_headers",
+            "callback.secret_headers",
+            Kind::List,
+            v.t("Further secret headers"),
+        )
+        .help(v.t("Their names, separated by commas.")),
         Field::new("content_type", "callback.content_type", Kind::Text, v.t("Content type"))
             .example("application/json"),
-        batch.help(v.t("Turns on batch delivery.")),
+        Field::new("batch", "callback.batch.max", Kind::Number, v.t("Runs per request"))
+            .help(v.t("Turns on batch delivery.")),
         Field::new(
             "template",
             "callback.template",
@@ -275,27 +279,8 @@ fn request_options(v: &Visit) -> Vec<Field> {
     ]
 }
 
+/// The fields that decide which responses mean success, which are kept, and who hears of the result.
 fn responses(v: &Visit) -> Vec<Field> {
-    let capture = Field::new("capture", "callback.capture", Kind::Choice, v.t("Keep responses"))
-        .option("", v.t("Default"))
-        .option("failures", v.t("Of failed attempts"))
-        .option("always", v.t("Always"))
-        .option("never", v.t("Never"));
-    let pointer = Field::new(
-        "success_pointer",
-        "callback.success_if.pointer",
-        Kind::Text,
-        v.t("Check this field of the body"),
-    );
-    let when = Field::new(
-        "result_when",
-        "callback.on_result.when",
-        Kind::Choices,
-        v.t("Notify it of these results"),
-    )
-    .option("delivered", v.t("Succeeded"))
-    .option("failed", v.t("Failed"))
-    .option("skipped", v.t("Skipped"));
     vec![
         Field::new(
             "success",
@@ -304,8 +289,18 @@ fn responses(v: &Visit) -> Vec<Field> {
             v.t("Statuses that mean success"),
         )
         .example("2xx, 409"),
-        capture,
-        pointer.example("/code"),
+        Field::new("capture", "callback.capture", Kind::Choice, v.t("Keep responses"))
+            .option("", v.t("Default"))
+            .option("failures", v.t("Of failed attempts"))
+            .option("always", v.t("Always"))
+            .option("never", v.t("Never")),
+        Field::new(
+            "success_pointer",
+            "callback.success_if.pointer",
+            Kind::Text,
+            v.t("Check this field of the body"),
+        )
+        .example("/code"),
         Field::new(
             "success_in",
             "callback.success_if.in",
@@ -320,10 +315,19 @@ fn responses(v: &Visit) -> Vec<Field> {
             v.t("URL for result notifications"),
         )
         .wide(),
-        when,
+        Field::new(
+            "result_when",
+            "callback.on_result.when",
+            Kind::Choices,
+            v.t("Notify it of these results"),
+        )
+        .option("delivered", v.t("Succeeded"))
+        .option("failed", v.t("Failed"))
+        .option("skipped", v.t("Skipped")),
     ]
 }
 
+/// The retry policy and the delivery guarantee.
 fn retries(v: &Visit) -> Vec<Field> {
     let policy = Field::new("retry", "retry", Kind::Switch, v.t("Policy"))
         .option("", v.t("Default"))
@@ -335,11 +339,13 @@ fn retries(v: &Visit) -> Vec<Field> {
         .option("quick", v.t("Quick: 3 attempts within seconds"))
         .option("patient", v.t("Patient: 10 attempts within a day"))
         .option(CUSTOM, v.t("Custom"));
+
     let delivery = Field::new("delivery", "delivery", Kind::Choice, v.t("Delivery"))
         .example("at_least_once")
         .option("", v.t("At least once"))
         .option("at_most_once", v.t("At most once"));
-    let custom = [
+
+    let custom_policy = [
         Field::new("max_attempts", "retry.max_attempts", Kind::Number, v.t("Attempts")).example("6"),
         Field::new("initial_delay", "retry.initial_delay", Kind::Text, v.t("First delay")).example("5s"),
         Field::new("factor", "retry.factor", Kind::Number, v.t("Backoff factor")).example("3"),
@@ -359,21 +365,22 @@ fn retries(v: &Visit) -> Vec<Field> {
             v.t("Persistent: limit retries by age, not by attempts"),
         ),
     ];
-    [policy, delivery]
-        .into_iter()
-        .chain(custom.map(|field| field.only(CUSTOM)))
-        .collect()
+
+    let mut fields = vec![policy, delivery];
+    fields.extend(custom_policy.map(|field| field.only(CUSTOM)));
+    fields
 }
 
+/// The fields for a job that responds with 202, and reports its outcome later.
 fn long_job(v: &Visit) -> Vec<Field> {
-    let timeout = Field::new(
-        "job_timeout",
-        "callback.completion.timeout",
-        Kind::Text,
-        v.t("Job timeout"),
-    );
     vec![
-        timeout.help(v.t("Such as 2h. The receiver responds with 202, and reports the result later.")),
+        Field::new(
+            "job_timeout",
+            "callback.completion.timeout",
+            Kind::Text,
+            v.t("Job timeout"),
+        )
+        .help(v.t("Such as 2h. The receiver responds with 202, and reports the result later.")),
         Field::new(
             "job_heartbeat",
             "callback.completion.heartbeat",
@@ -390,6 +397,7 @@ fn long_job(v: &Visit) -> Vec<Field> {
     ]
 }
 
+/// The fields for grouping, monitoring and keeping tasks.
 fn organization(v: &Visit) -> Vec<Field> {
     vec![
         Field::new("labels", "labels", Kind::Pairs('='), v.t("Labels"))

@@ -57,6 +57,17 @@ struct Tab {
     count: Option<String>,
 }
 
+impl Tab {
+    fn new(text: Phrase<'static>, filter: &'static str, value: &'static str) -> Self {
+        Self {
+            text,
+            filter,
+            value,
+            count: None,
+        }
+    }
+}
+
 #[derive(Template)]
 #[template(path = "tasks.html")]
 struct Tasks<'a> {
@@ -99,31 +110,23 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     Ok(Tasks::new(&v, View::All, Vec::new(), filters, page).show(v.t("All tasks")))
 }
 
+/// Lists the recurring tasks, with a tab for each kind of health.
 pub(crate) async fn schedules(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
-    let (filters, token) = (of_kind(&v, "periodic"), v.fields.given("page_token"));
+
+    let filters = of_kind(&v, "periodic");
+    let token = v.fields.given("page_token");
     let by_name = [&filters[..], &[("order", "name")]].concat();
     let (sorted, counts) = join(rows(&v, &by_name, token, ROWS), count(&v, &filters, None, None)).await;
+
+    // The API refuses to sort very many tasks, but still lists them.
     let is_unsorted = sorted.is_err();
     let page = match sorted {
         Ok(page) => Ok(page),
         Err(_) => rows(&v, &filters, token, ROWS).await,
     };
-    let tab = |text, health: &'static str| {
-        let of = |counts: &TaskCounts| {
-            if health.is_empty() {
-                counts.total
-            } else {
-                counts.health.get(health).copied().unwrap_or(0)
-            }
-        };
-        Tab {
-            text,
-            filter: "health",
-            value: health,
-            count: counts.as_ref().map(|counts| at_least(of(counts), counts)),
-        }
-    };
+
+    let tab = |text, health| health_tab(text, health, counts.as_ref());
     let tabs = vec![
         tab(v.t("All"), ""),
         tab(v.t("Failing"), "failing"),
@@ -131,52 +134,63 @@ pub(crate) async fn schedules(v: Arc<Visit>) -> PageResult {
         tab(v.t("Running"), "running"),
         tab(v.t("Paused"), "paused"),
     ];
-    Ok(Tasks {
-        is_unsorted,
-        ..Tasks::new(&v, View::Schedules, tabs, filters, page)
-    }
-    .show(v.t("Schedules")))
+
+    let mut tasks = Tasks::new(&v, View::Schedules, tabs, filters, page);
+    tasks.is_unsorted = is_unsorted;
+    Ok(tasks.show(v.t("Schedules")))
 }
 
+/// Builds the tab for the tasks with this `health`, or for all tasks if it is empty.
+fn health_tab(text: Phrase<'static>, health: &'static str, counts: Option<&TaskCounts>) -> Tab {
+    let mut tab = Tab::new(text, "health", health);
+    if let Some(counts) = counts {
+        let count = match health {
+            "" => counts.total,
+            _ => counts.health.get(health).copied().unwrap_or(0),
+        };
+        tab.count = Some(at_least(count, counts));
+    }
+    tab
+}
+
+/// Lists the one-shot tasks, with tabs for their states.
 pub(crate) async fn timers(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
+
     let mut filters = of_kind(&v, "one_shot");
     // Order by due time only without other filters. That order scans all timers, whereas a filter can use its own
     // index.
     if filters.len() == 1 {
         filters.push(("order", "due"));
     }
-    let tab = async |(text, filter, value): (_, _, &'static str)| {
-        let is_indexed = !["", "finished"].contains(&value);
-        let counts = if is_indexed {
-            count(&v, &filters, Some((filter, value)), Some(TIMERS_COUNTED)).await
-        } else {
-            None
-        };
-        Tab {
-            text,
-            filter,
-            value,
-            count: counts.map(|counts| at_least(counts.total, &counts)),
-        }
-    };
+
     let tabs = [
-        (v.t("Upcoming"), "status", ""),
-        (v.t("Failed"), "failed", "true"),
-        (v.t("Retrying"), "health", "retrying"),
-        (v.t("Paused"), "status", "paused"),
-        (v.t("Finished"), "status", "finished"),
+        Tab::new(v.t("Upcoming"), "status", ""),
+        Tab::new(v.t("Failed"), "failed", "true"),
+        Tab::new(v.t("Retrying"), "health", "retrying"),
+        Tab::new(v.t("Paused"), "status", "paused"),
+        Tab::new(v.t("Finished"), "status", "finished"),
     ];
-    let (mut page, tabs) = join(
-        rows(&v, &filters, v.fields.given("page_token"), ROWS),
-        join_all(tabs.map(tab)),
-    )
-    .await;
+    let listing = rows(&v, &filters, v.fields.given("page_token"), ROWS);
+    let counting = join_all(tabs.map(|tab| with_timer_count(&v, &filters, tab)));
+    let (mut page, tabs) = join(listing, counting).await;
+
+    // Timers without a next run go last.
     if let Ok(page) = &mut page {
         page.entries
             .sort_by_key(|task| (task.next_start().is_none(), task.next_start()));
     }
     Ok(Tasks::new(&v, View::Timers, tabs, filters, page).show(v.t("Timers")))
+}
+
+/// Adds the number of timers to a tab, if an index makes counting them cheap.
+async fn with_timer_count(v: &Visit, filters: &[(&str, &str)], mut tab: Tab) -> Tab {
+    let is_indexed = !matches!(tab.value, "" | "finished");
+    if is_indexed {
+        let counts = count(v, filters, Some((tab.filter, tab.value)), Some(TIMERS_COUNTED)).await;
+        tab.count = counts.map(|counts| at_least(counts.total, &counts));
+    }
+    tab
 }
 
 fn of_kind<'v>(v: &'v Visit, kind: &'static str) -> Vec<(&'v str, &'v str)> {
@@ -193,30 +207,22 @@ async fn count(
     tab: Option<(&str, &str)>,
     limit: Option<usize>,
 ) -> Option<TaskCounts> {
-    let others = filters
-        .iter()
-        .copied()
-        .filter(|(name, _)| !TABS.contains(name) && *name != "order");
-    let request = v.scoped(
-        v.api
-            .tasks()
-            .count()
-            .query(&filter(&others.chain(tab).collect::<Vec<_>>()).ok()?),
-    );
-    limit
-        .into_iter()
-        .fold(request, |request, limit| request.param("limit", limit))
-        .await
-        .ok()
+    let mut pairs = filters.to_vec();
+    pairs.retain(|(name, _)| !TABS.contains(name) && *name != "order");
+    pairs.extend(tab);
+    let query = filter(&pairs).ok()?;
+
+    let mut request = v.scoped(v.api.tasks().count().query(&query));
+    if let Some(limit) = limit {
+        request = request.param("limit", limit);
+    }
+    request.await.ok()
 }
 
 fn at_least(count: u64, counts: &TaskCounts) -> String {
-    grouped(count)
-        + if counts.more || !counts.incomplete.is_empty() {
-            "+"
-        } else {
-            ""
-        }
+    let is_lower_bound = counts.more || !counts.incomplete.is_empty();
+    let suffix = if is_lower_bound { "+" } else { "" };
+    grouped(count) + suffix
 }
 
 impl<'a> Tasks<'a> {
@@ -255,13 +261,13 @@ impl<'a> Tasks<'a> {
 
     /// The filters in the URL that have no input in this view's filter form.
     fn other_filters(&self) -> Vec<(&str, &str)> {
-        let own: &[&str] = match self.view {
+        let in_form: &[&str] = match self.view {
             View::All => &["id_prefix", "search", "label", "target", "status", "health", "order"],
             View::Schedules => &["search", "label", "target"],
             View::Timers => &["id_prefix", "label", "target"],
         };
         let mut filters = self.v.fields.among(FILTERS);
-        filters.retain(|(name, _)| !own.contains(name));
+        filters.retain(|(name, _)| !in_form.contains(name));
         filters
     }
 }

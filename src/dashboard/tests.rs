@@ -12,6 +12,8 @@ use tower_service::Service as _;
 
 use crate::Host;
 use xcron_client::{Client, Transport, TransportError};
+use xcron_types::cluster::{ClusterProblem, NamedStatus};
+use xcron_types::health::{FindingKind, HealthFinding, HealthReport};
 
 mod forms;
 mod runs;
@@ -130,6 +132,36 @@ async fn the_overview_says_why_the_node_is_not_ready() {
         overview_with(&[r#"{"kind":"node","severity":"critical","message":"This node is not ready: clock jump"}"#])
             .await;
     assert!(page.contains("This node is not ready: clock jump"), "{page}");
+}
+
+#[tokio::test]
+async fn the_overview_shows_each_problem_of_the_cluster_once() {
+    let problems: Vec<_> = (0..8)
+        .map(|number| ClusterProblem::StoreBehind {
+            node: format!("node{number}"),
+        })
+        .collect();
+
+    let status = r#"{"cluster":"c","problems":[],"copies_wanted":0,"nodes":[],"groups":[]}"#;
+    let mut status: NamedStatus = serde_json::from_str(status).expect("a status");
+    let mut findings = Vec::new();
+    for problem in problems {
+        status.push_problem(problem.clone());
+        findings.push(HealthFinding::of_problem(FindingKind::Cluster, problem));
+    }
+    let report = HealthReport::new(None, findings);
+
+    let host = FakeHost::new(&[
+        NO_TASKS,
+        ("/v1/whoami", 200, r#"{"name":"a","scope":"admin","namespace":null}"#),
+        ("/v1/cluster", 200, &serde_json::to_string(&status).expect("JSON")),
+        ("/v1/health", 200, &serde_json::to_string(&report).expect("JSON")),
+    ]);
+    let (_, page) = host.page("GET", "/", "").await;
+
+    for number in 0..8 {
+        assert_eq!(page.matches(&format!("node{number}")).count(), 1, "{page}");
+    }
 }
 
 #[tokio::test]

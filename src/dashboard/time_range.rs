@@ -26,13 +26,10 @@ impl TimeRange {
     }
 
     pub(crate) fn stats(&self, now: Timestamp) -> StatsQuery {
-        let minutes = self
-            .until
-            .unwrap_or(now)
-            .as_millis()
-            .saturating_sub(self.since.as_millis())
-            / MINUTE_MS;
+        let until_ms = self.until.unwrap_or(now).as_millis();
+        let minutes = until_ms.saturating_sub(self.since.as_millis()) / MINUTE_MS;
         let step = [1, 5, 10, 30, 60].into_iter().find(|step| minutes / step <= BARS_MAX);
+
         StatsQuery {
             since: Some(self.since),
             until: self.until,

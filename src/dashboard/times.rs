@@ -51,18 +51,24 @@ pub(crate) fn name_of(zone: &TimeZone) -> &str {
 
 /// The time zone in which a schedule is evaluated. A `TZ=` prefix in the cron expression wins, and the default is UTC.
 pub(crate) fn zone_of(schedule: &Schedule) -> TimeZone {
-    let first = schedule.any.iter().flatten().next();
-    let cron = schedule
-        .cron
-        .as_deref()
-        .or(first.and_then(|entry| entry.cron.as_deref()));
-    let prefixed = cron
-        .and_then(|cron| cron.split_whitespace().next()?.split_once("TZ="))
-        .map(|(_, name)| name);
-    let name = prefixed
+    // A list of several schedules is shown in the zone of its first entry.
+    let first_entry = schedule.any.iter().flatten().next();
+    let entry_cron = first_entry.and_then(|entry| entry.cron.as_deref());
+    let entry_zone = first_entry.and_then(|entry| entry.timezone.as_deref());
+
+    let cron = schedule.cron.as_deref().or(entry_cron);
+    let name = cron
+        .and_then(zone_prefix)
         .or(schedule.timezone.as_deref())
-        .or(first.and_then(|entry| entry.timezone.as_deref()));
+        .or(entry_zone);
     name.and_then(zone_named).unwrap_or(TimeZone::UTC)
+}
+
+/// Returns the zone in a cron expression's `TZ=` or `CRON_TZ=` prefix.
+fn zone_prefix(cron: &str) -> Option<&str> {
+    let first_word = cron.split_whitespace().next()?;
+    let (_, zone) = first_word.split_once("TZ=")?;
+    Some(zone)
 }
 
 pub(crate) fn timestamp(zoned: &Zoned) -> Timestamp {
@@ -70,16 +76,19 @@ pub(crate) fn timestamp(zoned: &Zoned) -> Timestamp {
 }
 
 impl Times {
+    /// Chooses the viewer's time zone from the request's cookies.
     pub(crate) fn new(headers: &HeaderMap, locale: Locale, now_ms: u64) -> Self {
         let browser = cookie(headers, ZONE_COOKIE)
             .and_then(zone_named)
             .unwrap_or(TimeZone::UTC);
-        let chosen = cookie(headers, TIMES_COOKIE);
-        let (choice, zone) = match chosen.and_then(zone_named) {
+
+        let preference = cookie(headers, TIMES_COOKIE);
+        let (choice, zone) = match preference.and_then(zone_named) {
             Some(zone) => (TimesIn::Chosen, zone),
-            None if chosen == Some("task") => (TimesIn::Task, browser.clone()),
+            None if preference == Some("task") => (TimesIn::Task, browser.clone()),
             None => (TimesIn::Browser, browser.clone()),
         };
+
         Self {
             choice,
             zone,
@@ -137,10 +146,10 @@ impl Times {
     }
 
     pub(crate) fn start_of(&self, date: Date) -> Timestamp {
-        let start = date.to_zoned(self.zone.clone());
-        start.map_or(Timestamp::from_millis(xcron_types::limits::INSTANT_MS_MAX), |start| {
-            timestamp(&start)
-        })
+        match date.to_zoned(self.zone.clone()) {
+            Ok(start) => timestamp(&start),
+            Err(_) => Timestamp::from_millis(xcron_types::limits::INSTANT_MS_MAX),
+        }
     }
 
     pub(crate) fn read(&self, text: &str) -> Result<Timestamp, &'static str> {
@@ -167,8 +176,10 @@ impl Times {
 
     /// Formats a date like `Mon 28 Dec`, adding the year unless it is the current one.
     pub(crate) fn date(&self, date: impl Arg<Date>) -> String {
-        let (date, is_this_year) = (date.value(), date.value().year() == self.today().year());
+        let date = date.value();
+        let is_this_year = date.year() == self.today().year();
         let weekday = self.weekday(date.weekday());
+
         match (self.locale.0, is_this_year) {
             (Language::English, true) => format!("{weekday} {}", date.strftime("%-d %b")),
             (Language::English, false) => format!("{weekday} {}", date.strftime("%-d %b %Y")),
@@ -196,9 +207,8 @@ impl Times {
         let zoned = self.zoned(at);
         let text = format!("{} {}", self.date(zoned.date()), zoned.strftime("%H:%M:%S"));
         match self.choice {
-            TimesIn::Task => format!("{text} UTC{}", zoned.offset())
-                .trim_end_matches("+00")
-                .to_owned(),
+            TimesIn::Task if zoned.offset().seconds() == 0 => format!("{text} UTC"),
+            TimesIn::Task => format!("{text} UTC{}", zoned.offset()),
             TimesIn::Browser | TimesIn::Chosen => text,
         }
     }
@@ -211,22 +221,28 @@ impl Times {
     /// Formats a relative time like "in 5 minutes". The wording and rounding must match the browser script that keeps
     /// it up to date.
     fn relative(&self, at: Timestamp) -> Phrase<'static> {
-        let (t, secs) = (self.locale, (at.as_millis().abs_diff(self.now_ms) + 500) / 1_000);
-        let (unit, ahead, past) = match secs {
-            0 => return t.t("now"),
-            1 => (1, t.t("in {} second"), t.t("{} second ago")),
-            2..120 => (1, t.t("in {} seconds"), t.t("{} seconds ago")),
-            120..7_200 => (60, t.t("in {} minutes"), t.t("{} minutes ago")),
-            7_200..172_800 => (3_600, t.t("in {} hours"), t.t("{} hours ago")),
-            _ => (86_400, t.t("in {} days"), t.t("{} days ago")),
+        let locale = self.locale;
+        let secs = (at.as_millis().abs_diff(self.now_ms) + 500) / 1_000;
+
+        let (unit_secs, future, past) = match secs {
+            0 => return locale.t("now"),
+            1 => (1, locale.t("in {} second"), locale.t("{} second ago")),
+            2..120 => (1, locale.t("in {} seconds"), locale.t("{} seconds ago")),
+            120..7_200 => (60, locale.t("in {} minutes"), locale.t("{} minutes ago")),
+            7_200..172_800 => (3_600, locale.t("in {} hours"), locale.t("{} hours ago")),
+            _ => (86_400, locale.t("in {} days"), locale.t("{} days ago")),
         };
-        if at.as_millis() > self.now_ms { ahead } else { past }.with((secs + unit / 2) / unit)
+
+        let phrase = if at.as_millis() > self.now_ms { future } else { past };
+        let rounded_units = (secs + unit_secs / 2) / unit_secs;
+        phrase.with(rounded_units)
     }
 
     /// HTML for the relative time, with the absolute time as its tooltip.
     pub(crate) fn short(&self, at: impl Arg<Timestamp>) -> Safe<String> {
         let at = at.value();
-        let (absolute, relative) = (self.absolute(at), self.relative(at));
+        let absolute = self.absolute(at);
+        let relative = self.relative(at);
         Safe(format!(
             "<time datetime=\"{at}\" title=\"{absolute}\">{relative}</time>"
         ))
@@ -235,7 +251,8 @@ impl Times {
     /// HTML for the relative time, followed by the absolute time.
     pub(crate) fn when(&self, at: impl Arg<Timestamp>) -> Safe<String> {
         let at = at.value();
-        let (absolute, relative) = (self.absolute(at), self.relative(at));
+        let absolute = self.absolute(at);
+        let relative = self.relative(at);
         Safe(format!(
             "<span class=\"when\"><time datetime=\"{at}\">{relative}</time> <small>{absolute}</small></span>"
         ))
@@ -243,17 +260,27 @@ impl Times {
 
     /// Replaces the RFC 3339 timestamps in a message from the API with the viewer's local times.
     pub(crate) fn in_text(&self, text: &str) -> String {
-        let (mut rewritten, mut done) = (String::new(), 0);
-        for (last, _) in text.match_indices('Z') {
-            let start = (last + 1).checked_sub(TIMESTAMP_BYTES).filter(|start| *start >= done);
-            if let Some((start, at)) =
-                start.and_then(|start| Some((start, text.get(start..=last)?.parse::<Timestamp>().ok()?)))
+        let mut rewritten = String::new();
+        let mut copied_until = 0;
+
+        // A timestamp has a fixed length, and ends with `Z`.
+        for (index, _) in text.match_indices('Z') {
+            let end = index + 1;
+            if end < copied_until + TIMESTAMP_BYTES {
+                continue;
+            }
+
+            let start = end - TIMESTAMP_BYTES;
+            if let Some(candidate) = text.get(start..end)
+                && let Ok(at) = candidate.parse::<Timestamp>()
             {
-                rewritten.extend([&text[done..start], &self.absolute(at)]);
-                done = last + 1;
+                rewritten.push_str(&text[copied_until..start]);
+                rewritten.push_str(&self.absolute(at));
+                copied_until = end;
             }
         }
-        rewritten + &text[done..]
+
+        rewritten + &text[copied_until..]
     }
 }
 

@@ -74,14 +74,19 @@ struct Frame<'a> {
 }
 
 impl Visit {
+    /// Identifies the visitor, and reads the request's path, query string and form. An error is kept for the page.
     pub(crate) async fn new(host: Box<dyn Host>, mut request: Request) -> Arc<Self> {
         let api = host.client();
-        let path = request.extract_parts::<Path<BTreeMap<String, String>>>().await;
-        let mut path = path.map(|Path(path)| path).unwrap_or_default();
+        let path_parameters = request.extract_parts::<Path<BTreeMap<String, String>>>().await;
+        let mut path_parameters = path_parameters
+            .map(|Path(path_parameters)| path_parameters)
+            .unwrap_or_default();
         let locale = locale_of(request.headers());
         let who = api.whoami().await.map_err(PageError::from);
+
         let authority = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let scheme = if host.is_secure() { "https" } else { "http" };
+
         let mut visit = Self {
             times: Times::new(request.headers(), locale, host.now_ms()),
             host,
@@ -90,8 +95,8 @@ impl Visit {
             who,
             activity: None,
             fields: Fields::default(),
-            id: path.remove("id").unwrap_or_default(),
-            run: path.remove("run").unwrap_or_default(),
+            id: path_parameters.remove("id").unwrap_or_default(),
+            run: path_parameters.remove("run").unwrap_or_default(),
             here: request
                 .uri()
                 .path_and_query()
@@ -103,6 +108,7 @@ impl Visit {
             is_post: request.method() == Method::POST,
             error: OnceLock::new(),
         };
+
         visit.fields.add(request.uri().query().unwrap_or_default().as_bytes());
         if visit.is_post {
             match visit.host.read_body(request).await {
@@ -110,6 +116,7 @@ impl Visit {
                 Err(detail) => visit.fail(PageError::bad_request(detail)),
             }
         }
+
         if visit.sees_cluster() {
             visit.activity = visit.api.activity().await.ok();
         }
@@ -185,20 +192,30 @@ impl Visit {
 
     /// The link to a run's page. A run without an attempt has no id, so its due time identifies it.
     pub(crate) fn run_page(&self, task: &str, fire_id: Option<&str>, due_at: impl Arg<Timestamp>) -> String {
-        let run = fire_id.map_or_else(|| due_at.value().as_millis().to_string(), encoded);
+        let run = match fire_id {
+            Some(id) => encoded(id),
+            None => due_at.value().as_millis().to_string(),
+        };
         self.task(task, &format!("/runs/{run}"))
     }
 
     /// The current page's URL without the parameters `names`, and without those that show a form's result message.
     pub(crate) fn here_without(&self, names: &[&str]) -> String {
         let (path, query) = self.here.split_once('?').unwrap_or((&self.here, ""));
-        let is_kept = |pair: &&str| {
+
+        let mut kept_pairs = Vec::new();
+        for pair in query.split('&') {
             let name = pair.split('=').next().unwrap_or_default();
-            !names.contains(&name) && !["", "done", "sent", "refused"].contains(&name)
-        };
-        match query.split('&').filter(is_kept).collect::<Vec<_>>().join("&") {
-            query if query.is_empty() => path.to_owned(),
-            query => format!("{path}?{query}"),
+            let is_form_result = matches!(name, "done" | "sent" | "refused");
+            if !name.is_empty() && !is_form_result && !names.contains(&name) {
+                kept_pairs.push(pair);
+            }
+        }
+
+        if kept_pairs.is_empty() {
+            path.to_owned()
+        } else {
+            format!("{path}?{}", kept_pairs.join("&"))
         }
     }
 
@@ -273,9 +290,10 @@ impl Visit {
 
     /// The idempotency key to embed in a form, so that submitting it twice takes effect only once.
     pub(crate) fn key(&self) -> String {
-        self.fields
-            .given("key")
-            .map_or_else(|| self.host.request_id(), str::to_owned)
+        match self.fields.given("key") {
+            Some(key) => key.to_owned(),
+            None => self.host.request_id(),
+        }
     }
 
     /// Records an error to show on the page. Only the first is kept, so that a form's error, which says whether

@@ -23,10 +23,12 @@ use crate::http::context::Context;
 use crate::http::shares::Tenant;
 use crate::openapi::pages;
 use xcron_client::{Client, Transport, TransportError};
+use xcron_core::form::schedule::ScheduleEnd;
 use xcron_core::release::Feature;
 use xcron_dashboard::Host;
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_types::limits::REQUEST_BYTES_MAX;
+use xcron_types::problem::Problem;
 
 pub(crate) use xcron_dashboard::{ASSETS_PATH, asset, not_ready};
 
@@ -136,6 +138,10 @@ impl Host for Visitor {
 
     fn supports_persistent_retry(&self) -> bool {
         self.site.state.tasks.supports(Feature::Recovery)
+    }
+
+    fn is_end_of_schedule(&self, problem: &Problem) -> bool {
+        ScheduleEnd::of_problem(&problem.code, &problem.detail).is_some()
     }
 
     fn read_body(&self, request: Request) -> BoxFuture<'_, Result<Bytes, String>> {

@@ -9,8 +9,8 @@ use xcron_cluster::admin::status::fewer_replicas;
 use xcron_cluster::admin::{DrainError, Removable, RemoveError};
 use xcron_core::directory::Edit;
 use xcron_types::cluster::{
-    Activity, ClockAccepted, ClusterSettings, NamedStatus, NodeDraining, NodeRemoved, Replicas, SetReplicas,
-    StatusQuery, Verification, VerifyQuery,
+    Activity, ClockAccepted, ClusterProblem, ClusterSettings, NamedStatus, NodeDraining, NodeRemoved, Replicas,
+    SetReplicas, StatusQuery, Verification, VerifyQuery,
 };
 use xcron_types::json::{self, must_be};
 use xcron_types::limits::REPLICAS_MAX;
@@ -65,21 +65,22 @@ static STATUS: Operation = Operation {
 
 async fn status(State(api): Shared, QueryFirst(query): QueryFirst<StatusQuery>) -> Result<Json<NamedStatus>, ApiError> {
     let mut status = if query.cached == Some(true) {
-        api.cluster.observe().await.status.clone()
+        api.cluster.cached_named_status().await
     } else {
-        api.cluster.status().await
+        api.cluster.named_status().await
     };
-    let (directory, expiry_secs) = (
-        api.directory.known().unwrap_or_default(),
-        api.metrics.certificate_expiry.get().unsigned_abs(),
-    );
-    status
-        .problems
-        .extend(directory.backup_problems(&crate::v1::backup::own_fingerprints(&api), api.clock.wall_ms()));
-    status
-        .problems
-        .extend(api.foresight.certificate_problem(expiry_secs, api.clock.real_ms()));
-    Ok(Json(NamedStatus::new(status, api.cluster.names())))
+
+    let directory = api.directory.known().unwrap_or_default();
+    let fingerprints = crate::v1::backup::own_fingerprints(&api);
+    for problem in directory.backup_findings(&fingerprints, api.clock.wall_ms()) {
+        status.push_problem(problem);
+    }
+
+    let expiry_secs = api.metrics.certificate_expiry.get().unsigned_abs();
+    if let Some(message) = api.foresight.certificate_problem(expiry_secs, api.clock.real_ms()) {
+        status.push_problem(ClusterProblem::Other { message });
+    }
+    Ok(Json(status))
 }
 
 static SETTINGS: Operation = Operation {

@@ -24,7 +24,7 @@ use xcron_core::features::calendars::{CalendarId, running_out_warning, runs_out_
 use xcron_core::features::overdue::item::command;
 use xcron_core::flow::parts_of;
 use xcron_core::release::Feature;
-use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeSettings};
+use xcron_types::cluster::{ClusterProblem, ClusterStatus, GroupStatus, NodeSettings};
 use xcron_types::health::{ExpiredResolved, FindingKind, FindingSeverity, HealthFinding, HealthReport, ResolveExpired};
 use xcron_types::id::Namespace;
 use xcron_types::json::Timestamp;
@@ -67,70 +67,69 @@ pub(crate) async fn gather(
     sees_cluster: bool,
     visibility: UrlVisibility,
 ) -> HealthReport {
-    let known = api.directory.known();
-    let directory = known.clone().unwrap_or_default();
-    let keys = directory.rules.keys().chain(directory.calendars.keys());
-    let configured: BTreeSet<&str> = keys
-        .map(|key| parts_of(key).0)
-        .filter(|name| only.is_none_or(|only| only == *name))
-        .collect();
-    let settings = join_all(
-        configured
-            .into_iter()
-            .map(|name| of_settings(api, &directory, name, visibility)),
-    );
+    let known_directory = api.directory.known();
+    let directory = known_directory.clone().unwrap_or_default();
+
     // Callers with cluster-wide access get a fresh cluster status instead of the cached one. During a rolling restart,
     // an operator stops the next node as soon as this report is clean, so it must not be outdated.
-    let fresh = OptionFuture::from(sees_cluster.then(|| api.cluster.status()));
-    let (work, fresh, observed, (nodes, shared), settings) = join5(
+    let fresh_status = OptionFuture::from(sees_cluster.then(|| api.cluster.named_status()));
+    let (work, fresh_status, observed, (node_findings, node_settings), resource_findings) = join5(
         api.health.work(only),
-        fresh,
+        fresh_status,
         api.cluster.observe(),
         ask_nodes(api, sees_cluster),
-        settings,
+        of_resources(api, &directory, only, visibility),
     )
     .await;
+    let (status, problems) = match &fresh_status {
+        Some(named) => (&named.status, named.problems()),
+        None => (&observed.status, problems_for_teams(&directory, &observed.status)),
+    };
 
-    let status = fresh.as_ref().unwrap_or(&observed.status);
-    let mut findings = of_cluster(api, &directory, status, sees_cluster);
-    let mut unread = Vec::from_iter(
-        known
-            .is_none()
-            .then(|| "the alert rules, calendars and flows".to_owned()),
-    );
-    findings.extend(of_nodes(status, nodes, sees_cluster, &mut unread));
-    let is_rolling = (status.nodes.iter()).any(|node| node.alive && node.since_secs < SETTINGS_GRACE_SECS);
-    findings.extend(settings::findings(&shared, &api.cluster.names(), is_rolling));
+    // A part that could not be read becomes a finding too, so that the report is never wrongly clean.
+    let mut unread = Vec::new();
+    if known_directory.is_none() {
+        unread.push("the alert rules, calendars and flows".to_owned());
+    }
+
+    let mut findings = of_cluster(api, &directory, status, problems, sees_cluster);
+    findings.extend(of_nodes(status, node_findings, sees_cluster, &mut unread));
+
+    let is_rolling = status
+        .nodes
+        .iter()
+        .any(|node| node.alive && node.since_secs < SETTINGS_GRACE_SECS);
+    findings.extend(settings::findings(&node_settings, &api.cluster.names(), is_rolling));
+
     if work.unknown_groups > 0 {
+        let total = api.tasks.group_count();
         unread.push(format!(
-            "all unfinished work in {} of {} groups",
-            work.unknown_groups,
-            api.tasks.group_count()
+            "all unfinished work in {} of {total} groups",
+            work.unknown_groups
         ));
     }
-    findings.extend(
-        unread
-            .iter()
-            .map(|part| HealthFinding::new(FindingKind::Unknown, None, format!("Could not read {part}"))),
-    );
-    findings.extend(
-        work.findings
-            .into_iter()
-            .chain(settings.into_iter().flatten())
-            .chain(of_flows(&directory, &observed)),
-    );
-    if known.is_some() {
-        let has_incidents = api.tasks.supports(Feature::Incidents);
+    for part in unread {
+        let message = format!("Could not read {part}");
+        findings.push(HealthFinding::new(FindingKind::Unknown, None, message));
+    }
+
+    findings.extend(work.findings);
+    findings.extend(resource_findings);
+    findings.extend(of_flows(&directory, &observed));
+
+    if known_directory.is_some() {
         findings.extend(coverage::of_namespaces(&directory, &work.namespaces));
-        if has_incidents {
+        if api.tasks.supports(Feature::Incidents) {
             findings.extend(coverage::of_overdue_work(&directory, &findings));
-        }
-        if has_incidents && sees_cluster {
-            findings.extend(coverage::of_cluster(&directory));
+            if sees_cluster {
+                findings.extend(coverage::of_cluster(&directory));
+            }
         }
     }
 
-    findings.retain(|finding| only.is_none() || finding.namespace.is_none() || finding.namespace.as_deref() == only);
+    if only.is_some() {
+        findings.retain(|finding| finding.namespace.is_none() || finding.namespace.as_deref() == only);
+    }
     HealthReport::new(only.map(str::to_owned), findings)
 }
 
@@ -143,15 +142,15 @@ async fn ask_nodes(
     if !sees_cluster {
         return (api.cluster.node_findings().await, BTreeMap::new());
     }
-    let (mut nodes, shared) = join(api.cluster.node_findings(), api.cluster.node_settings()).await;
-    for (_, findings) in nodes.iter_mut().filter(|(id, _)| !shared.contains_key(*id)) {
-        findings.push(HealthFinding::new(
-            FindingKind::Unknown,
-            None,
-            "Could not read the settings",
-        ));
+
+    let (mut findings_by_node, settings_by_node) = join(api.cluster.node_findings(), api.cluster.node_settings()).await;
+    for (id, findings) in &mut findings_by_node {
+        if !settings_by_node.contains_key(id) {
+            let message = "Could not read the settings";
+            findings.push(HealthFinding::new(FindingKind::Unknown, None, message));
+        }
     }
-    (nodes, shared)
+    (findings_by_node, settings_by_node)
 }
 
 /// The findings from each node's report about itself. A live node that has not responded is added to `unread`.
@@ -168,13 +167,17 @@ fn of_nodes(
         } else {
             "a node".to_owned()
         };
-        let own = nodes.remove(&node.id);
-        unread.extend(own.is_none().then(|| format!("the problems of {name}")));
-        for mut finding in own
-            .into_iter()
-            .flatten()
-            .filter(|finding| sees_cluster || finding.namespace.is_some())
-        {
+        let Some(reported) = nodes.remove(&node.id) else {
+            unread.push(format!("the problems of {name}"));
+            continue;
+        };
+
+        for mut finding in reported {
+            // A team sees only findings about namespaces, and no node ids.
+            if !sees_cluster && finding.namespace.is_none() {
+                continue;
+            }
+
             finding.message = format!("{} (on {name})", finding.message.trim_end_matches('.'));
             finding.name = sees_cluster.then(|| node.id.clone());
             if !findings.contains(&finding) {
@@ -185,67 +188,120 @@ fn of_nodes(
     findings
 }
 
-/// Returns the findings about the cluster as a whole. A token restricted to a namespace (`sees_cluster` is false) gets
-/// only the problems that keep its tasks from running, without node names.
-fn of_cluster(api: &ApiState, directory: &Directory, status: &ClusterStatus, sees_cluster: bool) -> Vec<HealthFinding> {
-    let finding = |kind, severity, line: String| {
-        let mut finding = HealthFinding::new(kind, None, line);
-        finding.severity = severity;
-        finding
-    };
+/// Returns the findings about the cluster as a whole. Those about zones and backups need `sees_cluster`.
+fn of_cluster(
+    api: &ApiState,
+    directory: &Directory,
+    status: &ClusterStatus,
+    problems: Vec<ClusterProblem>,
+    sees_cluster: bool,
+) -> Vec<HealthFinding> {
     let is_leaderless = status.groups.iter().any(GroupStatus::is_leaderless);
-    let problems = if sees_cluster {
-        status.problems.clone()
-    } else {
-        let leaderless = is_leaderless.then(|| "Some groups have no leader: their tasks do not run".to_owned());
-        leaderless.into_iter().chain(directory.hold_problem()).collect()
-    };
     let severity = if is_leaderless {
         FindingSeverity::Critical
     } else {
         FindingSeverity::Warning
     };
-    let mut findings: Vec<_> = problems
-        .into_iter()
-        .map(|line| finding(FindingKind::Cluster, severity, line))
-        .collect();
+
+    let mut findings = Vec::new();
+    for problem in problems {
+        findings.push(problem_finding(FindingKind::Cluster, severity, problem));
+    }
+
     if let Some(reason) = api.readiness.borrow().reason() {
-        findings.push(finding(
-            FindingKind::Node,
-            FindingSeverity::Critical,
-            format!("This node is not ready: {reason}"),
-        ));
+        let message = format!("This node is not ready: {reason}");
+        findings.push(text_finding(FindingKind::Node, FindingSeverity::Critical, message));
     }
+
     if sees_cluster {
-        let zones = zone_summary(status).filter(|line| !status.problems.contains(line));
-        findings.extend(zones.map(|line| finding(FindingKind::Cluster, FindingSeverity::Note, line)));
-        let fingerprints = own_fingerprints(api);
-        let problems = directory.backup_problems(&fingerprints, api.clock.wall_ms());
-        findings.extend(problems.map(|line| finding(FindingKind::Backup, FindingSeverity::Warning, line)));
+        if let Some(summary) = zone_summary(status)
+            && !status.problems.contains(&summary)
+        {
+            findings.push(text_finding(FindingKind::Cluster, FindingSeverity::Note, summary));
+        }
+        for problem in directory.backup_findings(&own_fingerprints(api), api.clock.wall_ms()) {
+            findings.push(problem_finding(FindingKind::Backup, FindingSeverity::Warning, problem));
+        }
     }
+
     if !api.tasks.supports(Feature::Overdue) {
-        let line = "Overdue work raises no alerts while a node has an older release or allows a downgrade";
-        findings.push(finding(FindingKind::Node, FindingSeverity::Note, line.to_owned()));
+        let message = "Overdue work raises no alerts while a node has an older release or allows a downgrade";
+        findings.push(text_finding(
+            FindingKind::Node,
+            FindingSeverity::Note,
+            message.to_owned(),
+        ));
     }
     findings
 }
 
-/// Returns findings for a namespace's calendars that are running out of dates, and for its failing alert channels.
-async fn of_settings(
+/// The cluster's problems as a token of one namespace sees them: only those that stop its tasks, without node names.
+fn problems_for_teams(directory: &Directory, status: &ClusterStatus) -> Vec<ClusterProblem> {
+    let mut problems = Vec::new();
+    if status.groups.iter().any(GroupStatus::is_leaderless) {
+        problems.push(ClusterProblem::TasksWithoutLeader);
+    }
+    problems.extend(directory.hold_finding());
+    problems
+}
+
+fn problem_finding(kind: FindingKind, severity: FindingSeverity, problem: ClusterProblem) -> HealthFinding {
+    let mut finding = HealthFinding::of_problem(kind, problem);
+    finding.severity = severity;
+    finding
+}
+
+fn text_finding(kind: FindingKind, severity: FindingSeverity, message: String) -> HealthFinding {
+    let mut finding = HealthFinding::new(kind, None, message);
+    finding.severity = severity;
+    finding
+}
+
+/// Returns findings for the calendars and alert channels of the namespace `only`, or of all namespaces.
+async fn of_resources(
     api: &ApiState,
     directory: &Directory,
-    namespace: &str,
+    only: Option<&str>,
     visibility: UrlVisibility,
 ) -> Vec<HealthFinding> {
-    let (mut findings, now_ms) = (Vec::new(), api.clock.wall_ms());
+    let mut namespaces = BTreeSet::new();
+    for key in directory.rules.keys().chain(directory.calendars.keys()) {
+        let (namespace, _) = parts_of(key);
+        if only.is_none_or(|only| only == namespace) {
+            namespaces.insert(namespace);
+        }
+    }
+
+    let mut checks = Vec::new();
+    for namespace in namespaces {
+        checks.push(async move {
+            let mut findings = of_calendars(api, directory, namespace).await;
+            let has_rules = directory.rules_of(namespace).next().is_some();
+            if has_rules {
+                findings.extend(of_channels(api, namespace, visibility).await);
+            }
+            findings
+        });
+    }
+    join_all(checks).await.into_iter().flatten().collect()
+}
+
+/// Returns a finding for each calendar of the namespace that is running out of dates.
+async fn of_calendars(api: &ApiState, directory: &Directory, namespace: &str) -> Vec<HealthFinding> {
+    const DAY_MS: u64 = 86_400_000;
+    let now_ms = api.clock.wall_ms();
+
+    let mut findings = Vec::new();
     for (name, calendar) in directory.calendars_of(namespace).collect::<Vec<_>>() {
         let Some(warning) = running_out_warning(name, &calendar.days, now_ms, Language::English) else {
             continue;
         };
+
         let mut finding = HealthFinding::new(FindingKind::Calendar, Some(namespace), warning);
         finding.name = Some(name.to_owned());
-        finding.since =
-            runs_out_after(&calendar.days, now_ms).map(|day| Timestamp::from_millis(day.0.unsigned_abs() * 86_400_000));
+        let last_day = runs_out_after(&calendar.days, now_ms);
+        finding.since = last_day.map(|day| Timestamp::from_millis(day.0.unsigned_abs() * DAY_MS));
+
         if calendar.days.valid_until.is_none() {
             // Without `valid_until`, the calendar's end is only inferred from its holidays. Report such a guess as a
             // note, which does not change the exit code of `xcron check`.
@@ -256,22 +312,28 @@ async fn of_settings(
         }
         findings.push(finding);
     }
-    if directory.rules_of(namespace).next().is_none() {
-        return findings;
-    }
-    let about_channels = |line: &str| HealthFinding::new(FindingKind::Channel, Some(namespace), line);
-    match api.alerts.deliveries(namespace).await {
-        Ok(deliveries) => findings.extend(redacted_for(deliveries, visibility).into_iter().filter_map(|delivery| {
-            let mut finding = about_channels(&delivery.problem()?);
-            finding.count = delivery.waiting;
-            finding.alert_rules = vec![delivery.rule];
-            finding.command = Some(command(namespace, "channel test", &delivery.channel, ""));
-            (finding.name, finding.reason) = (Some(delivery.channel), Some(delivery.failure?.cause));
-            Some(finding)
-        })),
-        Err(_) => findings.push(about_channels(
-            "Alerts may be delayed: the group that sends them is unavailable",
-        )),
+    findings
+}
+
+/// Returns a finding for each rule and channel of the namespace whose messages are not getting through.
+async fn of_channels(api: &ApiState, namespace: &str, visibility: UrlVisibility) -> Vec<HealthFinding> {
+    let Ok(deliveries) = api.alerts.deliveries(namespace).await else {
+        let message = "Alerts may be delayed: the group that sends them is unavailable";
+        return vec![HealthFinding::new(FindingKind::Channel, Some(namespace), message)];
+    };
+
+    let mut findings = Vec::new();
+    for delivery in redacted_for(deliveries, visibility) {
+        let Some(message) = delivery.problem() else { continue };
+        let Some(failure) = delivery.failure else { continue };
+
+        let mut finding = HealthFinding::new(FindingKind::Channel, Some(namespace), message);
+        finding.count = delivery.waiting;
+        finding.alert_rules = vec![delivery.rule];
+        finding.command = Some(command(namespace, "channel test", &delivery.channel, ""));
+        finding.name = Some(delivery.channel);
+        finding.reason = Some(failure.cause);
+        findings.push(finding);
     }
     findings
 }
@@ -279,22 +341,29 @@ async fn of_settings(
 /// Returns findings for flows (queues of callbacks) that are paused, or whose receiver does not respond. The findings
 /// have only the severity `Note`, because the health report lists the delayed runs separately once they are overdue.
 fn of_flows(directory: &Directory, observed: &Observation) -> Vec<HealthFinding> {
-    let paused = directory.user_flows().filter(|(_, limits)| limits.pause.is_some());
-    let silent = observed
-        .flows
-        .iter()
-        .filter(|(_, activity)| activity.breaker == Breaker::Open);
-    let finding = |key: &str, cause: &str, verb: &str| {
-        let (namespace, name) = parts_of(key);
-        let mut finding = HealthFinding::new(FindingKind::Flow, Some(namespace), format!("Flow {name} is {cause}"));
-        (finding.name, finding.cause) = (Some(name.to_owned()), Some(cause.to_owned()));
-        finding.command = Some(command(namespace, verb, name, ""));
-        finding
-    };
-    let paused = paused.map(|(key, _)| finding(key, "paused", "flow resume"));
-    paused
-        .chain(silent.map(|(key, _)| finding(key, "unresponsive", "flow show")))
-        .collect()
+    let mut findings = Vec::new();
+    for (key, limits) in directory.user_flows() {
+        if limits.pause.is_some() {
+            findings.push(flow_finding(key, "paused", "flow resume"));
+        }
+    }
+
+    for (key, activity) in &observed.flows {
+        if activity.breaker == Breaker::Open {
+            findings.push(flow_finding(key, "unresponsive", "flow show"));
+        }
+    }
+    findings
+}
+
+fn flow_finding(key: &str, cause: &str, subcommand: &str) -> HealthFinding {
+    let (namespace, name) = parts_of(key);
+
+    let mut finding = HealthFinding::new(FindingKind::Flow, Some(namespace), format!("Flow {name} is {cause}"));
+    finding.name = Some(name.to_owned());
+    finding.cause = Some(cause.to_owned());
+    finding.command = Some(command(namespace, subcommand, name, ""));
+    finding
 }
 
 static RESOLVE_EXPIRED: Operation = Operation {
@@ -314,12 +383,9 @@ async fn resolve_expired(
     Json(request): Json<ResolveExpired>,
 ) -> Result<Extended<Json<ExpiredResolved>, Change>, ApiError> {
     check_note(&request.note, "why their work needs no run")?;
+
+    let resolving = api.health.resolve_expired(namespace.as_str());
     let mut response = ExpiredResolved::default();
-    response.resolved = of_groups(
-        limit,
-        "not all failures were resolved",
-        api.health.resolve_expired(namespace.as_str()),
-    )
-    .await?;
+    response.resolved = of_groups(limit, "not all failures were resolved", resolving).await?;
     Ok(Extended(Json(response), Some(Change::of("resolve", &request))))
 }
