@@ -19,75 +19,94 @@ use crate::http::signature::Endpoint;
 use xcron_core::access::Scope;
 use xcron_types::id::{Namespace, TaskId};
 
-/// Runs `next` if the caller may use the endpoint.
+/// The operations with which a person can override what xcron has recorded about a failed run or a period. An override
+/// is always audited. The handlers signal one by adding a [`Change`] to the response.
+const OVERRIDING_OPERATIONS: [&str; 6] = [
+    "runTask",
+    "resolvePeriod",
+    "resolveExpired",
+    "resolveFires",
+    "purgeLedger",
+    "importLedger",
+];
+
+/// Runs `next` if the caller may use the endpoint, and writes the request's audit entries.
 pub(crate) async fn pass<Fut: Future<Output = Response>>(
     endpoint: &Endpoint,
     context: &Context,
     mut request: Request,
     next: impl FnOnce(Request) -> Fut,
 ) -> Response {
-    let (Server { audit, clock, .. }, operation) = (&*context.server, &endpoint.operation);
+    let Server { audit, clock, .. } = &*context.server;
+    let operation = &endpoint.operation;
+
     if let Err(error) = admit(endpoint, &mut request) {
         let response = error.refusal(operation.path, context.id);
         let note = Box::pin(note(endpoint, context, &mut request)).await;
         audit.record_refused(&note, response.status().as_u16(), error.code.name(), clock.wall_ms());
         return response;
     }
+
     // Reads that need `admin` are audited too: an export contains the headers of callbacks.
     let scope = operation.scope;
-    let is_audited = (operation.method != "GET" && scope > Some(Scope::Read)) || scope == Some(Scope::Admin);
-    let has_entry = is_audited && audit.has_writes(scope);
-    // These operations let a person override what xcron has recorded about a failed run or a period (the day, week or
-    // month that a run processes). Such an override is always audited, and the handlers signal one by adding a `Change`
-    // to the response.
-    let may_override = [
-        "runTask",
-        "resolvePeriod",
-        "resolveExpired",
-        "resolveFires",
-        "purgeLedger",
-        "importLedger",
-    ]
-    .contains(&operation.id);
-    if !is_audited && !may_override {
+    let is_write = operation.method != "GET" && scope > Some(Scope::Read);
+    let is_auditable = is_write || scope == Some(Scope::Admin);
+    let may_override = OVERRIDING_OPERATIONS.contains(&operation.id);
+    if !is_auditable && !may_override {
         return next(request).await;
     }
-    if !has_entry && matches!(operation.id, "batch" | "bulk") {
+
+    // The futures below are boxed, so that this function's own future stays small for requests without an entry.
+    if is_auditable && audit.has_writes(scope) {
+        let success = default_result(operation, &request);
+        let note = Box::pin(note(endpoint, context, &mut request)).await;
+        let trail = Trail::new(audit.clone(), clock.clone(), note);
+        return Box::pin(trail.follow(success, next(request))).await;
+    }
+
+    // From here on, only overrides and writes to recurring tasks get an entry.
+    if matches!(operation.id, "batch" | "bulk") {
         let note = Box::pin(note(endpoint, context, &mut request)).await;
         let trail = Trail::new(audit.clone(), clock.clone(), note);
         return Box::pin(RecurringTrail::provide(trail, next(request))).await;
     }
-    if !has_entry && !may_override {
-        let origin = Origin::of(&request);
-        let (response, recurring) = recurring::watch(next(request)).await;
-        let Some(task) = recurring else { return response };
 
-        let mut note = Box::pin(note(endpoint, context, &mut origin.into_request())).await;
-        note.task = Some(task.id().to_owned());
-        note.namespace = Namespace::parse(task.namespace()).ok();
-        return Box::pin(Trail::new(audit.clone(), clock.clone(), note).follow(trail::DONE, async { response })).await;
+    if may_override {
+        let note = Box::pin(note(endpoint, context, &mut request)).await;
+        let (response, recurring_task) = Box::pin(recurring::watch(next(request))).await;
+        let has_overridden = response.extensions().get::<Change>().is_some();
+        if !has_overridden && recurring_task.is_none() {
+            return response;
+        }
+        return Box::pin(record_completed(&context.server, note, response)).await;
     }
-    let success = if parameter(&request, "dry_run").is_some_and(|is| is == "true") {
+
+    let origin = Origin::of(&request);
+    let (response, recurring_task) = recurring::watch(next(request)).await;
+    let Some(task) = recurring_task else { return response };
+
+    let mut note = Box::pin(note(endpoint, context, &mut origin.into_request())).await;
+    note.task = Some(task.id().to_owned());
+    note.namespace = Namespace::parse(task.namespace()).ok();
+    Box::pin(record_completed(&context.server, note, response)).await
+}
+
+/// Writes the audit entry of a request whose handler has already responded.
+async fn record_completed(server: &Server, note: Note, response: Response) -> Response {
+    let trail = Trail::new(server.audit.clone(), server.clock.clone(), note);
+    trail.follow(trail::DONE, async { response }).await
+}
+
+/// The result to log if the handler succeeds without noting any action.
+fn default_result(operation: &Operation, request: &Request) -> &'static str {
+    if parameter(request, "dry_run").as_deref() == Some("true") {
         trail::DRY_RUN
     } else if operation.path.starts_with("/v1/tasks") || operation.path.starts_with("/v1/fires") {
-        // The task and run routes add an audit entry for each write. So this fallback result is logged only if the
-        // request wrote nothing.
+        // These routes note each write, so no action means that nothing was written.
         trail::NOTHING_DONE
     } else {
         trail::DONE
-    };
-    // Box the futures that only audited requests need. This keeps the future of this function, which is copied several
-    // times, small for all other requests.
-    let note = Box::pin(note(endpoint, context, &mut request)).await;
-    if !has_entry {
-        let (response, recurring) = Box::pin(recurring::watch(next(request))).await;
-        if response.extensions().get::<Change>().is_none() && recurring.is_none() {
-            return response;
-        }
-        return Box::pin(Trail::new(audit.clone(), clock.clone(), note).follow(trail::DONE, async { response })).await;
     }
-    let trail = Trail::new(audit.clone(), clock.clone(), note);
-    Box::pin(trail.follow(success, next(request))).await
 }
 
 /// The parts of a request that its audit entry needs. They are cheap to keep, while most requests get no entry.
@@ -128,62 +147,76 @@ fn parameter(request: &Request, wanted: &str) -> Option<String> {
 /// Collects the fields that all audit entries of a request share, such as caller, path and namespace.
 async fn note(endpoint: &Endpoint, context: &Context, request: &mut Request) -> Note {
     let Endpoint { operation, signature } = endpoint;
-    let in_path = request.extract_parts::<Path<String>>().await.ok();
-    let in_path = |start: &str| {
-        Some(
-            in_path
-                .as_ref()
-                .filter(|_| operation.path.starts_with(start))?
-                .0
-                .clone(),
-        )
-    };
-    let unknown = Identified(Err(Unidentified::NoToken));
-    let identified = request.extensions().get().unwrap_or(&unknown);
-    let caller = identified.0.as_ref().ok();
-    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
-    let party = Party::of(identified, query);
-    // Log only known query parameters, because an unknown one may be a secret that was sent by mistake.
-    let is_known = |pair: &&str| form_urlencoded::parse(pair.as_bytes()).any(|(name, _)| signature.has_query(&name));
-    let query: Vec<&str> = query.split('&').filter(is_known).collect();
-    let named = in_path("/v1/namespaces/{");
-    let named = named.or_else(|| parameter(request, "namespace").filter(|_| signature.has_namespace()));
     let is_on_tasks = signature.has_namespace() && operation.scope <= Some(Scope::Write);
-    let namespace = match named {
-        Some(name) => Namespace::parse(&name).ok(),
-        None => (caller.and_then(|caller| caller.namespace.clone())).or_else(|| is_on_tasks.then(Namespace::default)),
+
+    let mut task = None;
+    let mut requested_namespace = None;
+    if let Ok(Path(segment)) = request.extract_parts::<Path<String>>().await {
+        if operation.path.starts_with("/v1/namespaces/{") {
+            requested_namespace = Some(segment);
+        } else if operation.path.starts_with("/v1/tasks/{") && TaskId::parse(&segment).is_ok() {
+            task = Some(segment);
+        }
+    }
+    if requested_namespace.is_none() && signature.has_namespace() {
+        requested_namespace = parameter(request, "namespace");
+    }
+
+    let anonymous = Identified(Err(Unidentified::NoToken));
+    let identified = request.extensions().get().unwrap_or(&anonymous);
+    let caller = identified.0.as_ref().ok();
+    let person = request.headers().get(PERSON);
+    let party = Party::of(identified, request.uri().query().unwrap_or_default());
+
+    let token_namespace = caller.and_then(|caller| caller.namespace.as_ref());
+    let namespace = match (requested_namespace, token_namespace) {
+        (Some(name), _) => Namespace::parse(&name).ok(),
+        (None, Some(namespace)) => Some(namespace.clone()),
+        (None, None) if is_on_tasks => Some(Namespace::default()),
+        (None, None) => None,
     };
+
     Note {
-        who: caller.map(|caller| {
-            context
-                .server
-                .audit
-                .who(&caller.name, request.headers().get(crate::auth::audit::PERSON))
-        }),
-        // When the audit log is full, its largest share (per-caller partition) loses entries first. A caller's task
-        // writes get a separate share, so that a flood of them cannot evict an entry such as a token's creation.
-        share: format!(
-            "{party}{}",
-            if is_on_tasks {
-                ", tasks"
-            } else if operation.id == "backupLog" {
-                ", backups"
-            } else {
-                ""
-            }
-        )
-        .into(),
+        who: caller.map(|caller| context.server.audit.who(&caller.name, person)),
+        share: share_name(&party, operation, is_on_tasks).into(),
         from: context.client,
         method: operation.method,
-        path: if query.is_empty() {
-            path.to_owned()
-        } else {
-            format!("{path}?{}", query.join("&"))
-        },
+        path: loggable_path(endpoint, request.uri()),
         request: context.id,
         namespace,
         action: action(operation),
-        task: in_path("/v1/tasks/{").filter(|id| TaskId::parse(id).is_ok()),
+        task,
+    }
+}
+
+/// Names the share (per-caller partition) of the audit log that an entry belongs to.
+///
+/// When the log is full, its largest share loses entries first. Frequent requests get separate shares, so that a flood
+/// of them cannot evict an entry such as a token's creation.
+fn share_name(party: &Party, operation: &Operation, is_on_tasks: bool) -> String {
+    if is_on_tasks {
+        format!("{party}, tasks")
+    } else if operation.id == "backupLog" {
+        format!("{party}, backups")
+    } else {
+        party.to_string()
+    }
+}
+
+/// Returns the path with only the known query parameters, because an unknown one may be a secret sent by mistake.
+fn loggable_path(endpoint: &Endpoint, uri: &Uri) -> String {
+    let mut known_pairs = Vec::new();
+    for pair in uri.query().unwrap_or_default().split('&') {
+        let mut decoded = form_urlencoded::parse(pair.as_bytes());
+        if decoded.any(|(name, _)| endpoint.signature.has_query(&name)) {
+            known_pairs.push(pair);
+        }
+    }
+
+    if known_pairs.is_empty() {
+        uri.path().to_owned()
+    } else {
+        format!("{}?{}", uri.path(), known_pairs.join("&"))
     }
 }
 

@@ -128,3 +128,16 @@ pub(crate) async fn show(
     }
     Ok(view)
 }
+
+/// Reads a task from its leader. Returns `None` if no task has this id.
+pub(crate) async fn read_if_exists(
+    api: &ApiState,
+    limit: Option<Duration>,
+    id: &TaskId,
+) -> Result<Option<TaskView>, ApiError> {
+    match show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
+        Ok(view) => Ok(Some(view)),
+        Err(error) if error.code == Code::TaskNotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}

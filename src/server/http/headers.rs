@@ -25,9 +25,12 @@ impl Input for IdempotencyKey {
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        let mut all = request.parts.headers.get_all(IDEMPOTENCY_KEY).iter();
-        let Some(value) = all.next() else { return Ok(Self(None)) };
-        if all.next().is_some() || value.is_empty() || value.len() > KEY_BYTES_MAX {
+        let mut values = request.parts.headers.get_all(IDEMPOTENCY_KEY).iter();
+        let Some(value) = values.next() else {
+            return Ok(Self(None));
+        };
+
+        if values.next().is_some() || value.is_empty() || value.len() > KEY_BYTES_MAX {
             return Err(ApiError::malformed(format!(
                 "the Idempotency-Key header must be sent once, with 1 to {KEY_BYTES_MAX} bytes"
             )));
@@ -106,16 +109,27 @@ fn condition(headers: &HeaderMap) -> Result<Condition, ApiError> {
 
 /// Parses the revision in `If-Match`. Returns `None` if the header is absent or `*`, both of which accept any revision.
 pub(crate) fn if_match(headers: &HeaderMap) -> Result<Option<u32>, ApiError> {
-    let mut all = headers.get_all(IF_MATCH).iter();
-    let (first, second) = (all.next(), all.next());
-    let Some(value) = first else { return Ok(None) };
+    let invalid =
+        || ApiError::malformed("the If-Match header must be * or one ETag, such as \"3\" including the quotes");
+
+    let mut values = headers.get_all(IF_MATCH).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    if values.next().is_some() {
+        return Err(invalid());
+    }
+
     let text = value.to_str().unwrap_or_default().trim();
-    if text == "*" && second.is_none() {
+    if text == "*" {
         return Ok(None);
     }
-    let inner = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    let revision = inner.and_then(|digits| digits.parse().ok().filter(|number: &u32| number.to_string() == digits));
-    revision.filter(|_| second.is_none()).map(Some).ok_or_else(|| {
-        ApiError::malformed("the If-Match header must be * or one ETag, such as \"3\" including the quotes")
-    })
+
+    let revision = parse_etag(text).ok_or_else(invalid)?;
+    Ok(Some(revision))
+}
+
+/// Parses a quoted revision. Tags are compared as text, so `"03"` and `"+3"` do not stand for revision 3.
+fn parse_etag(text: &str) -> Option<u32> {
+    let digits = text.strip_prefix('"')?.strip_suffix('"')?;
+    let revision: u32 = digits.parse().ok()?;
+    (revision.to_string() == digits).then_some(revision)
 }

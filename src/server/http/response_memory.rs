@@ -35,9 +35,12 @@ pub(crate) async fn within_share<Fut: Future<Output = Response>>(
     if operation.method == "DELETE" || is_monitoring(operation.path) {
         return Ok(handler(request).await);
     }
+
     request.context.bodies.tenant = tenant;
-    let (responses, limit) = (request.context.bodies.answers(), request.context.limit);
+    let responses = request.context.bodies.answers();
+    let limit = request.context.limit;
     let handler = handler(request);
+
     if COLLECTING_CALLS.contains(&operation.id) {
         Box::pin(responses.collect(tenant, limit, handler)).await
     } else if operation.method == "GET" {

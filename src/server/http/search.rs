@@ -16,9 +16,10 @@ pub(crate) async fn run_search<T: Send + 'static>(
     namespace: &str,
     work: impl Fn() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    if let Some(done) = steps::quickly(&work) {
-        return done;
+    if let Some(result) = steps::quickly(&work) {
+        return result;
     }
+
     let turn = api.searches.turn_within(namespace, WAIT_MAX).await;
     let turn = turn.ok_or_else(|| ApiError::limit_reached(LIMIT, SEARCH_WAIT_MS_MAX))?;
     turn.run(work).await

@@ -31,12 +31,15 @@ impl Tenant {
             Some(Identified(Err(Unidentified::Job(namespace)))) => return Self::named(namespace.as_str()),
             _ => return Self::Anonymous,
         };
-        if let Some(own) = &caller.namespace {
-            return Self::named(own.as_str());
+        if let Some(namespace) = &caller.namespace {
+            return Self::named(namespace.as_str());
         }
+
         let mut pairs = ::url::form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
-        let given = pairs.find(|(name, _)| name == "namespace");
-        given.map_or(Self::Operators, |(_, name)| Self::named(&name))
+        match pairs.find(|(name, _)| name == "namespace") {
+            Some((_, namespace)) => Self::named(&namespace),
+            None => Self::Operators,
+        }
     }
 }
 

@@ -143,69 +143,113 @@ pub(super) const SDKS: [(&str, &str); 4] = [
 
 /// Returns an operation's code example for each of [`SDKS`]. An SDK without an example gets the curl command.
 pub(super) fn of(path: &str, method: &str, call: &Value) -> [String; 4] {
-    let mut parameters = call["parameters"].as_array().into_iter().flatten();
-    let named = parameters.find(|parameter| parameter["in"] == "path");
-    let name = named
-        .and_then(|parameter| parameter["example"].as_str())
-        .unwrap_or_default();
-    let in_path = named
-        .into_iter()
-        .chain(parameters.filter(|parameter| parameter["in"] == "path"));
-    let path = in_path.fold(path.to_owned(), |path, named| {
-        path.replace(
-            &format!("{{{}}}", named["name"].as_str().unwrap_or_default()),
-            named["example"].as_str().unwrap_or_default(),
-        )
-    });
-    let examples = call["requestBody"]["content"]["application/json"]["examples"].as_object();
-    let body = examples
-        .and_then(|examples| examples.values().next())
-        .map(|example| &example["value"]);
-    let verb = if method == "GET" {
-        String::new()
-    } else {
-        format!(" -X {method}")
-    };
-    let data = body.map(|body| format!(" \\\n  -d '{body}'")).unwrap_or_default();
-    let curl = format!("curl{verb} http://127.0.0.1:8000{path}{data}");
+    let example = Example::new(path, method, call);
+    let curl = example.curl();
     let Some([_, python, typescript, rust]) = CALLS.iter().find(|[id, ..]| call["operationId"] == *id) else {
-        return [(); 4].map(|()| curl.clone());
+        return std::array::from_fn(|_| curl.clone());
     };
-    let filled = |pattern: &str, body: String| pattern.replace('@', &format!("\"{name}\"")).replace('$', &body);
-    let any = body.unwrap_or(&Value::Null);
-    let python = match (*python, body) {
-        ("", None) => format!("request(\"{method}\", \"{path}\")"),
-        ("", Some(body)) => format!("request(\"{method}\", \"{path}\", json={})", literal(body)),
-        (pattern, _) => filled(pattern, arguments(any)),
-    };
-    let typescript = match (*typescript, body) {
-        ("", None) => format!("request(\"{method}\", \"{path}\")"),
-        ("", Some(body)) => format!("request(\"{method}\", \"{path}\", {{ body: {body:#} }})"),
-        (pattern, _) => filled(pattern, format!("{any:#}")),
-    };
-    let rust = match *rust {
-        "" => curl.clone(),
-        pattern if pattern.contains('$') => {
-            let call = filled(pattern, "&serde_json::from_str(body)?".to_owned());
-            format!("let body = r#\"{any}\"#;\nclient.{call}.await?;")
-        }
-        pattern => format!("client.{}.await?;", filled(pattern, String::new())),
-    };
+
     [
         curl,
-        format!("client.{python}"),
-        format!("await client.{typescript};"),
-        rust,
+        example.python(python),
+        example.typescript(typescript),
+        example.rust(rust),
     ]
+}
+
+/// An example request, which can be written in each language.
+struct Example<'a> {
+    method: &'a str,
+    /// The path, with example values in place of its parameters.
+    path: String,
+    /// The value of the first path parameter, such as a task id.
+    name: &'a str,
+    body: Option<&'a Value>,
+}
+
+impl<'a> Example<'a> {
+    /// Takes the example values from an `operation` of the OpenAPI document.
+    fn new(path_template: &str, method: &'a str, operation: &'a Value) -> Self {
+        let mut path = path_template.to_owned();
+        let mut first_value = None;
+        for parameter in operation["parameters"].as_array().into_iter().flatten() {
+            if parameter["in"] == "path" {
+                let name = parameter["name"].as_str().unwrap_or_default();
+                let value = parameter["example"].as_str().unwrap_or_default();
+                path = path.replace(&format!("{{{name}}}"), value);
+                first_value.get_or_insert(value);
+            }
+        }
+
+        let bodies = operation["requestBody"]["content"]["application/json"]["examples"].as_object();
+        let first_body = bodies.and_then(|bodies| bodies.values().next());
+
+        Self {
+            method,
+            path,
+            name: first_value.unwrap_or_default(),
+            body: first_body.map(|example| &example["value"]),
+        }
+    }
+
+    fn curl(&self) -> String {
+        let Self { method, path, .. } = self;
+        let verb = if *method == "GET" {
+            String::new()
+        } else {
+            format!(" -X {method}")
+        };
+        let data = self.body.map(|body| format!(" \\\n  -d '{body}'")).unwrap_or_default();
+        format!("curl{verb} http://127.0.0.1:8000{path}{data}")
+    }
+
+    fn python(&self, template: &str) -> String {
+        let Self { method, path, .. } = self;
+        let call = match (template, self.body) {
+            ("", None) => format!("request(\"{method}\", \"{path}\")"),
+            ("", Some(body)) => format!("request(\"{method}\", \"{path}\", json={})", literal(body)),
+            (_, body) => self.fill(template, &arguments(body.unwrap_or(&Value::Null))),
+        };
+        format!("client.{call}")
+    }
+
+    fn typescript(&self, template: &str) -> String {
+        let Self { method, path, .. } = self;
+        let call = match (template, self.body) {
+            ("", None) => format!("request(\"{method}\", \"{path}\")"),
+            ("", Some(body)) => format!("request(\"{method}\", \"{path}\", {{ body: {body:#} }})"),
+            (_, body) => self.fill(template, &format!("{:#}", body.unwrap_or(&Value::Null))),
+        };
+        format!("await client.{call};")
+    }
+
+    fn rust(&self, template: &str) -> String {
+        if template.is_empty() {
+            return self.curl();
+        }
+
+        let call = self.fill(template, "&serde_json::from_str(body)?");
+        if template.contains('$') {
+            let body = self.body.unwrap_or(&Value::Null);
+            format!("let body = r#\"{body}\"#;\nclient.{call}.await?;")
+        } else {
+            format!("client.{call}.await?;")
+        }
+    }
+
+    /// Replaces the placeholders in one of the templates of [`CALLS`].
+    fn fill(&self, template: &str, body: &str) -> String {
+        template.replace('@', &format!("\"{}\"", self.name)).replace('$', body)
+    }
 }
 
 /// Formats the members of a JSON object as Python keyword arguments.
 fn arguments(body: &Value) -> String {
-    let argument = |(name, value)| format!("{name}={}", literal(value));
-    body.as_object().map_or_else(
-        || literal(body),
-        |members| members.iter().map(argument).collect::<Vec<_>>().join(", "),
-    )
+    let Some(members) = body.as_object() else {
+        return literal(body);
+    };
+    let arguments = members.iter().map(|(name, value)| format!("{name}={}", literal(value)));
+    arguments.collect::<Vec<_>>().join(", ")
 }
 
 /// Formats a JSON value as a Python literal.

@@ -14,14 +14,18 @@ const NAME_CHARS_MAX: usize = 64;
 /// Lists the first `NAMES_MAX` of `names` in a response header, replacing unsafe characters with `?`. Adds no header if
 /// `names` is empty.
 pub(crate) fn name_in(response: &mut Response, header: HeaderName, names: &[String]) {
-    let plain = |name: &String| -> String {
-        let kept = name.chars().take(NAME_CHARS_MAX);
-        kept.map(|c| if c.is_ascii_graphic() && c != ',' { c } else { '?' })
-            .collect()
-    };
-    let names: Vec<String> = names.iter().take(NAMES_MAX).map(plain).collect();
-    if !names.is_empty() {
-        let value = HeaderValue::try_from(names.join(", ")).expect("it has only visible ASCII and spaces");
-        response.headers_mut().insert(header, value);
+    if names.is_empty() {
+        return;
     }
+
+    let names: Vec<String> = names.iter().take(NAMES_MAX).map(|name| sanitized(name)).collect();
+    let value = HeaderValue::try_from(names.join(", ")).expect("it has only visible ASCII and spaces");
+    response.headers_mut().insert(header, value);
+}
+
+fn sanitized(name: &str) -> String {
+    name.chars()
+        .take(NAME_CHARS_MAX)
+        .map(|c| if c.is_ascii_graphic() && c != ',' { c } else { '?' })
+        .collect()
 }

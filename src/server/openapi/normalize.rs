@@ -15,24 +15,26 @@ impl Transform for Normalize {
         if schema.as_bool() == Some(true) {
             schema.ensure_object();
         }
+
         if let Some(object) = schema.as_object_mut() {
             join_constants(object);
             mark_timestamps(object);
             split_nullable_map(object);
+
             // Remove formats such as `uint32`, which OpenAPI does not define. `minimum` and `maximum` remain.
-            if object
-                .get("format")
-                .and_then(Value::as_str)
-                .is_some_and(|format| format.starts_with("uint"))
-            {
+            let format = object.get("format").and_then(Value::as_str);
+            if format.is_some_and(|format| format.starts_with("uint")) {
                 object.remove("format");
             }
+
             // Remove defaults: a generated client would send them explicitly, and so override the server's own.
             object.remove("default");
+
             if let Some(Value::String(description)) = object.get_mut("description") {
                 *description = unwrap_lines(description);
             }
         }
+
         transform_subschemas(self, schema);
     }
 }
@@ -51,23 +53,25 @@ fn join_constants(schema: &mut Map<String, Value>) {
     let Some(Value::Array(variants)) = schema.get("oneOf") else {
         return;
     };
-    let (mut names, mut list) = (Vec::new(), Vec::new());
+
+    let mut names = Vec::new();
+    let mut bullets = Vec::new();
     for variant in variants {
         match (&variant["const"], &variant["enum"]) {
             (Value::String(name), _) => {
                 names.push(json!(name));
-                list.extend(
-                    variant["description"]
-                        .as_str()
-                        .map(|about| format!("- `{name}`: {about}")),
-                );
+                if let Some(about) = variant["description"].as_str() {
+                    bullets.push(format!("- `{name}`: {about}"));
+                }
             }
             (_, Value::Array(undocumented)) => names.extend_from_slice(undocumented),
             _ => return,
         }
     }
-    let own = schema.get("description").and_then(Value::as_str).unwrap_or_default();
-    let description = format!("{own}\n\n{}", list.join("\n"));
+
+    let summary = schema.get("description").and_then(Value::as_str).unwrap_or_default();
+    let description = format!("{summary}\n\n{}", bullets.join("\n"));
+
     schema.remove("oneOf");
     schema.insert("type".to_owned(), "string".into());
     schema.insert("enum".to_owned(), names.into());
@@ -79,16 +83,17 @@ fn split_nullable_map(schema: &mut Map<String, Value>) {
     if schema.get("type") != Some(&json!(["object", "null"])) {
         return;
     }
+
     let mut map = std::mem::take(schema);
     schema.extend(map.remove_entry("description"));
+
     // A map with nullable values belongs to a merge patch, where a null removes an entry. The patch may therefore have
     // more entries than its result, so the limit on the number of entries must not apply to it.
-    if map
-        .get("additionalProperties")
-        .is_some_and(|values| values["type"][1] == "null")
-    {
+    let value_schema = map.get("additionalProperties");
+    if value_schema.is_some_and(|values| values["type"][1] == "null") {
         map.remove("maxProperties");
     }
+
     map.insert("type".to_owned(), "object".into());
     schema.insert("anyOf".to_owned(), json!([map, {"type": "null"}]));
 }
@@ -111,9 +116,11 @@ pub(super) fn without_null(mut schema: Value) -> Value {
     {
         schema["type"] = kind.clone();
     }
+
     if let Some(names) = schema.get_mut("enum").and_then(Value::as_array_mut) {
         names.retain(|name| !name.is_null());
     }
+
     match schema["anyOf"].as_array().map(Vec::as_slice) {
         Some([kind, null]) if null["type"] == "null" => kind.clone(),
         _ => schema,

@@ -57,8 +57,18 @@ pub(super) fn add_to(schemas: &mut Map<String, Value>) {
         let taken = schemas.insert((*old).to_owned(), copy);
         debug_assert!(taken.is_none(), "{old} is the name of an earlier schema");
     }
-    let any =
-        json!({"type": "object", "additionalProperties": true, "deprecated": true, "description": "Any JSON object."});
-    schemas.insert("AnyObject".to_owned(), any);
-    schemas["Definition"]["properties"]["namespace"] = json!({"type": ["string", "null"], "deprecated": true, "description": "If given, it must be the request's namespace."});
+
+    // Release 0.1.0 also had a schema and a field that have no successor.
+    let any_object = json!({
+        "type": "object",
+        "additionalProperties": true,
+        "deprecated": true,
+        "description": "Any JSON object.",
+    });
+    schemas.insert("AnyObject".to_owned(), any_object);
+    schemas["Definition"]["properties"]["namespace"] = json!({
+        "type": ["string", "null"],
+        "deprecated": true,
+        "description": "If given, it must be the request's namespace.",
+    });
 }

@@ -12,34 +12,37 @@ use xcron_types::webhook::{
 
 #[inline]
 pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
-    let parameters = REQUEST_HEADERS
+    let common_parameters = REQUEST_HEADERS
         .iter()
         .map(|header| parameter(header, header.0 != SIGNATURE));
-    let parameters: Vec<_> = parameters.collect();
-    let of_jobs = JOB_HEADERS
+    let common_parameters: Vec<_> = common_parameters.collect();
+
+    let optional_parameters = JOB_HEADERS
         .iter()
         .chain(xcron_types::webhook::PERIOD_HEADERS.iter())
         .chain(xcron_types::webhook::RESTORE_HEADERS.iter())
         .map(|header| parameter(header, false));
-    let of_callbacks: Vec<_> = parameters.iter().cloned().chain(of_jobs).collect();
-    let headers = RESPONSE_HEADERS.iter().map(|(name, description)| {
+    let callback_parameters: Vec<_> = common_parameters.iter().cloned().chain(optional_parameters).collect();
+
+    let response_headers = RESPONSE_HEADERS.iter().map(|(name, description)| {
         let header = json!({"description": description, "schema": {"type": "string"}});
         ((*name).to_owned(), header)
     });
-    let headers: Map<_, _> = headers.collect();
+    let response_headers: Map<_, _> = response_headers.collect();
+
     json!({
         "callback": {"post": {
             "operationId": "callback",
             "summary": "A task is due",
             "description": "Sent to `callback.url`. The task chooses the method, the body and further headers. By default it is a `POST` of \
                             JSON, delivered at least once.",
-            "parameters": of_callbacks,
+            "parameters": callback_parameters,
             "requestBody": {"description": "`callback.body`, byte for byte.", "content": {JSON: {"schema": {}}}},
             "responses": {
-                "2XX": {"description": "The run is delivered. `callback.success` can list other statuses.", "headers": headers},
-                "202": {"description": "With `callback.completion`, the job is running. Otherwise like `2XX`.", "headers": headers},
+                "2XX": {"description": "The run is delivered. `callback.success` can list other statuses.", "headers": response_headers},
+                "202": {"description": "With `callback.completion`, the job is running. Otherwise like `2XX`.", "headers": response_headers},
                 "410": {"description": "The run has failed, and the task ends."},
-                "default": {"description": "The attempt is retried, honouring `Retry-After`.", "headers": headers},
+                "default": {"description": "The attempt is retried, honouring `Retry-After`.", "headers": response_headers},
             },
         }},
         "batch": batch(generator),
@@ -63,7 +66,7 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
             "operationId": "result",
             "summary": "A run has an outcome",
             "description": "Sent to `callback.on_result.url`, with a `webhook-id` of its own and up to 3 attempts.",
-            "parameters": parameters,
+            "parameters": common_parameters,
             "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<ResultNotification>()}}},
             "responses": {
                 "2XX": {"description": "The notification is delivered."},

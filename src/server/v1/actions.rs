@@ -25,7 +25,7 @@ use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::features::periods::notes;
 use xcron_core::features::periods::request::to_backfill;
 use xcron_core::intent::{Condition, Intent, When, Written, dues_to_backfill};
-use xcron_core::task::TaskView;
+use xcron_core::task::{Definition, TaskView};
 use xcron_schedule::Day;
 use xcron_types::id::TaskId;
 use xcron_types::imports::TaskPosition;
@@ -106,22 +106,28 @@ async fn run(
     State(api): Shared,
     Action(mut target, request): Action<RunPeriod, false>,
 ) -> Result<Extended<Tagged<Json<Widened<RunTaskResponse, Notes>>>, Change>, ApiError> {
-    if request.note.is_some() || request.again == Some(true) || request.ignore_needs == Some(true) {
+    let is_override = request.again == Some(true) || request.ignore_needs == Some(true);
+    if is_override || request.note.is_some() {
         check_note(request.note.as_deref().unwrap_or_default(), "why this run is needed")?;
     }
-    let mut plain = RunPeriod::default();
-    plain.identify = request.identify;
-    let change = (request != plain).then(|| Change::of("run", &request));
-    let words = target.words_if_repeatable("run");
+
+    // Any option besides `identify` concerns a period, and belongs in the audit log.
     let must_identify = request.identify;
+    let mut plain_request = RunPeriod::default();
+    plain_request.identify = must_identify;
+    let (change, intent) = if request == plain_request {
+        (None, Intent::Run)
+    } else {
+        (Some(Change::of("run", &request)), Intent::RunPeriod(request))
+    };
+
+    // The new run is found by its idempotency key, so the write needs one even if the client has sent none.
+    let words = target.words_if_repeatable("run");
     target.key.get_or_insert_with(|| random_key(api.entropy.as_ref()));
     let stored_key = request_key(target.key, "run", Condition::None, &target.body).expect("the key was just set");
-    let (task, limit) = (target.id.clone(), target.limit);
-    let intent = if request == plain {
-        Intent::Run
-    } else {
-        Intent::RunPeriod(request)
-    };
+
+    let task = target.id.clone();
+    let limit = target.limit;
     let Tagged(_, Json(TaskRevision { id, revision })) = target.apply(&api, "run", intent, words).await?;
 
     let started = started_run::describe(&api, limit, task, stored_key, must_identify).await?;
@@ -154,27 +160,26 @@ async fn touch(
         (None, Some(after)) => When::After(after.as_millis()),
         _ => return Err(malformed("`at` or `after` is required, but not both").into()),
     };
+
     let words = Words {
         instant: "at",
         ..words("rescheduled")
     };
     let id = target.id.id().to_owned();
-    let Written { revision, is_new, .. } = target.write(&api, "touched", Intent::Touch(when), words).await?;
-    let note = || {
-        format!(
+    let written = target.write(&api, "touched", Intent::Touch(when), words).await?;
+    let revision = written.revision;
+
+    // For a touch, `is_new` means that the run has moved to another day.
+    let mut warnings = Vec::new();
+    if written.is_new {
+        warnings.push(format!(
             "The run now renders `due` from another day, so a date may be repeated or dropped. {}",
             notes::ADVICE
-        )
-    };
-    Ok(Tagged(
-        revision,
-        Json(Widened::new(
-            TaskRevision { id, revision },
-            Notes {
-                notes: Vec::from_iter(is_new.then(note)),
-            },
-        )),
-    ))
+        ));
+    }
+
+    let response = Widened::new(TaskRevision { id, revision }, Notes { notes: warnings });
+    Ok(Tagged(revision, Json(response)))
 }
 
 static POSITION: Operation = Operation {
@@ -230,67 +235,84 @@ async fn backfill(
     if matches!((range.from, range.to), (DateOrTime::Time(from), DateOrTime::Time(to)) if from >= to) {
         return unordered();
     }
+
     let id = target.id.clone();
     let TaskView { mut task, state } = show(&api, target.limit, id.clone(), Consistency::Linearizable, "id").await?;
     if !task.definition.schedule.is_periodic() {
         let message = "only a recurring task can be backfilled; use POST /v1/tasks/{id}/run to run a one-shot again";
         return Err(ApiError::new(Code::BadSchedule, message));
     }
-    let [from_ms, mut to_ms] = [range.from, range.to].map(|end| match end {
-        DateOrTime::Time(time) => time.as_millis(),
-        DateOrTime::Date(date) => notes::clock_of(&task.definition).map_or(0, |clock| {
-            clock.instant_ms(Day::of(date.0).0.max(0).unsigned_abs() * 86_400_000)
-        }),
-    });
+
+    // A plain date needs the task's time zone, so its order can be checked only now.
+    let from_ms = instant_ms(range.from, &task.definition);
+    let mut to_ms = instant_ms(range.to, &task.definition);
     if from_ms >= to_ms {
         return unordered();
     }
     attach_calendar(&api, target.limit, id.namespace(), &mut task.definition.bounds).await?;
-    let (mut more, mut revision, words) = (
-        Backfilled::default(),
-        state.revision,
-        target.words_if_repeatable("backfilled"),
-    );
+
+    let words = target.words_if_repeatable("backfilled");
+    let mut details = Backfilled::default();
     let (fires, next_ms) = if state.ledger.is_some() {
-        let periods = to_backfill(&task, &state, from_ms..to_ms).map_err(|why| words.error(Failed::Rejected(why)))?;
-        more.notes.notes.extend(periods.is_empty().then(|| {
-            "A backfill runs only failed and missed periods, and none that a restore or an import has put in doubt."
-                .to_owned()
-        }));
-        (more.periods.insert(periods).len(), None)
+        let periods =
+            to_backfill(&task, &state, from_ms..to_ms).map_err(|rejection| words.error(Failed::Rejected(rejection)))?;
+        if periods.is_empty() {
+            details.notes.notes.push(NO_PERIOD_TO_BACKFILL.to_owned());
+        }
+
+        let count = periods.len();
+        details.periods = Some(periods);
+        (count, None)
     } else {
         // End the backfill's range before the task's next due time. The schedule will still run that due time, however
         // late it is, so including it would run it twice.
-        let ahead_ms = state.next_due_ms.filter(|_| state.pause.is_none());
-        to_ms = to_ms.min(api.clock.wall_ms()).min(ahead_ms.unwrap_or(to_ms));
+        if let Some(next_due_ms) = state.next_due_ms
+            && state.pause.is_none()
+        {
+            to_ms = to_ms.min(next_due_ms);
+        }
+        to_ms = to_ms.min(api.clock.wall_ms());
+
         let note = notes::of_backfill(&task.definition);
         let search =
-            move || dues_to_backfill(&task, from_ms, to_ms).map_err(|why| ApiError::new(Code::BadSchedule, why));
+            move || dues_to_backfill(&task, from_ms, to_ms).map_err(|error| ApiError::new(Code::BadSchedule, error));
         let dues = run_search(&api, id.namespace(), search).await?;
-        more.notes.notes.extend(note.filter(|_| !dues.is_empty()));
+        if !dues.is_empty() {
+            details.notes.notes.extend(note);
+        }
         (dues.len().min(REPLAYS_MAX), dues.get(REPLAYS_MAX).copied())
     };
+
+    let mut revision = state.revision;
     if fires > 0 && query.dry_run != Some(true) {
-        revision = target
-            .write(
-                &api,
-                "backfill",
-                Intent::Backfill {
-                    from_ms,
-                    to_ms: next_ms.unwrap_or(to_ms),
-                },
-                words,
-            )
-            .await?
-            .revision;
+        let to_ms = next_ms.unwrap_or(to_ms);
+        let intent = Intent::Backfill { from_ms, to_ms };
+        revision = target.write(&api, "backfill", intent, words).await?.revision;
     }
+
     let response = BackfillResponse {
         id: id.id().to_owned(),
         revision,
         fires,
         next_from: next_ms.map(Timestamp::from_millis),
     };
-    Ok(Tagged(revision, Json(Widened::new(response, more))))
+    Ok(Tagged(revision, Json(Widened::new(response, details))))
+}
+
+const NO_PERIOD_TO_BACKFILL: &str =
+    "A backfill runs only failed and missed periods, and none that a restore or an import has put in doubt.";
+
+/// Converts one end of a backfill's range to an instant. A date stands for its midnight in the task's time zone.
+fn instant_ms(bound: DateOrTime, definition: &Definition) -> u64 {
+    const DAY_MS: u64 = 86_400_000;
+
+    match bound {
+        DateOrTime::Time(time) => time.as_millis(),
+        DateOrTime::Date(date) => {
+            let days_since_epoch = Day::of(date.0).0.max(0).unsigned_abs();
+            notes::clock_of(definition).map_or(0, |clock| clock.instant_ms(days_since_epoch * DAY_MS))
+        }
+    }
 }
 
 /// Extracts the task and the parsed body of an action such as pause or run. An empty body counts as `{}`.
@@ -316,7 +338,9 @@ impl<T: DeserializeOwned + JsonSchema + Send, const NEEDS_BODY: bool> Input for 
         let IdempotencyKey(key) = IdempotencyKey::extract(request).await?;
         let body = request.read_body(REQUEST_BYTES_MAX).await?;
         let TaskInPath(id) = TaskInPath::extract(request).await?;
-        let (limit, fields) = (request.context.limit, json::parse_optional(&body)?);
+
+        let limit = request.context.limit;
+        let fields = json::parse_optional(&body)?;
         Ok(Self(ActionTarget { id, limit, key, body }, fields))
     }
 }

@@ -12,7 +12,7 @@ use crate::http::{ApiError, Json, Operation, Path, READS, Routes};
 use crate::v1::directory::{Editor, ResourceCall};
 use crate::v1::resource::{self, Name, Served};
 use xcron_core::directory::resource::Resource;
-use xcron_core::features::alerts::channel::notification;
+use xcron_core::features::alerts::channel::{notification, without_reply};
 use xcron_core::features::alerts::rows::KeptMessage;
 use xcron_core::features::alerts::rule::{Rule, RuleOption};
 use xcron_core::release::Feature;
@@ -73,39 +73,48 @@ async fn messages(
     Path(Name(name, _)): Path<Name<Rule>>,
     editor: Editor,
 ) -> Result<Json<AlertMessageList>, ApiError> {
-    let (limit, visibility) = (editor.limit, editor.visibility);
+    let Editor { limit, visibility, .. } = editor;
     let call = editor.reading(api.clone(), name).await?;
-    let covers_cluster = call.find::<Rule>()?.covers_cluster(call.editor.namespace.as_str());
+    let namespace = call.editor.namespace.as_str();
+
+    // Notices about the cluster are not for a team's token, even if the rule is in that team's namespace.
+    let covers_cluster = call.find::<Rule>()?.covers_cluster(namespace);
     let hides_notices = covers_cluster && call.editor.team.is_some();
-    let kept = within(limit, api.alerts.messages(call.editor.namespace.as_str(), &call.name)).await;
-    let kept = kept.ok_or_else(|| timed_out(limit, "could not read the messages", "retry"))?;
-    let mut kept = kept.map_err(|failed| read_error(failed, "name"))?;
-    kept.sort_by_key(|kept| Reverse(kept.message.created_ms));
-    let listed = |mut kept: KeptMessage| {
-        for event in kept
-            .message
-            .events
-            .samples
-            .iter_mut()
-            .filter(|event| visibility == UrlVisibility::Masked || (hides_notices && event.task.is_empty()))
-        {
+
+    let mut stored = within(limit, api.alerts.messages(namespace, &call.name))
+        .await
+        .ok_or_else(|| timed_out(limit, "could not read the messages", "retry"))?
+        .map_err(|failed| read_error(failed, "name"))?;
+    stored.sort_by_key(|entry| Reverse(entry.message.created_ms));
+
+    let messages = stored
+        .into_iter()
+        .map(|entry| show_message(entry, visibility, hides_notices))
+        .collect();
+    Ok(Json(AlertMessageList { messages }))
+}
+
+/// Converts a stored message for the response, without the texts that the caller may not see.
+fn show_message(mut stored: KeptMessage, visibility: UrlVisibility, hides_notices: bool) -> ListedMessage {
+    let is_masked = visibility == UrlVisibility::Masked;
+    for event in &mut stored.message.events.samples {
+        let is_notice = event.task.is_empty();
+        if is_masked || (hides_notices && is_notice) {
             event.excerpt.clear();
         }
-        ListedMessage {
-            channel: kept.channel,
-            sent_at: kept.sent_ms.map(Timestamp::from_millis),
-            error: kept.failure.map(|cause| {
-                if visibility == UrlVisibility::Masked {
-                    xcron_core::features::alerts::channel::without_reply(&cause).to_owned()
-                } else {
-                    cause
-                }
-            }),
-            message: notification(&kept.message, None),
-        }
+    }
+
+    let error = match stored.failure {
+        Some(cause) if is_masked => Some(without_reply(&cause).to_owned()),
+        failure => failure,
     };
-    let messages = kept.into_iter().map(listed).collect();
-    Ok(Json(AlertMessageList { messages }))
+
+    ListedMessage {
+        channel: stored.channel,
+        sent_at: stored.sent_ms.map(Timestamp::from_millis),
+        error,
+        message: notification(&stored.message, None),
+    }
 }
 
 /// Sends the changed alert rules to every Raft group, and returns the groups that did not confirm.
@@ -132,6 +141,7 @@ impl Served for Rule {
         }
     }
 
+    /// Validates a rule, and keeps a team's rule from receiving the cluster's problems.
     fn accept(call: &ResourceCall, given: AlertRuleDefinition) -> Result<Self, Invalid> {
         // A rule without `when` gets the default conditions, which include `lost`. Leave `lost` out until every node
         // supports it, so that such a rule is also accepted during an upgrade.
@@ -151,7 +161,8 @@ impl Served for Rule {
     }
 
     async fn written(&self, call: &ResourceCall, shown: &mut AlertRule) -> Result<(), ApiError> {
-        spread(call).await.map(|groups| shown.unconfirmed_groups = groups)
+        shown.unconfirmed_groups = spread(call).await?;
+        Ok(())
     }
 
     async fn delete(call: &ResourceCall) -> Result<Vec<u16>, ApiError> {

@@ -93,38 +93,50 @@ impl Note {
         let Some(definition) = burst_candidate(intent) else {
             return Self::None;
         };
-        let (now, mut namespaces) = (api.clock.monotonic(), api.forecast.bursts.namespaces.lock());
+
+        let now = api.clock.monotonic();
+        let mut namespaces = api.forecast.bursts.namespaces.lock();
         if !namespaces.contains_key(id.namespace()) {
             if namespaces.len() >= NAMESPACES_KEPT {
-                namespaces.retain(|_, noted| noted.used_until > now);
+                namespaces.retain(|_, cache| cache.used_until > now);
             }
             namespaces.insert(id.namespace().to_owned(), NoteCache::default());
         }
-        let noted = namespaces.get_mut(id.namespace()).expect("it was just inserted");
-        if noted.used_until > now + COUNT_RESERVE {
-            let last = noted.last.clone();
+        let cache = namespaces.get_mut(id.namespace()).expect("it was just inserted");
+
+        // While estimates are rate-limited, only a task in the same burst as the last one gets a note.
+        if cache.used_until > now + COUNT_RESERVE {
+            let last_note = cache.last.clone();
             drop(namespaces);
-            let same = last.filter(|(last, _)| joined(api, id, definition).as_ref() == Some(last));
-            return same.map_or(Self::None, |(_, text)| Self::Known(text));
+            return match last_note {
+                Some((key, text)) if burst_key(api, id, definition).as_ref() == Some(&key) => Self::Known(text),
+                _ => Self::None,
+            };
         }
-        noted.used_until = noted.used_until.max(now) + COUNT_INTERVAL;
+        cache.used_until = cache.used_until.max(now) + COUNT_INTERVAL;
         drop(namespaces);
-        let key = || flow_key_of(id, definition.flow.as_deref(), &definition.callback.url);
-        joined(api, id, definition).map_or(Self::None, |joined| Self::ToCount(Box::new((joined, key()))))
+
+        let Some(key) = burst_key(api, id, definition) else {
+            return Self::None;
+        };
+        let flow_key = flow_key_of(id, definition.flow.as_deref(), &definition.callback.url);
+        Self::ToCount(Box::new((key, flow_key)))
     }
 
     /// Returns the note for the response, if any, estimating the burst if necessary. Call this after the write.
     pub(super) async fn texts(self, api: &ApiState, id: &TaskId) -> Vec<String> {
-        let (joined, flow_key) = match self {
+        let (key, flow_key) = match self {
             Self::None => return Vec::new(),
             Self::Known(text) => return vec![text],
-            Self::ToCount(asked) => *asked,
+            Self::ToCount(keys) => *keys,
         };
-        let span_ms = joined.second * 1_000..(joined.second + 1) * 1_000;
-        let burst = Box::pin(count(api, &flow_key, span_ms, (NOTE_ROWS_MAX, true))).await;
+
+        let span_ms = key.second * 1_000..(key.second + 1) * 1_000;
+        let burst = Box::pin(count(api, &flow_key, span_ms, Purpose::WriteNote)).await;
         let text = burst.filter(is_slow).map(|burst| burst.text);
-        if let Some(noted) = api.forecast.bursts.namespaces.lock().get_mut(id.namespace()) {
-            noted.last = text.clone().map(|text| (joined, text));
+
+        if let Some(cache) = api.forecast.bursts.namespaces.lock().get_mut(id.namespace()) {
+            cache.last = text.clone().map(|text| (key, text));
         }
         text.into_iter().collect()
     }
@@ -143,29 +155,36 @@ fn burst_candidate(intent: &Intent) -> Option<&Definition> {
 /// Finds the longest sequence of consecutive requests that store tasks with the same schedule and flow (delivery
 /// queue), and returns the index of its last request. Ignores tasks whose due times are spread out.
 pub(super) fn end_of_longest_series(requests: &[Request]) -> Option<usize> {
-    fn kind(request: &Request) -> Option<(&Schedule, &Option<String>)> {
+    fn schedule_and_flow(request: &Request) -> Option<(&Schedule, &Option<String>)> {
         burst_candidate(&request.intent).map(|task| (&task.schedule, &task.flow))
     }
+
     let mut end = 0;
-    let series = requests
-        .chunk_by(|one, next| kind(one) == kind(next))
-        .filter_map(|series| {
-            end += series.len();
-            kind(&series[0]).map(|_| (series.len(), end - 1))
-        });
-    series.max().map(|(_, last)| last)
+    let mut longest_len = 0;
+    let mut last_of_longest = None;
+    for series in requests.chunk_by(|a, b| schedule_and_flow(a) == schedule_and_flow(b)) {
+        end += series.len();
+        if schedule_and_flow(&series[0]).is_some() && series.len() >= longest_len {
+            longest_len = series.len();
+            last_of_longest = Some(end - 1);
+        }
+    }
+    last_of_longest
 }
 
-fn joined(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<BurstKey> {
-    let first_ms = || {
-        let (now_ms, bounds) = (api.clock.wall_ms(), &definition.bounds);
+/// Identifies the burst that a new task's first run belongs to. Returns `None` if that run takes long to find.
+fn burst_key(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<BurstKey> {
+    let find_first_due = || {
+        let now_ms = api.clock.wall_ms();
+        let bounds = &definition.bounds;
         let timetable = definition.schedule.timetable(bounds, Seed::of(id.key()), now_ms).ok()?;
         first_due_of_new(timetable.as_ref(), bounds, now_ms).ok()
     };
     let due_ms = match definition.schedule {
         Schedule::Once { at_ms } => at_ms,
-        _ => steps::quickly(first_ms)??,
+        _ => steps::quickly(find_first_due)??,
     };
+
     Some(BurstKey {
         second: due_ms / 1_000,
         flow: definition.flow.clone(),
@@ -178,47 +197,73 @@ fn joined(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<BurstK
 pub(super) async fn largest(api: &ApiState, from_ms: u64, outlook: &Outlook) -> Vec<Burst> {
     let mut candidates = Vec::new();
     for (flow_key, target) in &outlook.targets {
-        let runs_in = |minute: u16| target.minutes.get(&minute).copied().unwrap_or(0);
-        // Rank minutes by their rise over a neighbouring minute. By size alone, steady traffic would hide a smaller
-        // burst.
-        let rise =
-            |minute: u16| runs_in(minute).saturating_sub(runs_in(minute.wrapping_sub(1)).min(runs_in(minute + 1)));
-        let several = target.minutes.iter().filter(|(_, runs)| **runs > 1);
-        let mut minutes: Vec<_> = several
-            .map(|(minute, runs)| (Reverse((rise(*minute), *runs)), *minute))
-            .collect();
-        minutes.sort_unstable();
-        let several = minutes.into_iter().take(BURSTS_MAX);
-        candidates.extend(
-            several
-                .enumerate()
-                .map(|(rank, (runs, minute))| (rank, runs, minute, flow_key)),
-        );
+        let spikes = sharpest_spikes(&target.minutes);
+        for (rank, spike) in spikes.into_iter().enumerate() {
+            candidates.push((rank, spike, flow_key));
+        }
     }
     candidates.sort_unstable();
+
     let mut bursts = Vec::new();
-    for (.., minute, flow_key) in candidates.into_iter().take(BURSTS_MAX) {
-        let begin_ms = (from_ms / MINUTE_MS + u64::from(minute)) * MINUTE_MS;
-        let burst = count(
-            api,
-            flow_key,
-            begin_ms.max(from_ms)..begin_ms + MINUTE_MS,
-            (FORECAST_ROWS_MAX, false),
-        )
-        .await;
+    for (_, spike, flow_key) in candidates.into_iter().take(BURSTS_MAX) {
+        let begin_ms = (from_ms / MINUTE_MS + u64::from(spike.minute)) * MINUTE_MS;
+        let span_ms = begin_ms.max(from_ms)..begin_ms + MINUTE_MS;
+        let burst = count(api, flow_key, span_ms, Purpose::Forecast).await;
         bursts.extend(burst.filter(|burst| is_slow(burst) || burst.fires >= MANY_RUNS));
     }
+
     bursts.sort_by_key(|burst| burst.at);
     bursts
 }
 
-async fn count(api: &ApiState, flow_key: &str, span_ms: std::ops::Range<u64>, effort: (usize, bool)) -> Option<Burst> {
-    let (dispatcher, directory) = (api.forecast.bursts.dispatcher.as_ref()?, api.directory.known()?);
+/// A minute with several runs. The sharpest sorts first: by size alone, steady traffic would hide a smaller burst.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Spike {
+    /// How many more runs the minute has than its quieter neighbour.
+    rise: Reverse<u64>,
+    runs: Reverse<u64>,
+    minute: u16,
+}
+
+/// Returns the minutes that stand out most from their neighbours, the sharpest first.
+fn sharpest_spikes(runs_by_minute: &BTreeMap<u16, u64>) -> Vec<Spike> {
+    let runs_in = |minute: u16| runs_by_minute.get(&minute).copied().unwrap_or(0);
+
+    let mut spikes = Vec::new();
+    for (&minute, &runs) in runs_by_minute {
+        if runs > 1 {
+            let baseline = runs_in(minute.wrapping_sub(1)).min(runs_in(minute + 1));
+            spikes.push(Spike {
+                rise: Reverse(runs.saturating_sub(baseline)),
+                runs: Reverse(runs),
+                minute,
+            });
+        }
+    }
+
+    spikes.sort_unstable();
+    spikes.truncate(BURSTS_MAX);
+    spikes
+}
+
+/// Why a burst is measured, which decides how much the measurement may cost.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Forecast,
+    WriteNote,
+}
+
+async fn count(api: &ApiState, flow_key: &str, span_ms: std::ops::Range<u64>, purpose: Purpose) -> Option<Burst> {
+    let dispatcher = api.forecast.bursts.dispatcher.as_ref()?;
+    let directory = api.directory.known()?;
+    let effort = match purpose {
+        Purpose::Forecast => (FORECAST_ROWS_MAX, false),
+        Purpose::WriteNote => (NOTE_ROWS_MAX, true),
+    };
+
     // A read error is ignored here, because a storage fault stops the node anyway.
-    (dispatcher
-        .burst((&directory, flow_key), span_ms, effort, Language::English)
-        .await)
-        .ok()?
+    let measuring = dispatcher.burst((&directory, flow_key), span_ms, effort, Language::English);
+    measuring.await.ok()?
 }
 
 fn is_slow(burst: &Burst) -> bool {

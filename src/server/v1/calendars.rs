@@ -62,7 +62,9 @@ static DELETE: Operation = Operation {
 /// Sends the calendar's newest version to every Raft group, and returns the groups that did not confirm.
 async fn spread(call @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
     let spreading = async {
-        let (directory, key) = (api.directory.newest().await.ok()?, call.key());
+        let directory = api.directory.newest().await.ok()?;
+        let key = call.key();
+
         let calendar = directory.calendars.get(&key);
         let update = CalendarUpdate {
             version: calendar.map_or(directory.calendar_version, |calendar| calendar.version),
@@ -95,22 +97,29 @@ impl Served for xcron_schedule::Calendar {
     async fn preview(&self, call: &ResourceCall, shown: &mut Self::Shown) -> Result<(), ApiError> {
         let effect = dry_run::effect(&call.api, &call.editor, &call.name, call.find().ok(), self.clone());
         let (effect, notes) = Box::pin(effect).await?;
-        (shown.effect, shown.updated_at, shown.fields.notes) = (Some(effect), None, notes);
+
+        shown.effect = Some(effect);
+        shown.updated_at = None;
+        shown.fields.notes = notes;
         Ok(())
     }
 
+    /// Sends the calendar to the groups and, if its dates have changed, waits until they take effect.
     async fn written(&self, call: &ResourceCall, shown: &mut Self::Shown) -> Result<(), ApiError> {
         shown.unconfirmed_groups = spread(call).await?;
-        if let Some(old) = call.find::<Self>().ok().filter(|old| old.days != self.days) {
-            // The write has already succeeded, so a failure of this read only omits the notes.
-            let read = within(
-                call.editor.limit,
-                Box::pin(dry_run::tasks(&call.api, &call.editor, &call.name, [old, self])),
-            )
-            .await;
-            shown.fields.notes = read.and_then(Result::ok).unwrap_or_default().2;
+
+        let old = match call.find::<Self>() {
+            Ok(old) if old.days != self.days => old,
+            _ => return Ok(()),
+        };
+
+        // The write has already succeeded, so a failure of this read only omits the notes.
+        let reading = Box::pin(dry_run::read_users(&call.api, &call.editor, &call.name, old, self));
+        if let Some(Ok(users)) = within(call.editor.limit, reading).await {
+            shown.fields.notes = users.notes;
         }
-        if call.find::<Self>().is_ok_and(|old| old.days != self.days) && call.api.test_clock.is_none() {
+
+        if call.api.test_clock.is_none() {
             // A calendar change takes effect in each Raft group only after `CALENDAR_DELAY_MS`. Delay the response by
             // that time, so that all runs due after the response follow the new calendar.
             tokio::time::sleep(Duration::from_millis(CALENDAR_DELAY_MS)).await;
@@ -118,19 +127,22 @@ impl Served for xcron_schedule::Calendar {
         Ok(())
     }
 
+    /// Deletes the calendar, unless a pending task uses it.
     async fn delete(call @ ResourceCall { api, editor, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
         let users = within(editor.limit, api.calendars.users(CalendarId::of_key(&call.key()))).await;
         let users = users.ok_or_else(|| ApiError {
             code: Code::Unavailable,
             ..timed_out(editor.limit, "the calendar was not deleted", "retry")
         })?;
-        if let users @ 1.. = users.map_err(|failed| read_error(failed, "id"))? {
-            let message = format!(
-                "the calendar is used by {users} pending task{}; it can be deleted once none uses it",
-                if users == 1 { "" } else { "s" }
-            );
+        let users = users.map_err(|failed| read_error(failed, "id"))?;
+
+        if users > 0 {
+            let plural = if users == 1 { "" } else { "s" };
+            let message =
+                format!("the calendar is used by {users} pending task{plural}; it can be deleted once none uses it");
             return Err(ApiError::new(Code::CalendarInUse, message));
         }
+
         call.edit(Self::remove(call.key())).await?;
         spread(call).await
     }

@@ -105,16 +105,24 @@ async fn test(
     _: Option<JsonBytes<EmptyRequest>>,
 ) -> Result<Extended<Json<ChannelTest>, Change>, ApiError> {
     let call = editor.reading(api.clone(), name).await?;
-    let (key, message) = (call.key(), test_message(&api, &call.editor.namespace));
+    let key = call.key();
+    let message = test_message(&api, &call.editor.namespace);
     let channel = call.find()?;
     let _permit = api
         .test_calls
         .wait_for_permit(&call.editor.namespace, api.clock.as_ref())
         .await?;
+
     let sending = api.channels.messenger.send(&key, channel, &message);
-    let time = call.editor.limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
-    let late = || Err(NotSent::transient(format!("no reply within {} ms", time.as_millis())));
-    let sent = within(Some(time), sending).await.unwrap_or_else(late);
+    let timeout = call.editor.limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
+    let no_reply = || {
+        Err(NotSent::transient(format!(
+            "no reply within {} ms",
+            timeout.as_millis()
+        )))
+    };
+    let sent = within(Some(timeout), sending).await.unwrap_or_else(no_reply);
+
     let change = Change::of("sent", &sent.is_ok());
     let result = ChannelTest {
         sent: sent.is_ok(),
@@ -126,10 +134,9 @@ async fn test(
 
 /// Builds a test alert with a random id, so that no receiver drops it as a duplicate.
 fn test_message(api: &ApiState, namespace: &Namespace) -> AlertMessage {
-    let (key, now_ms) = (
-        TaskKey(random_key(api.entropy.as_ref()).to_be_bytes()),
-        api.clock.wall_ms(),
-    );
+    let key = TaskKey(random_key(api.entropy.as_ref()).to_be_bytes());
+    let now_ms = api.clock.wall_ms();
+
     AlertMessage {
         id: FireId::new(key, 0, now_ms, None),
         namespace: namespace.to_string(),
@@ -142,11 +149,11 @@ fn test_message(api: &ApiState, namespace: &Namespace) -> AlertMessage {
 /// Removes the replies of chat, mail and webhook services from the errors of failed alert deliveries, if `visibility`
 /// is `Masked`. Such a caller may not see the responses to callbacks either.
 pub(super) fn redacted_for(mut deliveries: Vec<Delivery>, visibility: UrlVisibility) -> Vec<Delivery> {
-    for failure in deliveries
-        .iter_mut()
-        .flat_map(|delivery| &mut delivery.failure)
-        .filter(|_| visibility == UrlVisibility::Masked)
-    {
+    if visibility != UrlVisibility::Masked {
+        return deliveries;
+    }
+
+    for failure in deliveries.iter_mut().flat_map(|delivery| &mut delivery.failure) {
         failure.cause = channel::without_reply(&failure.cause).to_owned();
     }
     deliveries
@@ -173,36 +180,33 @@ impl Served for channel::Channel {
     }
 
     async fn add_status(call: &ResourceCall, shown: &mut [Owned<Channel>]) {
-        let (namespace, mut sending) = (call.editor.namespace.as_str(), Vec::new());
-        if call.directory.rules_of(namespace).next().is_some() {
-            let Some(Ok(all)) = within(call.editor.limit, call.api.alerts.deliveries(namespace)).await else {
-                return;
-            };
-            sending = redacted_for(all, call.editor.visibility);
-        }
-        for Owned { resource: shown, .. } in shown {
-            let own = || sending.iter().filter(|delivery| delivery.channel == shown.name);
-            let failures = own().filter_map(|delivery| delivery.failure.as_ref());
-            let first = failures.min_by_key(|failure| failure.since_ms);
-            shown.failing = first.map(|failure| ChannelFailure {
-                since: Timestamp::from_millis(failure.since_ms),
-                error: failure.cause.clone(),
-            });
-            shown.waiting = Some(own().fold(0, |sum: u64, delivery| sum.saturating_add(delivery.waiting)));
-            let sent_ms = own().filter_map(|delivery| delivery.sent_ms).max();
-            shown.last_sent_at = sent_ms.map(Timestamp::from_millis);
+        let namespace = call.editor.namespace.as_str();
+        let has_rules = call.directory.rules_of(namespace).next().is_some();
+
+        let deliveries = if has_rules {
+            match within(call.editor.limit, call.api.alerts.deliveries(namespace)).await {
+                Some(Ok(deliveries)) => redacted_for(deliveries, call.editor.visibility),
+                // An unknown status is left out, so that it does not look healthy.
+                _ => return,
+            }
+        } else {
+            Vec::new()
+        };
+
+        for channel in shown {
+            set_delivery_status(&mut channel.resource, &deliveries);
         }
     }
 
     /// Validates a channel and encrypts its secrets. A secret kept from the stored channel is re-encrypted with the
     /// current key.
     fn accept(call: &ResourceCall, given: ChannelDefinition) -> Result<Self, Invalid> {
-        let new = read(given, opened(call, call.find().ok()).as_ref())?;
+        let new = read(given, decrypted(call, call.find().ok()).as_ref())?;
         Ok(call.api.channels.header_keys.seal_channel(&call.key(), new))
     }
 
     async fn preview(&self, call: &ResourceCall, shown: &mut Channel) -> Result<(), ApiError> {
-        shown.changed = Some(opened(call, call.find().ok()) != opened(call, Some(self)));
+        shown.changed = Some(decrypted(call, call.find().ok()) != decrypted(call, Some(self)));
         Ok(())
     }
 
@@ -211,6 +215,24 @@ impl Served for channel::Channel {
     }
 }
 
-fn opened(call: &ResourceCall, sealed: Option<&channel::Channel>) -> Option<channel::Channel> {
+fn decrypted(call: &ResourceCall, sealed: Option<&channel::Channel>) -> Option<channel::Channel> {
     Some(call.api.channels.header_keys.open_channel(&call.key(), sealed?.clone()))
+}
+
+/// Summarises the deliveries of all rules that send to `channel`.
+fn set_delivery_status(channel: &mut Channel, deliveries: &[Delivery]) {
+    let to_channel = deliveries.iter().filter(|delivery| delivery.channel == channel.name);
+
+    let failures = to_channel.clone().filter_map(|delivery| delivery.failure.as_ref());
+    let oldest_failure = failures.min_by_key(|failure| failure.since_ms);
+    channel.failing = oldest_failure.map(|failure| ChannelFailure {
+        since: Timestamp::from_millis(failure.since_ms),
+        error: failure.cause.clone(),
+    });
+
+    let waiting_counts = to_channel.clone().map(|delivery| delivery.waiting);
+    channel.waiting = Some(waiting_counts.fold(0, u64::saturating_add));
+
+    let last_sent_ms = to_channel.filter_map(|delivery| delivery.sent_ms).max();
+    channel.last_sent_at = last_sent_ms.map(Timestamp::from_millis);
 }

@@ -59,28 +59,13 @@ async fn advance(
     context: Context,
     Json(request): Json<AdvanceRequest>,
 ) -> Result<NoStore<Ndjson>, ApiError> {
-    let not_frozen = || {
-        ApiError::new(
-            Code::ClockNotFrozen,
-            "this node has the real clock; 'xcron dev --clock' starts one with a test clock",
-        )
+    let Some(clock) = api.test_clock.clone() else {
+        let message = "this node has the real clock; 'xcron dev --clock' starts one with a test clock";
+        return Err(ApiError::new(Code::ClockNotFrozen, message));
     };
-    let (clock, now) = (
-        api.test_clock.clone().ok_or_else(not_frozen)?,
-        Timestamp::from_millis(api.clock.wall_ms()),
-    );
-    let goal = match (request.by, request.to) {
-        (Some(by), None) if now.as_millis() + by.as_millis() <= INSTANT_MS_MAX => Goal::By(by.as_millis()),
-        (Some(_), None) => return Err(ApiError::malformed("`by` must not lead beyond the year 9999")),
-        (None, Some(to)) if to >= now => Goal::To(to.as_millis()),
-        (None, Some(_)) => {
-            return Err(ApiError::new(
-                Code::Past,
-                format!("`to` is in the past: the clock shows {now}, and never goes back"),
-            ));
-        }
-        _ => return Err(ApiError::malformed("set exactly one of `by` and `to`")),
-    };
+    let now = Timestamp::from_millis(api.clock.wall_ms());
+    let goal = check_goal(&request, now)?;
+
     let (sender, mut events) = mpsc::channel(LINES_MAX);
     let advancing = async move {
         if let Err(error) = clock.advance(goal, request.wait.map_or(WAIT, Into::into), sender).await {
@@ -89,10 +74,25 @@ async fn advance(
         // Incidents depend on the time, so a test finds the notices of an advance queued when its response ends.
         Box::pin(crate::incidents::review(&api)).await;
     };
+
     let lines = stream::poll_fn(move |task| events.poll_recv(task));
     let lines = lines.map(|event| serde_json::to_string(&event).expect("plain structs always encode") + "\n");
+
     // Poll the advance as part of the response stream, so that closing the connection stops the clock.
     let lines = stream::select(lines, advancing.into_stream().filter_map(async |()| None));
     let lines = lines.take_until(async move { context.stopped().await });
     Ok(NoStore(Ndjson(Body::from_stream(lines.map(Ok::<_, Infallible>)))))
+}
+
+fn check_goal(request: &AdvanceRequest, now: Timestamp) -> Result<Goal, ApiError> {
+    match (request.by, request.to) {
+        (Some(by), None) if now.as_millis() + by.as_millis() <= INSTANT_MS_MAX => Ok(Goal::By(by.as_millis())),
+        (Some(_), None) => Err(ApiError::malformed("`by` must not lead beyond the year 9999")),
+        (None, Some(to)) if to >= now => Ok(Goal::To(to.as_millis())),
+        (None, Some(_)) => {
+            let message = format!("`to` is in the past: the clock shows {now}, and never goes back");
+            Err(ApiError::new(Code::Past, message))
+        }
+        _ => Err(ApiError::malformed("set exactly one of `by` and `to`")),
+    }
 }

@@ -6,6 +6,7 @@ use axum::extract::State;
 
 use crate::Shared;
 use crate::http::{ApiError, Context, Json, Operation, READS, Routes};
+use crate::v1::backup::of_groups;
 use xcron_core::backup::restored_generation;
 use xcron_types::imports::RaisedGenerations;
 use xcron_types::tokens::Scope;
@@ -28,11 +29,8 @@ static RAISE: Operation = Operation {
 async fn raise(State(api): Shared, Context { limit, .. }: Context) -> Result<Json<RaisedGenerations>, ApiError> {
     let mut raised = RaisedGenerations::default();
     raised.generation = restored_generation(0, api.clock.wall_ms());
-    crate::v1::backup::of_groups(
-        limit,
-        "some generations may not have been raised",
-        api.jobs.calls().raise_generations(raised.generation),
-    )
-    .await?;
+
+    let raising = api.jobs.calls().raise_generations(raised.generation);
+    of_groups(limit, "some generations may not have been raised", raising).await?;
     Ok(Json(raised))
 }

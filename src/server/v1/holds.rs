@@ -11,7 +11,7 @@ use crate::http::{ApiError, Context, Json, QueryFirst, Routes};
 use crate::v1::backup::{of_groups, refuse_rehearsal};
 use crate::v1::directory::{edit, known};
 use xcron_cluster::router::continuity::OverdueCursor;
-use xcron_core::directory::{Edit, Restored};
+use xcron_core::directory::Edit;
 use xcron_core::release::Feature;
 use xcron_types::backup::{FreezeStatus, OverduePage, OverduePolicy, OverdueQuery, ResumeQuery};
 use xcron_types::cluster::FiringResumed;
@@ -44,14 +44,15 @@ async fn freeze(State(api): Shared, Context { limit, .. }: Context) -> Result<Js
             "nothing was frozen: upgrade every node, and remove `allow_downgrade` and `downgrade_to`",
         ));
     }
+
     // Record the freeze in the directory (the replicated cluster settings) before freezing the Raft groups; an unfreeze
     // clears that record last. If either request is interrupted, the cluster's status therefore still shows a freeze.
     edit(&api, limit, Edit::frozen(Some(api.entropy.next_u64()))).await?;
+    let draining = of_groups(limit, "the cluster is partly frozen", api.continuity.freeze(true)).await?;
+
     let mut status = FreezeStatus::default();
-    (status.frozen, status.draining) = (
-        true,
-        of_groups(limit, "the cluster is partly frozen", api.continuity.freeze(true)).await?,
-    );
+    status.frozen = true;
+    status.draining = draining;
     Ok(Json(status))
 }
 
@@ -84,29 +85,34 @@ async fn overdue(
     Context { limit, .. }: Context,
     QueryFirst(query): QueryFirst<OverdueQuery>,
 ) -> Result<Json<OverduePage>, ApiError> {
-    let from =
-        cursor(query.page_token.as_deref().unwrap_or("0.0.0")).filter(|(group, ..)| group.0 < api.tasks.group_count());
-    let from = from.ok_or_else(|| ApiError::malformed("`page_token` is invalid; start again without it"))?;
-    let read = api
-        .continuity
-        .overdue(from, known(&api)?.restored().unwrap_or_default());
-    let ((runs, next), mut page) = (
-        of_groups(limit, "could not list the runs", read).await?,
-        OverduePage::default(),
-    );
-    page.runs
-        .extend(runs.into_iter().map(|(id, at_ms, withheld)| OverdueRun {
+    let token = query.page_token.as_deref().unwrap_or("0.0.0");
+    let from = parse_cursor(token)
+        .filter(|(group, ..)| group.0 < api.tasks.group_count())
+        .ok_or_else(|| ApiError::malformed("`page_token` is invalid; start again without it"))?;
+
+    let restored = known(&api)?.restored().unwrap_or_default();
+    let reading = api.continuity.overdue(from, restored);
+    let (runs, next) = of_groups(limit, "could not list the runs", reading).await?;
+
+    let mut page = OverduePage::default();
+    for (id, due_ms, withheld) in runs {
+        page.runs.push(OverdueRun {
             namespace: id.namespace().to_owned(),
             task: id.id().to_owned(),
-            due_at: Timestamp::from_millis(at_ms),
+            due_at: Timestamp::from_millis(due_ms),
             withheld,
-        }));
-    page.next_page_token =
-        next.map(|(group, at_ms, key)| format!("{}.{at_ms}.{}", group.0, u128::from_be_bytes(key.0)));
+        });
+    }
+    page.next_page_token = next.map(format_cursor);
     Ok(Json(page))
 }
 
-fn cursor(token: &str) -> Option<OverdueCursor> {
+fn format_cursor(cursor: OverdueCursor) -> String {
+    let (GroupId(group), at_ms, TaskKey(key)) = cursor;
+    format!("{group}.{at_ms}.{}", u128::from_be_bytes(key))
+}
+
+fn parse_cursor(token: &str) -> Option<OverdueCursor> {
     let (group, rest) = token.split_once('.')?;
     let (at_ms, key) = rest.split_once('.')?;
     Some((
@@ -131,24 +137,19 @@ async fn resume_firing(
     QueryFirst(query): QueryFirst<ResumeQuery>,
 ) -> Result<Json<FiringResumed>, ApiError> {
     refuse_rehearsal(&api)?;
+
     if query.overdue == Some(OverduePolicy::Fail) {
         let directory = known(&api)?;
         if let Some(held_ms) = directory.firing_held_ms {
             // Runs are on hold after a restore or a recovery. Only a restore stores a `Restored` record, so use the
             // default record if there is none.
-            let restored = directory.restored().unwrap_or_default();
-            edit(
-                &api,
-                limit,
-                Edit::restored(&Restored {
-                    at_ms: restored.at_ms.max(held_ms),
-                    fail_before_ms: api.clock.wall_ms(),
-                    ..restored
-                }),
-            )
-            .await?;
+            let mut restored = directory.restored().unwrap_or_default();
+            restored.at_ms = restored.at_ms.max(held_ms);
+            restored.fail_before_ms = api.clock.wall_ms();
+            edit(&api, limit, Edit::restored(&restored)).await?;
         }
     }
+
     edit(&api, limit, Edit::HoldFiring(None)).await?;
     Ok(Json(FiringResumed { firing_held: false }))
 }

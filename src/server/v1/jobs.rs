@@ -122,21 +122,23 @@ async fn cancel_run(
     context: Context,
     _: NoConditions,
     IdempotencyKey(key): IdempotencyKey,
-    Cancelled(fire): Cancelled,
+    RunToCancel(fire): RunToCancel,
     TaskInPath(id): TaskInPath,
 ) -> Result<Tagged<Json<TaskRevision>>, ApiError> {
-    let named = fire.map(|fire| fire.to_string()).unwrap_or_default();
-    let key = request_key(key, "cancel-run", Condition::None, named.as_bytes());
+    let fire_id = fire.map(|fire| fire.to_string()).unwrap_or_default();
+    let key = request_key(key, "cancel-run", Condition::None, fire_id.as_bytes());
     let advice = "Retrying may cancel a later run, unless the request had `fire_id` or an Idempotency-Key";
     let request = CancelRuns {
         id: id.clone(),
         key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
         fire,
     };
-    let begun = AuditedWrite::write(&id);
+
+    let audited = AuditedWrite::write(&id);
     let cancelled = within(context.limit, api.jobs.calls.cancel(request)).await;
     let cancelled =
         cancelled.ok_or_else(|| timed_out(context.limit, "the run may or may not have been cancelled", advice))?;
+
     let written = match cancelled {
         Ok(Some(revision)) => Ok(revision),
         Ok(None) if fire.is_some() => Err(ApiError::new(
@@ -149,14 +151,16 @@ async fn cancel_run(
         )),
         Err(failed) => Err(words_with("changed", advice.to_owned()).error(failed)),
     };
-    let (id, revision) = (id.id().to_owned(), begun.end(written)?);
+    let revision = audited.end(written)?;
+
+    let id = id.id().to_owned();
     Ok(Tagged(revision, Json(TaskRevision { id, revision })))
 }
 
 /// The run to cancel, from `fire_id` in the optional body. `None` means all running and retrying runs.
-struct Cancelled(Option<FireId>);
+struct RunToCancel(Option<FireId>);
 
-impl Input for Cancelled {
+impl Input for RunToCancel {
     fn describe(signature: &mut Signature) {
         signature.body::<CancelRunRequest>(false);
     }
@@ -188,8 +192,9 @@ async fn report(
     Path(Token(token)): Path<Token>,
     UnreadReport(request): UnreadReport,
 ) -> Result<Json<ClaimResponse>, ApiError> {
-    let result = pass_on(&api, &token, request).await;
-    api.metrics.job_reports.inc(match &result {
+    let result = forward_report(&api, &token, request).await;
+
+    let label = match &result {
         Ok(response) if response.late => "late",
         Ok(response) if response.cancel => "cancelled",
         Ok(_) => "ok",
@@ -200,24 +205,26 @@ async fn report(
             Code::Unavailable | Code::Unknown => "unavailable",
             _ => "invalid",
         },
-    });
+    };
+    api.metrics.job_reports.inc(label);
+
     result.map(Json)
 }
 
 /// Validates a job's report, and forwards it to the task's leader. The URL is verified before the body is read, so that
 /// a forged request costs only a signature check.
-async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
+async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let jobs = &api.jobs;
     let limit = request.context.limit;
     let (ticket, mut sender) = open_url(api, token)?;
 
-    let given: ClaimedReport = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
-    sender.claimant = claimant_of(given.claimant.as_deref())?;
-    sender.is_in_doubt = given.in_doubt == Some(true);
-    if sender.is_in_doubt && given.status != ReportStatus::Failed {
+    let body: ClaimedReport = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
+    sender.claimant = claimant_of(body.claimant.as_deref())?;
+    sender.is_in_doubt = body.in_doubt == Some(true);
+    if sender.is_in_doubt && body.status != ReportStatus::Failed {
         return Err(malformed("`in_doubt` is allowed only with the status `failed`").into());
     }
-    let mut report = checked(given, token)?;
+    let mut report = validate_report(body, token)?;
 
     let is_heartbeat = report.has_succeeded.is_none();
     jobs.take_rate(&ticket, if is_heartbeat { "heartbeat" } else { "outcome" })?;
@@ -228,36 +235,49 @@ async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<C
         String::new()
     };
 
-    let (unknown, advice) = (
-        "the report may or may not have been stored",
-        "It is safe to send it again",
-    );
-    let stored = async {
-        if sender != ReportSender::default() {
-            let response = jobs.calls.report_by(sender, ticket, report.clone()).await?;
-            if response.is_some() || sender.claimant.is_some() || sender.is_in_doubt {
-                return Ok(response);
-            }
-        }
-        Ok(Some(ClaimResponse::new(jobs.calls.report(ticket, report).await?, None)))
-    };
-    let stored = within(limit, stored).await;
+    let stored = within(limit, store_report(jobs, sender, ticket, report)).await;
     if !live_output.is_empty() && matches!(stored, Some(Ok(_))) {
         output::keep_of_heartbeat(api, sender, ticket, live_output).await;
     }
 
+    let unknown = "the report may or may not have been stored";
+    let advice = "It is safe to send it again";
     match stored {
         None => Err(timed_out(limit, unknown, advice)),
-        Some(Ok(response)) => response.ok_or_else(|| ApiError::malformed("`claimant` and `in_doubt` are not supported until every node is upgraded: send the report without them")),
+        Some(Ok(Some(response))) => Ok(response),
+        Some(Ok(None)) => Err(ApiError::malformed(
+            "`claimant` and `in_doubt` are not supported until every node is upgraded: send the report without them",
+        )),
         Some(Err(Failed::NotDone(NotDone::TooMany { limit, retry_after_ms }))) => {
             Err(ApiError::limit_reached(limit, retry_after_ms))
         }
-        Some(Err(Failed::NotDone(NotDone::Unavailable(why)))) => Err(ApiError::new(
+        Some(Err(Failed::NotDone(NotDone::Unavailable(cause)))) => Err(ApiError::new(
             Code::Unavailable,
-            format!("the report was not stored: {why}. Try again"),
+            format!("the report was not stored: {cause}. Try again"),
         )),
         Some(Err(_)) => Err(ApiError::new(Code::Unknown, format!("{unknown}. {advice}"))),
     }
+}
+
+/// Sends a report to the task's leader. Returns `None` if it needs a feature that some node lacks.
+async fn store_report(
+    jobs: &Jobs,
+    sender: ReportSender,
+    ticket: JobTicket,
+    report: StoredReport,
+) -> Result<Option<ClaimResponse>, Failed> {
+    if sender != ReportSender::default() {
+        let response = jobs.calls.report_by(sender, ticket, report.clone()).await?;
+
+        // The plain report below, which every release understands, would lose these two fields.
+        let needs_sender = sender.claimant.is_some() || sender.is_in_doubt;
+        if response.is_some() || needs_sender {
+            return Ok(response);
+        }
+    }
+
+    let response = jobs.calls.report(ticket, report).await?;
+    Ok(Some(ClaimResponse::new(response, None)))
 }
 
 /// Verifies a report URL. Returns its ticket, and what the URL says about the sender.
@@ -266,20 +286,21 @@ fn open_url(api: &ApiState, token: &str) -> Result<(JobTicket, ReportSender), Ap
 
     // First check whether this cluster signed the report URL itself. `open_restored` also accepts URLs of the cluster
     // that this one was restored from, for runs due before the restore time; passing a time of 0 rules those out.
-    let own = jobs.urls.open_restored(token, || 0);
-    let Some(ticket) = own.or_else(|| jobs.urls.open_restored(token, || jobs.calls.restored_ms())) else {
+    let own_ticket = jobs.urls.open_restored(token, || 0);
+    let Some(ticket) = own_ticket.or_else(|| jobs.urls.open_restored(token, || jobs.calls.restored_ms())) else {
         return Err(ApiError::new(
             Code::BadReportUrl,
             "this cluster has not signed this report URL",
         ));
     };
+
     if api.clock.wall_ms() > ticket.expire_ms {
         let message = format!("the report URL expired at {}", rfc3339_ms(ticket.expire_ms));
         return Err(ApiError::new(Code::ReportUrlExpired, message));
     }
 
     let sender = ReportSender {
-        is_from_before_restore: own.is_none(),
+        is_from_before_restore: own_ticket.is_none(),
         ..ReportSender::default()
     };
     Ok((ticket, sender))
@@ -299,17 +320,19 @@ fn claimant_of(given: Option<&str>) -> Result<Option<u128>, ApiError> {
 
 /// Validates a report, and converts it for storage. Redacts the secret `token` from its texts, because a job that
 /// prints its environment would otherwise show it to everyone who reads an alert.
-fn checked(request: ClaimedReport, token: &str) -> Result<StoredReport, ApiError> {
+fn validate_report(request: ClaimedReport, token: &str) -> Result<StoredReport, ApiError> {
     let has_succeeded = match request.status {
         ReportStatus::Running => None,
         status => Some(status == ReportStatus::Succeeded),
     };
+
     if request
         .progress
         .is_some_and(|progress| !(0.0..=1.0).contains(&progress))
     {
         return Err(must_be("progress", "a number from 0 to 1").into());
     }
+
     let message = request.message.unwrap_or_default();
     if message.len() > JOB_MESSAGE_BYTES_MAX {
         let complaint = format!(

@@ -38,17 +38,19 @@ impl<'a> PageTokens<'a> {
 
     /// Returns an encrypted token for a position, regardless of which releases are in the cluster.
     pub(crate) fn sealed(&self, position: &str) -> String {
-        let filled = format!("{position:0$}", position.len().next_multiple_of(BLOCK_BYTES));
-        URL_SAFE_NO_PAD.encode(self.api.secret.seal_position(self.list.as_bytes(), filled.as_bytes()))
+        let padded = format!("{position:0$}", position.len().next_multiple_of(BLOCK_BYTES));
+        URL_SAFE_NO_PAD.encode(self.api.secret.seal_position(self.list.as_bytes(), padded.as_bytes()))
     }
 
     /// Extracts the position from a plain or encrypted token, and parses it with `parse`. Fails if the token is invalid
     /// or belongs to another list.
     pub(crate) fn read<T>(&self, token: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, ApiError> {
         let position = match token.split_once('.') {
-            Some((checksum, position)) => (checksum == self.checksum()).then(|| position.to_owned()),
+            Some((checksum, position)) if checksum == self.checksum() => Some(position.to_owned()),
+            Some(_) => None,
             None => self.open(token),
         };
+
         position.as_deref().and_then(parse).ok_or_else(|| {
             ApiError::malformed(
                 "invalid `page_token`: send the whole `next_page_token` with the same namespace, filter and order, or omit it for \
@@ -60,8 +62,8 @@ impl<'a> PageTokens<'a> {
     /// Decrypts a token, and returns its position. Returns `None` if the token is not valid for this list.
     pub(crate) fn open(&self, token: &str) -> Option<String> {
         let sealed = URL_SAFE_NO_PAD.decode(token).ok()?;
-        let filled = self.api.secret.open_position(self.list.as_bytes(), &sealed)?;
-        Some(str::from_utf8(&filled).ok()?.trim_end().to_owned())
+        let padded = self.api.secret.open_position(self.list.as_bytes(), &sealed)?;
+        Some(str::from_utf8(&padded).ok()?.trim_end().to_owned())
     }
 
     fn checksum(&self) -> String {

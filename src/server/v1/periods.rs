@@ -54,11 +54,10 @@ async fn list(
     Query(query): Query<PeriodQuery>,
 ) -> Result<Page<Json<PeriodList>>, ApiError> {
     if query.state.contains(&PeriodState::Unknown) {
-        return Err(ApiError::malformed(format!(
-            "invalid `state`: must be {}",
-            one_of(&PeriodState::ALL.map(|(name, _)| name))
-        )));
+        let names = one_of(&PeriodState::ALL.map(|(name, _)| name));
+        return Err(ApiError::malformed(format!("invalid `state`: must be {names}")));
     }
+
     let page = within(limit, api.tasks.periods(id, query))
         .await
         .ok_or_else(|| timed_out(limit, "could not read the periods", "retry"))?;
@@ -66,6 +65,7 @@ async fn list(
         Failed::Rejected(_) => words("read").error(failed),
         _ => read_error(failed, "id"),
     })?;
+
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
     Ok(Page(Json(page), link))
 }
@@ -97,18 +97,13 @@ async fn resolve(
     Action(target, request): Action<ResolvePeriod, true>,
 ) -> Audited {
     check_note(&request.note, "why no run is needed")?;
-    let (name, change) = (format!("resolve {label}"), Change::of("resolve", &request));
-    Ok(Extended(
-        target
-            .apply(
-                &api,
-                &name,
-                Intent::ResolvePeriod(label, request.note),
-                words("resolved"),
-            )
-            .await?,
-        Some(change),
-    ))
+
+    let name = format!("resolve {label}");
+    let change = Change::of("resolve", &request);
+    let intent = Intent::ResolvePeriod(label, request.note);
+
+    let response = target.apply(&api, &name, intent, words("resolved")).await?;
+    Ok(Extended(response, Some(change)))
 }
 
 static LEDGERS: Operation = Operation {
@@ -127,13 +122,20 @@ async fn ledgers(
     Query(query): Query<PageQuery>,
 ) -> Result<Page<Json<LedgerPage>>, ApiError> {
     let tokens = PageTokens::new(&api, format!("ledgers {:x} {only:?}", api.cluster.id()));
-    let from = query.token().map_or(Ok(Cursor::default()), |token| {
-        tokens.read(token, |text| text.parse().ok())
-    })?;
-    let found = within(limit, api.tasks.retired_ledgers(only, from, query.size())).await;
-    let found = found.ok_or_else(|| timed_out(limit, "could not read the ledgers", "retry"))?;
-    let ((ledgers, next), mut page) = (found.map_err(|failed| read_error(failed, "id"))?, LedgerPage::default());
-    (page.ledgers, page.next_page_token) = (ledgers, next.map(|next| tokens.token(&next.to_string())));
+    let from = match query.token() {
+        Some(token) => tokens.read(token, |text| text.parse().ok())?,
+        None => Cursor::default(),
+    };
+
+    let (ledgers, next) = within(limit, api.tasks.retired_ledgers(only, from, query.size()))
+        .await
+        .ok_or_else(|| timed_out(limit, "could not read the ledgers", "retry"))?
+        .map_err(|failed| read_error(failed, "id"))?;
+
+    let mut page = LedgerPage::default();
+    page.ledgers = ledgers;
+    page.next_page_token = next.map(|next| tokens.token(&next.to_string()));
+
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
     Ok(Page(Json(page), link))
 }
@@ -152,10 +154,9 @@ static IMPORT: Operation = Operation {
 async fn import(State(api): Shared, Action(target, content): Action<LedgerContent, true>) -> Audited {
     let intent = Intent::ImportLedger(read_ledger(&content, api.clock.wall_ms())?);
     let change = Change::of("ledger", &[content.ledger.first, content.ledger.next]);
-    Ok(Extended(
-        target.apply(&api, "import ledger", intent, words("imported")).await?,
-        Some(change),
-    ))
+
+    let response = target.apply(&api, "import ledger", intent, words("imported")).await?;
+    Ok(Extended(response, Some(change)))
 }
 
 static PURGE: Operation = Operation {

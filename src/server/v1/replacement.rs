@@ -69,6 +69,7 @@ enum Writer {
 }
 
 impl Writer {
+    /// Uses the fields that the client declares. Only a client that declares none is recognised by its request.
     fn of(request: &Incoming) -> Self {
         let headers = &request.parts.headers;
         if let Some(fields) = headers.get(KNOWN_FIELDS_HEADER) {
@@ -128,18 +129,18 @@ impl Replacement {
     /// Parses the new definition. If the task keeps fields that the body omits, also returns a note that says so.
     pub(super) async fn read(self, api: &ApiState, id: &TaskId) -> Result<(Definition, Option<String>), ApiError> {
         let now_ms = api.clock.wall_ms();
-        let given = read::whole(&self.json.bytes, id.namespace(), now_ms);
+        let parsed = read::replacement(&self.json.bytes, id.namespace(), now_ms);
 
         let body = &*self.text();
-        let fields = fields_to_keep(body, &given, |field| self.writer.knows(field, body));
+        let fields = fields_to_keep(body, &parsed, |field| self.writer.knows(field, body));
         if fields.is_empty() {
-            return Ok((given?, None));
+            return Ok((parsed.map_err(read::DefinitionError::into_invalid)?, None));
         }
 
         let stored = call::within(self.limit, api.tasks.read(id.clone(), Consistency::Linearizable)).await;
         match stored.ok_or_else(|| call::timed_out(self.limit, "the task was not updated", "try again"))? {
             Ok(stored) => Ok(keeping(&fields, body, &stored.task.definition, id.namespace(), now_ms)?),
-            Err(Failed::Rejected(_)) => Ok((given?, None)),
+            Err(Failed::Rejected(_)) => Ok((parsed.map_err(read::DefinitionError::into_invalid)?, None)),
             // Word the failed read as a failed update, which is what the client asked for.
             Err(failed) => Err(words("updated").error(failed)),
         }

@@ -97,7 +97,9 @@ impl<R: Resource, T: JsonSchema> JsonSchema for List<R, T> {
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let (field, items) = (format!("{}s", R::WORD), generator.subschema_for::<Owned<T>>());
+        let field = format!("{}s", R::WORD);
+        let items = generator.subschema_for::<Owned<T>>();
+
         json_schema!({
             "description": format!("The {}s of a namespace.", R::NOUN),
             "type": "object",
@@ -109,14 +111,11 @@ impl<R: Resource, T: JsonSchema> JsonSchema for List<R, T> {
 
 impl ResourceCall {
     pub(super) fn find<R: Served>(&self) -> Result<&R, ApiError> {
-        let (namespace, noun, name) = (&self.editor.namespace, R::NOUN, &self.name);
-        let missing = || {
-            ApiError::new(
-                R::NOT_FOUND,
-                format!("namespace {namespace} has no {noun} named {name:?}"),
-            )
-        };
-        R::table(&self.directory).get(&self.key()).ok_or_else(missing)
+        R::table(&self.directory).get(&self.key()).ok_or_else(|| {
+            let namespace = &self.editor.namespace;
+            let message = format!("namespace {namespace} has no {} named {:?}", R::NOUN, self.name);
+            ApiError::new(R::NOT_FOUND, message)
+        })
     }
 
     fn shown<R: Served>(&self, directory: &Directory, name: &str, resource: &R) -> Owned<R::Shown> {
@@ -127,8 +126,10 @@ impl ResourceCall {
 
 async fn list<R: Served>(State(api): Shared, editor: Editor) -> Result<Json<List<R, R::Shown>>, ApiError> {
     let call = editor.reading(api, String::new()).await?;
-    let all = call.directory.resources_of::<R>(call.editor.namespace.as_str());
-    let mut shown: Vec<_> = all.map(|(name, one)| call.shown(&call.directory, name, one)).collect();
+    let resources = call.directory.resources_of::<R>(call.editor.namespace.as_str());
+    let mut shown: Vec<_> = resources
+        .map(|(name, resource)| call.shown(&call.directory, name, resource))
+        .collect();
     R::add_status(&call, &mut shown).await;
     Ok(Json(List(shown, PhantomData)))
 }
@@ -144,25 +145,28 @@ async fn get<R: Served>(
     Ok(Json(shown))
 }
 
+/// Creates or replaces a resource. A dry run only reports what the write would change.
 async fn put<R: Served>(
     State(api): Shared,
     editor: Editor,
     Path(Name(name, _)): Path<Name<R>>,
     QueryFirst(query): QueryFirst<ResourceQuery>,
-    Json(given): Json<R::Definition>,
+    Json(definition): Json<R::Definition>,
 ) -> Result<Extended<Json<Owned<R::Shown>>, Change>, ApiError> {
     let call = editor.writing(api, name).await?;
-    let edit = R::accept(&call, given)?.put(call.key(), call.api.clock.wall_ms());
-    let after = call.put(edit, &query).await?;
-    let new = &R::table(&after)[&call.key()];
-    let mut shown = call.shown(&after, &call.name, new);
+    let edit = R::accept(&call, definition)?.put(call.key(), call.api.clock.wall_ms());
+    let edited_directory = call.put(edit, &query).await?;
+
+    let resource = &R::table(&edited_directory)[&call.key()];
+    let mut shown = call.shown(&edited_directory, &call.name, resource);
     if query.dry_run == Some(true) {
-        new.preview(&call, &mut shown.resource).await?;
+        resource.preview(&call, &mut shown.resource).await?;
         return Ok(Extended(Json(shown), None));
     }
-    new.written(&call, &mut shown.resource).await?;
+
+    resource.written(&call, &mut shown.resource).await?;
     R::add_status(&call, std::slice::from_mut(&mut shown)).await;
-    Ok(Extended(Json(shown), Some(new.audited())))
+    Ok(Extended(Json(shown), Some(resource.audited())))
 }
 
 async fn delete<R: Served>(

@@ -50,9 +50,11 @@ async fn list(
         Some(token) => tokens.read(token, |position| URL_SAFE_NO_PAD.decode(position).ok())?,
         None => Vec::new(),
     };
+
     let list = within(limit, api.runs.list_runs(&selection, from, page.size())).await;
     let list = list.ok_or_else(|| timed_out(limit, "could not read the runs", "retry"))?;
     let RunList { found, missing } = list.map_err(|failed| read_error(failed, "task"))?;
+
     let now_ms = api.clock.wall_ms();
     let page = RunPage {
         runs: found
@@ -64,10 +66,12 @@ async fn list(
         truncated_before: (found.truncated_ms > selection.since_ms).then(|| Timestamp::from_millis(found.truncated_ms)),
         incomplete: incomplete(&missing),
     };
+
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
     Ok(Page(Json(page), link))
 }
 
+/// Validates the query's filter, and converts it to the form in which the groups read their runs.
 fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, ApiError> {
     let kind = match (filter.status, filter.verdict) {
         (None | Some(RunStatus::Finished), verdict) => RunKind::Finished(verdict),
@@ -79,13 +83,16 @@ fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, 
         }
         (Some(_), Some(_)) => return Err(ApiError::malformed("`verdict` requires `status=finished`")),
     };
+
     let since_ms = filter.since.map_or(0, Timestamp::as_millis);
     let until_ms = filter.until.map_or(u64::MAX, Timestamp::as_millis);
     if since_ms > until_ms {
         return Err(ApiError::malformed("`since` must not be after `until`"));
     }
+
     let task = filter.task.as_deref().map(TaskId::parse).transpose();
     let task = task.map_err(|error| ApiError::malformed(format!("invalid `task`: {error}")))?;
+
     let hash = |Label { name, value }: &Label| secondary_index::label(name, value);
     Ok(RunSelection {
         namespace: namespace.to_string(),
@@ -98,20 +105,15 @@ fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, 
     })
 }
 
+/// Converts a finished or unfinished run for the response.
 fn show(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, now_ms: u64) -> Run {
-    let (fire, revision, attempts, outcome, progress) = match stage {
-        RunStage::Finished(outcome) => (
-            outcome.fire,
-            outcome.id_revision(),
-            outcome.attempts,
-            Some(outcome),
-            None,
-        ),
-        RunStage::InProgress {
-            live,
-            revision,
-            progress,
-        } => (live.fire, revision, live.attempts, None, progress),
+    let (fire, revision, attempts) = match stage {
+        RunStage::Finished(outcome) => (outcome.fire, outcome.id_revision(), outcome.attempts),
+        RunStage::InProgress { live, revision, .. } => (live.fire, revision, live.attempts),
+    };
+    let (outcome, progress) = match stage {
+        RunStage::Finished(outcome) => (Some(outcome), None),
+        RunStage::InProgress { progress, .. } => (None, progress),
     };
     let (status, reason, retry_ms) = match stage {
         RunStage::Finished(outcome) => (RunStatus::Finished, Some(outcome.reason), None),
@@ -120,8 +122,15 @@ fn show(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, 
             _ => (RunStatus::Running, None, None),
         },
     };
-    let (at, ended_ms) = (Timestamp::from_millis, outcome.map(|outcome| outcome.at_ms));
+
+    let ended_ms = outcome.map(|outcome| outcome.at_ms);
+    let until_ms = ended_ms.unwrap_or(now_ms);
+    let duration_ms = summary.started_ms.map(|start_ms| until_ms.saturating_sub(start_ms));
+
+    // No receiver has seen the id of a run that ended without an attempt.
     let has_id = attempts > 0 || outcome.is_none();
+    let shows_excerpt = visibility == UrlVisibility::Whole && !summary.excerpt.is_empty();
+
     Run {
         task: summary.task.id().to_owned(),
         namespace: summary.task.namespace().to_owned(),
@@ -133,13 +142,13 @@ fn show(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, 
         trigger: fire.trigger.into(),
         dues: outcome.map_or(1, |outcome| outcome.count),
         attempts,
-        due_at: at(fire.due_ms),
-        started_at: summary.started_ms.map(at),
-        ended_at: ended_ms.map(at),
-        duration_ms: (summary.started_ms).map(|started_ms| ended_ms.unwrap_or(now_ms).saturating_sub(started_ms)),
-        retry_at: retry_ms.map(at),
+        due_at: Timestamp::from_millis(fire.due_ms),
+        started_at: summary.started_ms.map(Timestamp::from_millis),
+        ended_at: ended_ms.map(Timestamp::from_millis),
+        duration_ms,
+        retry_at: retry_ms.map(Timestamp::from_millis),
         progress: progress.map(|millionths| f64::from(millionths) / 1e6),
         target: summary.origin,
-        excerpt: Some(summary.excerpt).filter(|text| visibility == UrlVisibility::Whole && !text.is_empty()),
+        excerpt: shows_excerpt.then_some(summary.excerpt),
     }
 }

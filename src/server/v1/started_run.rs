@@ -10,7 +10,7 @@ use crate::http::ApiError;
 use crate::http::call::show;
 use xcron_cluster::router::Consistency;
 use xcron_core::features::overdue::item::command;
-use xcron_core::task::{FireKey, TaskView, Trigger};
+use xcron_core::task::{FireKey, TaskState, TaskView, Trigger};
 use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
@@ -51,6 +51,7 @@ pub(super) async fn describe(
     }
 }
 
+/// Warns if a run other than the one that `key` has started is still waiting for a retry.
 fn second_run_warning(TaskView { task, state }: &TaskView, key: u128) -> Option<String> {
     // A task with `period` never has two runs for the same work.
     if state.ledger.is_some() {
@@ -75,26 +76,37 @@ fn second_run_warning(TaskView { task, state }: &TaskView, key: u128) -> Option<
 /// Returns the run started by the write with the stored idempotency key `key`. Returns `None` if the task's state no
 /// longer identifies that run.
 fn find(view: &TaskView, key: u128) -> Option<StartedRun> {
-    let task = view.task.id.key();
-    let state = &view.state;
+    let (fire, revision) = match xcron_core::features::periods::list::started_by(&view.state, key) {
+        // The id of a period's run does not depend on the revision.
+        Some(fire) => (fire, 0),
+        None => find_manual_run(&view.state, key)?,
+    };
+
+    Some(StartedRun {
+        fire_id: fire.id(view.task.id.key(), revision).to_string(),
+        due_at: Timestamp::from_millis(fire.due_ms),
+    })
+}
+
+/// Returns the manual run that the write with `key` has started, and the revision in that run's id.
+fn find_manual_run(state: &TaskState, key: u128) -> Option<(FireKey, u32)> {
+    let live_runs = state.live.iter().map(|live| (live.fire, state.id_revision(live.fire)));
+    let ended_runs = state.outcomes.iter().map(|ended| (ended.fire, ended.id_revision()));
+    let runs = live_runs.chain(ended_runs);
+
+    for (fire, revision) in runs.clone() {
+        if state.tracking.manual_runs.contains(&(key, fire.number)) {
+            return Some((fire, revision));
+        }
+    }
+
+    // Release 0.2.0 records only the time of each write.
     let writes: Vec<_> = state
         .answered
         .iter()
         .map(|write| (write.request, write.at_ms))
         .collect();
-    let live = state.live.iter().map(|live| (live.fire, state.id_revision(live.fire)));
-    let runs = live.chain(state.outcomes.iter().map(|ended| (ended.fire, ended.id_revision())));
-    let known = runs
-        .clone()
-        .find(|(fire, _)| state.tracking.manual_runs.contains(&(key, fire.number)));
-    let of_period = xcron_core::features::periods::list::started_by(state, key).map(|fire| (fire, 0));
-    of_period
-        .or(known)
-        .or_else(|| started_by(key, &writes, runs.collect()))
-        .map(|(fire, revision)| StartedRun {
-            fire_id: fire.id(task, revision).to_string(),
-            due_at: Timestamp::from_millis(fire.due_ms),
-        })
+    started_by(key, &writes, runs.collect())
 }
 
 /// Matches the write with `key` to its manual run by timestamp. Returns the run and its revision, or `None` if there is
@@ -106,11 +118,13 @@ fn started_by(key: u128, writes: &[(u128, u64)], mut runs: Vec<(FireKey, u32)>) 
     let &(_, at_ms) = writes.iter().find(|(request, _)| *request == key)?;
     let writes: Vec<u128> = writes
         .iter()
-        .filter(|write| write.1 == at_ms)
-        .map(|write| write.0)
+        .filter(|(_, written_ms)| *written_ms == at_ms)
+        .map(|(request, _)| *request)
         .collect();
+
     runs.retain(|(fire, _)| fire.trigger == Trigger::Manual && fire.due_ms == at_ms);
     runs.sort_unstable();
+
     let position = writes.iter().position(|request| *request == key)?;
     // If the counts differ, the match is ambiguous: one write was of another kind, or a run is no longer stored.
     (runs.len() == writes.len()).then(|| runs[position])

@@ -41,32 +41,54 @@ async fn stats(
     let counted = within(limit, api.runs.count_runs(&period)).await;
     let counted = counted.ok_or_else(|| timed_out(limit, "could not count the runs", "retry"))?;
     let RunCounts { buckets, missing } = counted.map_err(|failed| read_error(failed, "namespace"))?;
-    let bucket = |number: u64| StatsBucket {
-        at: Timestamp::from_millis(period.since_ms.max(number * period.step_ms)),
-        counts: show(buckets.get(&(number * period.step_ms)).copied().unwrap_or_default()),
-    };
-    let numbers = period.since_ms / period.step_ms..period.until_ms.div_ceil(period.step_ms);
-    let total = |verdict: usize| (buckets.values()).fold(0, |sum: u64, counts| sum.saturating_add(counts[verdict]));
+
+    let mut total = ByVerdict::default();
+    for counts in buckets.values() {
+        for (sum, count) in total.iter_mut().zip(counts) {
+            *sum = sum.saturating_add(*count);
+        }
+    }
+
+    // The response has a bucket for every step, including those without runs.
+    let mut all_buckets = Vec::new();
+    if period.since_ms < period.until_ms {
+        let first_step = period.since_ms / period.step_ms;
+        let end_step = period.until_ms.div_ceil(period.step_ms);
+        for step in first_step..end_step {
+            let start_ms = step * period.step_ms;
+            let counts = buckets.get(&start_ms).copied().unwrap_or_default();
+            all_buckets.push(StatsBucket {
+                at: Timestamp::from_millis(period.since_ms.max(start_ms)),
+                counts: show(counts),
+            });
+        }
+    }
+
     Ok(Json(Stats {
         since: Timestamp::from_millis(period.since_ms),
         until: Timestamp::from_millis(period.until_ms),
         step: Duration::from_millis(period.step_ms),
-        total: show(std::array::from_fn(total)),
-        buckets: (numbers.filter(|_| period.since_ms < period.until_ms).map(bucket)).collect(),
+        total: show(total),
+        buckets: all_buckets,
         incomplete: incomplete(&missing),
     }))
 }
 
+/// Rounds the requested range outwards to whole minutes, limits it to the runs that are kept, and chooses the step.
 fn period(namespace: &Namespace, query: &StatsQuery, now_ms: u64) -> Result<Period, ApiError> {
     if query.since.zip(query.until).is_some_and(|(since, until)| since > until) {
         return Err(ApiError::malformed("`since` must not be after `until`"));
     }
+
     let end_ms = (now_ms / MINUTE_MS + 1) * MINUTE_MS;
-    let kept = |at_ms: u64| at_ms.clamp(end_ms.saturating_sub(RUNS_KEPT_MS), end_ms);
+    let clamp_to_retention = |at_ms: u64| at_ms.clamp(end_ms.saturating_sub(RUNS_KEPT_MS), end_ms);
+
     let until_ms = query.until.map(|until| until.as_millis().next_multiple_of(MINUTE_MS));
-    let until_ms = kept(until_ms.unwrap_or(end_ms));
+    let until_ms = clamp_to_retention(until_ms.unwrap_or(end_ms));
+
     let since_ms = query.since.map(|since| since.as_millis() / MINUTE_MS * MINUTE_MS);
-    let since_ms = kept(since_ms.unwrap_or(until_ms.saturating_sub(DEFAULT_PERIOD_MS)));
+    let since_ms = clamp_to_retention(since_ms.unwrap_or(until_ms.saturating_sub(DEFAULT_PERIOD_MS)));
+
     let step_ms = match query.step.map(Duration::as_millis) {
         Some(step_ms) if step_ms.is_multiple_of(MINUTE_MS) && (1..=RUNS_KEPT_MS).contains(&step_ms) => step_ms,
         Some(_) => {
@@ -77,6 +99,7 @@ fn period(namespace: &Namespace, query: &StatsQuery, now_ms: u64) -> Result<Peri
         None if until_ms - since_ms <= BY_MINUTE_MS => MINUTE_MS,
         None => HOUR_MS,
     };
+
     Ok(Period {
         namespace: namespace.to_string(),
         since_ms,

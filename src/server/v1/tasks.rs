@@ -81,23 +81,31 @@ async fn create(
     let (id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
     drop(body);
     api.jobs.check(&definition)?;
+
+    // An id that is derived from the idempotency key lets a retry find the same task.
     let is_named_by_key = id.is_none() && key.is_some();
     let id = id.or_else(|| key.map(|key| id_from_key(key, &namespace)));
     sizes.check(&api, limit, id.as_ref(), &definition.callback).await?;
+
     let intent = Intent::Create(definition);
     if is_dry_run {
         return Box::pin(dry_run::explain(&api, limit, namespace.as_str(), id, intent, "created")).await;
     }
+
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
     let words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
     let has_period = intent.period().is_some();
-    let (mut notes, burst) = (write_notes(&api, &id, &intent), Note::of(&api, &id, &intent));
+    let mut notes = write_notes(&api, &id, &intent);
+    let burst_note = Note::of(&api, &id, &intent);
+
     let written = write(&api, limit, key, id.clone(), intent, &words).await;
     let written = written.map_err(|error| if is_named_by_key { key_reused(error) } else { error })?;
+
     if written.is_new && has_period {
         notes.extend(Box::pin(new_ledger_notes(&api, limit, &id)).await);
     }
-    Ok(response(&id, written, [notes, burst.texts(&api, &id).await].concat()))
+    notes.extend(burst_note.texts(&api, &id).await);
+    Ok(response(&id, written, notes))
 }
 
 static GET: Operation = Operation {
@@ -148,11 +156,12 @@ async fn replace(
     let condition = body.unmarked(condition);
     let planned_removal = body.planned_removal();
 
-    let (definition, kept) = body.read(&api, &id).await?;
+    let (definition, kept_fields_note) = body.read(&api, &id).await?;
     api.jobs.check(&definition)?;
     sizes
         .check(&api, options.limit, Some(&id), &definition.callback)
         .await?;
+
     // In a create-only `PUT`, an idempotency key distinguishes a retry by the task's creator from another client's
     // request for an identical task. If the task exists, `Condition::Unclaimed` lets only the creator's retry succeed.
     let has_own_key = condition == Condition::Absent && options.key.is_some() && !options.is_dry_run;
@@ -163,8 +172,8 @@ async fn replace(
     };
     let mut response = change(&api, options, open_runs, id, arming.intent(definition, condition)).await?;
 
-    let written = &mut response.1.body;
-    written.notes.extend(kept);
+    let Tagged(_, Upserted { body: written, .. }) = &mut response;
+    written.notes.extend(kept_fields_note);
     if let (Some(removal), Some(diff)) = (planned_removal, &mut written.diff) {
         removal.mark(diff);
     }
@@ -189,9 +198,11 @@ async fn update(
     TaskInPath(id): TaskInPath,
 ) -> Result<Tagged<Json<WriteResponse>>, ApiError> {
     options.key = request_key(options.key, "PATCH", condition, &body.bytes);
+
     let patch = read::check_patch(&body.bytes, id.namespace())?;
     api.jobs.check_patch(&patch)?;
     drop(body);
+
     let Tagged(revision, response) = change(&api, options, open_runs, id, Intent::Patch(patch, condition)).await?;
     Ok(Tagged(revision, Json(response.body)))
 }
@@ -216,28 +227,26 @@ async fn delete(
 ) -> Result<Tagged<Json<TaskDeleted>>, ApiError> {
     if mode.dry_run == Some(true) {
         let preview = Box::pin(dry_run::delete(&api, context.limit, id, condition)).await?;
-        return Ok(Tagged(
-            0,
-            Json(TaskDeleted {
-                preview,
-                ..TaskDeleted::default()
-            }),
-        ));
+        let response = TaskDeleted {
+            preview,
+            ..TaskDeleted::default()
+        };
+        return Ok(Tagged(0, Json(response)));
     }
+
     let (name, intent) = match query.if_unsent {
         Some(true) => ("DELETE if unsent", Intent::DeleteIfUnsent(condition)),
         _ => ("DELETE", Intent::Delete(condition)),
     };
     let key = request_key(key, name, condition, &[]);
     let Written { revision, fired, .. } = write(&api, context.limit, key, id, intent, &words("deleted")).await?;
-    Ok(Tagged(
-        revision,
-        Json(TaskDeleted {
-            deleted: true,
-            fired,
-            ..TaskDeleted::default()
-        }),
-    ))
+
+    let response = TaskDeleted {
+        deleted: true,
+        fired,
+        ..TaskDeleted::default()
+    };
+    Ok(Tagged(revision, Json(response)))
 }
 
 /// The options that create, replace and update share: the timeout, the idempotency key and `dry_run`.
@@ -272,10 +281,9 @@ impl Input for EditOptions {
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        Ok(Self(
-            WriteOptions::extract(request).await?,
-            Query::<EditQuery>::extract(request).await?.0.open_runs,
-        ))
+        let options = WriteOptions::extract(request).await?;
+        let Query(query) = Query::<EditQuery>::extract(request).await?;
+        Ok(Self(options, query.open_runs))
     }
 }
 
@@ -302,24 +310,30 @@ async fn change(
         ))
         .await;
     }
-    let (mut notes, burst) = (write_notes(api, &id, intent.bare()), Note::of(api, &id, intent.bare()));
+
+    let mut notes = write_notes(api, &id, intent.bare());
+    let burst_note = Note::of(api, &id, intent.bare());
     let has_period = intent.period().is_some();
     // Notes on how an edit affects the task's runs cost an extra read. Skip them for a `PUT` with `restart=true`, which
     // resets a debounce timer: such requests are very frequent, and are meant for tasks that run only once.
     let may_have_notes = !matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts);
+
     let key = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let written = write(api, limit, Some(key), id.clone(), intent, &words("updated")).await?;
+
     if written.is_new && has_period {
         notes.extend(Box::pin(new_ledger_notes(api, limit, &id)).await);
     }
     if may_have_notes && !written.is_new && written.revision > 1 {
-        let mut more = Box::pin(edit_notes(api, limit, &id, key)).await;
-        more.retain(|note| !notes.contains(note));
-        notes.append(&mut more);
+        let mut run_notes = Box::pin(edit_notes(api, limit, &id, key)).await;
+        run_notes.retain(|note| !notes.contains(note));
+        notes.append(&mut run_notes);
     }
-    Ok(response(&id, written, [notes, burst.texts(api, &id).await].concat()))
+    notes.extend(burst_note.texts(api, &id).await);
+    Ok(response(&id, written, notes))
 }
 
+const RUNS_UNREAD: &str = "The edit is done, but its effect on runs could not be read: check the task's open failures.";
 const LEDGER_UNREAD: &str = "The write is done, but its effect on periods could not be read: check the task's periods.";
 
 async fn new_ledger_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId) -> Vec<String> {
@@ -333,36 +347,39 @@ async fn ledger_notes(api: &ApiState, limit: Option<Duration>, mut view: TaskVie
     if view.state.any_ledger().is_none() {
         return Vec::new();
     }
+
     let preview = async {
         attach_calendar(api, limit, view.task.id.namespace(), &mut view.task.definition.bounds).await?;
         dry_run::ledger_effect(api, &view, true).await
     };
-    preview
-        .await
-        .map_or_else(|_| vec![LEDGER_UNREAD.to_owned()], |preview| preview.notes)
+    match preview.await {
+        Ok(preview) => preview.notes,
+        Err(_) => vec![LEDGER_UNREAD.to_owned()],
+    }
 }
 
 /// Rereads the task, and returns notes on how the edit with the idempotency key `key` has affected its runs.
 async fn edit_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId, key: u128) -> Vec<String> {
-    match call::show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
-        Ok(TaskView { state, task })
-            if state
-                .answer_to(key)
-                .is_some_and(|answer| answer.revision == state.revision) =>
-        {
-            [
-                no_effect_notes(api, id, &task.definition, Language::English),
-                state.tracking.notes.clone(),
-                Vec::from_iter(distant_retry_note(&task, &state, api.clock.wall_ms())),
-                ledger_notes(api, limit, TaskView { task, state }).await,
-            ]
-            .concat()
-        }
-        Err(error) if error.code != Code::TaskNotFound => vec![
-            "The edit is done, but its effect on runs could not be read: check the task's open failures.".to_owned(),
-        ],
-        _ => Vec::new(),
+    let view = match call::show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
+        Ok(view) => view,
+        Err(error) if error.code == Code::TaskNotFound => return Vec::new(),
+        Err(_) => return vec![RUNS_UNREAD.to_owned()],
+    };
+    let TaskView { task, state } = &view;
+
+    // The task keeps only the notes of its latest edit, which may be another client's by now.
+    let is_latest_edit = state
+        .answer_to(key)
+        .is_some_and(|answer| answer.revision == state.revision);
+    if !is_latest_edit {
+        return Vec::new();
     }
+
+    let mut notes = no_effect_notes(api, id, &task.definition, Language::English);
+    notes.extend_from_slice(&state.tracking.notes);
+    notes.extend(distant_retry_note(task, state, api.clock.wall_ms()));
+    notes.extend(ledger_notes(api, limit, view).await);
+    notes
 }
 
 fn response(

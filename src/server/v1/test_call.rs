@@ -7,14 +7,14 @@ use axum::extract::State;
 use parking_lot::Mutex;
 
 use crate::auth::audit::Change;
-use crate::http::call::{random_id, show, within};
+use crate::http::call::{random_id, read_if_exists, within};
 use crate::http::output::JsonBytes;
 use crate::http::search::run_search;
 use crate::http::{ApiError, Context, DEFINITIONS, Extended, Json, Operation, READS, Routes};
 use crate::v1::directory::fresh;
 use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
-use xcron_cluster::router::Consistency;
+use xcron_core::directory::Directory;
 use xcron_core::flow::{governing_flow_keys, parts_of};
 use xcron_core::form::{details, read};
 use xcron_core::op::Skipped;
@@ -24,11 +24,13 @@ use xcron_core::reason::NoAnswer;
 use xcron_core::retry::TargetAnswer;
 use xcron_core::target::target_of;
 use xcron_core::task::secret::UrlVisibility;
-use xcron_core::task::{BodyFault, Callback, Captured, FireKey, JobTerms, Task, TaskState, TaskView, Trigger};
+use xcron_core::task::{
+    BodyFault, Callback, Captured, Definition, FireKey, JobTerms, Task, TaskState, TaskView, Trigger,
+};
 use xcron_core::{batch, template};
 use xcron_outbound::deliver::{Attempt, Batched, Deliver, Delivered, Extras, Pacing, Precedence, Reading};
 use xcron_runtime::clock::Clock;
-use xcron_types::id::Namespace;
+use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::{JsonMembers, from_members};
 use xcron_types::limits::{REPORT_LATE_MS_MAX, TEST_CALLS_MAX, TEST_CALLS_PER_NAMESPACE_MAX};
 use xcron_types::periods::{PeriodFields, WithPeriod};
@@ -64,14 +66,18 @@ impl TestCalls {
         Self { deliver, permits }
     }
 
+    /// Takes a permit, unless the namespace or the node has reached its limit of test calls.
     fn permit<'a>(&'a self, namespace: &'a Namespace, clock: &dyn Clock) -> Result<Permit<'a>, ApiError> {
-        let (mut permits, began) = (self.permits.lock(), clock.monotonic());
+        let mut permits = self.permits.lock();
+        let began = clock.monotonic();
         permits.retain(|(_, end)| *end > began);
-        let own = permits.iter().filter(|(other, _)| other == namespace).count();
-        if own >= TEST_CALLS_PER_NAMESPACE_MAX || permits.len() >= TEST_CALLS_MAX {
+
+        let in_namespace = permits.iter().filter(|(other, _)| other == namespace).count();
+        if in_namespace >= TEST_CALLS_PER_NAMESPACE_MAX || permits.len() >= TEST_CALLS_MAX {
             let limit = format_args!("the limit of {TEST_CALLS_PER_NAMESPACE_MAX} test calls at a time and per second");
             return Err(ApiError::limit_reached(limit, 1_000));
         }
+
         permits.push((namespace.clone(), Duration::MAX));
         Ok(Permit {
             calls: self,
@@ -135,6 +141,7 @@ async fn rendered(api: &ApiState, namespace: &Namespace, view: TaskView, fire: F
     .await
 }
 
+/// Sends the request's callback once, as a manual run of a temporary task.
 async fn test(
     State(api): Shared,
     Context { limit, .. }: Context,
@@ -147,6 +154,7 @@ async fn test(
         base: from_members(members)?,
     };
     let _permit = api.test_calls.permit(&namespace, api.clock.as_ref())?;
+
     let view = Box::pin(tested_task(&api, limit, &namespace, request)).await?;
     let fire = FireKey {
         due_ms: api.clock.wall_ms(),
@@ -154,57 +162,69 @@ async fn test(
         number: 1,
     };
     let callback = rendered(&api, &namespace, view.clone(), fire).await?;
-    let time = limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
+
+    let timeout = limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
     let (attempt, extras) = compose(&api, &namespace, &view, &callback, fire);
-    let (fire_id, reading, began) = (attempt.fire_id, extras.reading.clone(), api.clock.monotonic());
+    let result = send(&api, attempt, extras, timeout).await?;
+
+    let origin = origin_text(&callback.url).unwrap_or_default();
+    let change = Change::of(&format!("test call to {origin}"), &result.reason);
+    Ok(Extended(Json(result), Some(change)))
+}
+
+/// Sends a test call, and describes how it ended. Fails only if this node lacks the resources to try.
+async fn send(api: &ApiState, attempt: Attempt, extras: Extras, timeout: Duration) -> Result<TestCallResult, ApiError> {
+    let fire_id = attempt.fire_id;
+    let reading = extras.reading.clone();
+    let began = api.clock.monotonic();
+
     let pacing = Pacing::new(Precedence::Exempt, 1);
-    let sending = api
-        .test_calls
-        .deliver
-        .attempt_paced(attempt, extras, Box::new(|| true), pacing);
-    let sending = async { sending.await.0 };
-    let (mut answer, sent, captured) = match within(Some(time), sending).await {
+    let may_send = Box::new(|| true);
+    let sending = api.test_calls.deliver.attempt_paced(attempt, extras, may_send, pacing);
+    let exchange = within(Some(timeout), async { sending.await.0 }).await;
+
+    let (mut answer, sent, captured) = match exchange {
         Some((Delivered::Ended { answer, is_sent }, captured)) => (answer, is_sent, captured),
-        Some((Delivered::NotTried(lacking), _)) => {
-            let message = format!("the test call was not sent: this node is out of {}", lacking.name());
+        Some((Delivered::NotTried(resource), _)) => {
+            let message = format!("the test call was not sent: this node is out of {}", resource.name());
             return Err(ApiError::new(Code::Unavailable, message));
         }
         Some((Delivered::Withdrawn, _)) | None => {
-            let message = format!("no response within {} ms, the limit of a test call", time.as_millis());
+            let message = format!(
+                "no response within {} ms, the limit of a test call",
+                timeout.as_millis()
+            );
             let captured = Captured::Error { message, address: None };
-            (
-                TargetAnswer::None {
-                    kind: NoAnswer::Timeout,
-                },
-                true,
-                Some(Box::new(captured)),
-            )
+            let answer = TargetAnswer::None {
+                kind: NoAnswer::Timeout,
+            };
+            (answer, true, Some(Box::new(captured)))
         }
     };
+
+    // The receiver of a batch can reject one item in an otherwise successful response.
     let is_success = matches!(answer, TargetAnswer::Status { code, .. } if reading.is_success(code));
-    let rejection = reading
-        .batch
-        .filter(|_| is_success)
-        .and_then(|batch| batch.rejection(fire_id));
+    let rejection = match reading.batch {
+        Some(batch) if is_success => batch.rejection(fire_id),
+        _ => None,
+    };
     if rejection.is_some() {
         answer = answer.rejected();
     }
+
     let (response, error, fault) = details::captured(captured.as_deref(), UrlVisibility::Whole);
+    let body_fault = rejection.or(fault).map(BodyFault::name);
+    let elapsed = api.clock.monotonic().saturating_sub(began);
 
     let mut result = TestCallResult::default();
     result.delivered = is_success && rejection.is_none();
     result.reason = answer.reason().name().into_owned();
-    result.cause = (rejection.or(fault).map(BodyFault::name).or(answer.reason().cause())).map(str::to_owned);
+    result.cause = body_fault.or(answer.reason().cause()).map(str::to_owned);
     result.sent = sent;
-    result.took_ms = (api.clock.monotonic().saturating_sub(began).as_millis().try_into()).unwrap_or(u64::MAX);
+    result.took_ms = elapsed.as_millis().try_into().unwrap_or(u64::MAX);
     result.response = response.map(Into::into);
     result.error = error.map(Into::into);
-
-    let change = Change::of(
-        &format!("test call to {}", origin_text(&callback.url).unwrap_or_default()),
-        &result.reason,
-    );
-    Ok(Extended(Json(result), Some(change)))
+    Ok(result)
 }
 
 /// Builds and validates a temporary task for the callback under test. If the request names an existing task, that
@@ -215,61 +235,64 @@ async fn tested_task(
     namespace: &Namespace,
     WithPeriod { base: request, fields }: WithPeriod<TestCallRequest>,
 ) -> Result<TaskView, ApiError> {
-    let (id, now_ms) = (
-        task_id("id", request.id.as_deref().unwrap_or("test"), namespace)?,
-        api.clock.wall_ms(),
-    );
-    let mut given = TaskSpec::new(request.schedule.unwrap_or_else(Schedule::manual), request.callback);
-    given.flow = request.flow;
-    let given = serde_json::to_vec(&WithPeriod::new(given, fields)).expect("a body that was read from JSON encodes");
-    let mut definition = read::whole(&given, namespace.as_str(), now_ms)?;
+    let id = task_id("id", request.id.as_deref().unwrap_or("test"), namespace)?;
+    let now_ms = api.clock.wall_ms();
+
+    // Going through JSON gives the callback the same validation as that of a real task.
+    let mut spec = TaskSpec::new(request.schedule.unwrap_or_else(Schedule::manual), request.callback);
+    spec.flow = request.flow;
+    let spec = serde_json::to_vec(&WithPeriod::new(spec, fields)).expect("a body that was read from JSON encodes");
+    let mut definition = read::whole(&spec, namespace.as_str(), now_ms)?;
     api.jobs.check(&definition)?;
+
+    // A masked secret in the request stands for the stored task's value.
     let stored = match request.id {
-        Some(_) => match show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
-            Err(error) if error.code == Code::TaskNotFound => None,
-            found => Some(found?),
-        },
+        Some(_) => read_if_exists(api, limit, &id).await?,
         None => None,
     };
-    read::refuse_hidden(
-        &mut definition.callback,
-        stored.as_ref().map(|view| &view.task.definition.callback),
-    )?;
+    let stored_callback = stored.as_ref().map(|view| &view.task.definition.callback);
+    read::refuse_hidden(&mut definition.callback, stored_callback)?;
     if definition.callback.has_sealed() {
         let message = "the test call was not sent: this node lacks the key of the task's headers";
         return Err(ApiError::new(Code::Unavailable, message));
     }
+
     let directory = fresh(api, limit).await?;
     directory.attach_calendar(namespace.as_str(), &mut definition.bounds);
-    let flows = governing_flow_keys(&id, definition.flow.as_deref(), &definition.callback.url);
+    check_not_paused(&directory, &id, &definition)?;
+
+    let (created_ms, state) = match stored {
+        Some(view) => (view.task.created_ms, view.state),
+        None => (now_ms, TaskState::new(now_ms, target_of(&definition.callback.url))),
+    };
+    let task = Task {
+        id,
+        definition,
+        created_ms,
+        revision: state.revision,
+    };
+    Ok(TaskView { task, state })
+}
+
+/// Refuses a test call wherever an operator has stopped real runs.
+fn check_not_paused(directory: &Directory, id: &TaskId, definition: &Definition) -> Result<(), ApiError> {
     if directory.holds_firing() {
-        return Err(ApiError::new(
-            Code::DeliveryPaused,
-            "the test call was not sent: all runs are on hold",
-        ));
+        let message = "the test call was not sent: all runs are on hold";
+        return Err(ApiError::new(Code::DeliveryPaused, message));
     }
-    for flow in &flows {
-        if directory.flows.get(flow).is_some_and(|limits| limits.pause.is_some()) {
-            let message = format!("the test call was not sent: {} is paused", parts_of(flow).1);
+
+    let flow_keys = governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
+    for key in &flow_keys {
+        if directory.flows.get(key).is_some_and(|limits| limits.pause.is_some()) {
+            let (_, name) = parts_of(key);
+            let message = format!("the test call was not sent: {name} is paused");
             return Err(ApiError::new(Code::DeliveryPaused, message));
         }
     }
-    let (created_ms, state) = stored.map_or_else(
-        || (now_ms, TaskState::new(now_ms, target_of(&definition.callback.url))),
-        |view| (view.task.created_ms, view.state),
-    );
-    let revision = state.revision;
-    Ok(TaskView {
-        task: Task {
-            id,
-            definition,
-            created_ms,
-            revision,
-        },
-        state,
-    })
+    Ok(())
 }
 
+/// Builds the attempt of a test call, which looks like a run's first attempt apart from the header `xcron-test`.
 fn compose(
     api: &ApiState,
     namespace: &Namespace,
@@ -279,19 +302,15 @@ fn compose(
 ) -> (Attempt, Extras) {
     // Use a random task key, so that the call's id matches no real run and a job's report changes nothing.
     let key = random_id(api, namespace).key();
-    let (fire_id, task, due_ms) = (
-        fire.id(key, JobTicket::TEST_REVISION).of_test(),
-        &view.task.id,
-        fire.due_ms,
-    );
+    let fire_id = fire.id(key, JobTicket::TEST_REVISION).of_test();
+    let task = &view.task.id;
+    let due_ms = fire.due_ms;
+
     // Send the highest generation (a counter that rises with each new Raft leader) of the task's recorded attempts,
     // because a receiver may reject a lower generation than it has already seen.
-    let generation = view
-        .state
-        .attempts
-        .iter()
-        .map(|attempt| attempt.generation)
-        .fold(1, u64::max);
+    let generations = view.state.attempts.iter().map(|attempt| attempt.generation);
+    let generation = generations.fold(1, u64::max);
+
     let mut reading = Reading {
         capture: Capture::Always,
         ..Reading::of(callback, Capture::Always)
@@ -309,6 +328,7 @@ fn compose(
         };
         body = batch::body(std::iter::once(item));
     }
+
     let report_to = callback.completion().map(JobTerms::from).map(|terms| {
         Box::new(api.jobs.report_to(&JobTicket {
             key,
@@ -323,13 +343,17 @@ fn compose(
             expire_ms: due_ms + terms.timeout_ms + REPORT_LATE_MS_MAX,
         }))
     });
-    let typed = (!body.is_empty()).then(|| ("content-type", callback.content_type()));
-    let own = typed.into_iter().chain([(webhook::TEST, "true")]);
-    let own = own.map(|(name, value)| (name.to_owned(), value.to_owned()));
+
+    let mut headers = callback.headers.clone();
+    if !body.is_empty() {
+        headers.push(("content-type".to_owned(), callback.content_type().to_owned()));
+    }
+    headers.push((webhook::TEST.to_owned(), "true".to_owned()));
+
     let attempt = Attempt {
         url: callback.url.as_str().into(),
         method: callback.method,
-        headers: callback.headers.iter().cloned().chain(own).collect(),
+        headers: headers.into(),
         body: body.into(),
         task_id: task.clone(),
         fire_id,

@@ -71,38 +71,37 @@ pub(super) fn key_reused(mut error: ApiError) -> ApiError {
 /// Returns notes about the options in a task's definition that will have no effect.
 pub(super) fn no_effect_notes(api: &ApiState, id: &TaskId, task: &Definition, language: Language) -> Vec<String> {
     let has_limits = |flow: &str| {
-        timers_flow_of(flow).is_some()
-            || api
-                .directory
-                .known()
-                .is_none_or(|known| known.flows.contains_key(&flow_key_of(id, Some(flow), "")))
+        if timers_flow_of(flow).is_some() {
+            return true;
+        }
+        // Without the directory the limits are unknown, which is no reason for a note.
+        let directory = api.directory.known();
+        directory.is_none_or(|directory| directory.flows.contains_key(&flow_key_of(id, Some(flow), "")))
     };
     explain::without_effect(task, has_limits, language)
 }
 
 /// Returns notes about likely mistakes in a write: a schedule that is often misunderstood, or options without effect.
 pub(super) fn write_notes(api: &ApiState, id: &TaskId, intent: &Intent) -> Vec<String> {
-    let of_patch = |patch: &str| {
-        let schedule = parse(
-            JsonMembers::parse(patch.as_bytes())
-                .ok()?
-                .get("schedule")?
-                .get()
-                .as_bytes(),
-        )
-        .ok()?;
-        let (schedule, bounds) = form::schedule::from_spec(schedule, 0).ok()?;
-        Some(explain::notes(&schedule, &bounds, Language::English))
-    };
     match intent {
-        Intent::Create(task) | Intent::Put(task, _) | Intent::Arm(task, ..) => [
-            explain::notes(&task.schedule, &task.bounds, Language::English),
-            no_effect_notes(api, id, task, Language::English),
-        ]
-        .concat(),
-        Intent::Patch(patch, _) => of_patch(patch).unwrap_or_default(),
+        Intent::Create(task) | Intent::Put(task, _) | Intent::Arm(task, ..) => {
+            let mut notes = explain::notes(&task.schedule, &task.bounds, Language::English);
+            notes.extend(no_effect_notes(api, id, task, Language::English));
+            notes
+        }
+        Intent::Patch(patch, _) => patched_schedule_notes(patch).unwrap_or_default(),
         _ => Vec::new(),
     }
+}
+
+/// Returns `None` if the patch sets no valid schedule.
+fn patched_schedule_notes(patch: &str) -> Option<Vec<String>> {
+    let members = JsonMembers::parse(patch.as_bytes()).ok()?;
+    let json = members.get("schedule")?;
+    let spec = parse(json.get().as_bytes()).ok()?;
+
+    let (schedule, bounds) = form::schedule::from_spec(spec, 0).ok()?;
+    Some(explain::notes(&schedule, &bounds, Language::English))
 }
 
 /// Warns after an edit of a persistent task that one of its runs will not resume within a minute, for example because

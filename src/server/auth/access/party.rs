@@ -32,15 +32,20 @@ impl Party {
             Err(Unidentified::Job(namespace)) => return Self::Jobs(namespace.clone()),
             Err(_) => return Self::Unknown,
         };
-        if let Some(own) = &caller.namespace {
-            return Self::Team(own.clone());
+
+        if let Some(namespace) = &caller.namespace {
+            return Self::Team(namespace.clone());
         }
         if &*caller.name != ANYBODY {
             return Self::Token(caller.name.clone());
         }
-        let named = ::url::form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == "namespace");
-        let named = named.and_then(|(_, name)| Namespace::parse(&name).ok());
-        Self::Open(named.unwrap_or_default())
+
+        let mut parameters = ::url::form_urlencoded::parse(query.as_bytes());
+        let namespace = match parameters.find(|(name, _)| name == "namespace") {
+            Some((_, value)) => Namespace::parse(&value).unwrap_or_default(),
+            None => Namespace::default(),
+        };
+        Self::Open(namespace)
     }
 
     /// Whether this party's callers may use every namespace.

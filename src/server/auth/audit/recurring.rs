@@ -50,18 +50,18 @@ impl RecurringTrail {
 
 /// The indexes of the requests that write to recurring tasks.
 pub(crate) async fn among(api: &ApiState, limit: Option<Duration>, requests: &[Request]) -> Vec<usize> {
-    let mut found = Vec::new();
+    let mut recurring = Vec::new();
     let mut lookups = Vec::new();
     for (index, Request { id, intent, .. }) in requests.iter().enumerate() {
         match is_known_as_recurring(api, id, intent) {
-            Some(true) => found.push(index),
+            Some(true) => recurring.push(index),
             Some(false) => {}
             None => lookups.push(async move { is_stored_as_recurring(api, limit, id).await.then_some(index) }),
         }
     }
 
-    found.extend(join_all(lookups).await.into_iter().flatten());
-    found
+    recurring.extend(join_all(lookups).await.into_iter().flatten());
+    recurring
 }
 
 /// Runs a handler, and returns its response with the recurring task that it has tried to write, if any.

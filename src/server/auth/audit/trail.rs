@@ -63,30 +63,26 @@ impl Trail {
     /// Runs a handler, and writes its actions to the audit log. `success` is the result to log if the handler succeeds
     /// without noting any action.
     pub(crate) async fn follow(self, success: &str, handler: impl Future<Output = Response>) -> Response {
-        let answer = CURRENT.scope(self.clone(), handler).await;
+        let response = CURRENT.scope(self.clone(), handler).await;
         self.0.is_answered.store(true, Ordering::Relaxed);
-        let (status, mut deeds) = (answer.status(), self.take());
+
+        let mut deeds = self.take();
         if deeds.is_empty() {
-            let goes_on = status == StatusCode::ACCEPTED || answer.body().size_hint().exact().is_none();
-            let result = match answer.extensions().get() {
-                Some(ProblemCode(code)) => code,
-                None if !status.is_success() => "failed",
-                None if goes_on && success == NOTHING_DONE => BEGUN,
-                None => success,
-            };
             deeds.push(Deed {
-                result: result.to_owned(),
+                result: result_of_response(&response, success).to_owned(),
                 ..Deed::default()
             });
         }
+
         for deed in &mut deeds {
-            deed.what = deed
-                .what
-                .take()
-                .or_else(|| answer.extensions().get().map(|Change(what)| what.clone()));
-            self.record(status.as_u16(), deed);
+            if deed.what.is_none()
+                && let Some(Change(description)) = response.extensions().get()
+            {
+                deed.what = Some(description.clone());
+            }
+            self.record(response.status().as_u16(), deed);
         }
-        answer
+        response
     }
 
     /// Keeps the end of the request from being logged as a cancellation, for a trail that does not follow a handler.
@@ -167,5 +163,27 @@ impl AuditedWrite {
 
 /// Returns a write's result as the audit log shows it: `done`, or the error code.
 pub(crate) fn result<T>(written: &Result<T, ApiError>) -> &str {
-    written.as_ref().map_or_else(|error| error.code.name(), |_| DONE)
+    match written {
+        Ok(_) => DONE,
+        Err(error) => error.code.name(),
+    }
+}
+
+/// Returns the result to log for a request whose handler has noted no action.
+fn result_of_response<'a>(response: &'a Response, success: &'a str) -> &'a str {
+    if let Some(ProblemCode(code)) = response.extensions().get() {
+        return code;
+    }
+    if !response.status().is_success() {
+        return "failed";
+    }
+
+    // A background operation or a stream may still write after its handler has returned.
+    let is_streamed = response.body().size_hint().exact().is_none();
+    let is_still_running = response.status() == StatusCode::ACCEPTED || is_streamed;
+    if is_still_running && success == NOTHING_DONE {
+        BEGUN
+    } else {
+        success
+    }
 }

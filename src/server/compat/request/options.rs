@@ -13,41 +13,52 @@ const HEADERS: &str = "callback.headers";
 const SECRET_HEADERS: &str = "callback.secret_headers";
 
 /// One of [`OPTIONS`], with its value.
-type Given<'a> = (&'static str, &'a RawValue);
+type OptionField<'a> = (&'static str, &'a RawValue);
 
 /// Applies the valid options among `fields` to the definition. Returns the paths of the invalid options, which are
 /// ignored.
 pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definition) -> Result<Vec<String>, Invalid> {
-    let find = |path| {
-        fields
-            .iter()
-            .find(|(other, _)| other == path)
-            .map(|(_, value)| (path, *value))
-    };
-    // Validate each option on its own. Only `secret_headers` is validated together with `headers`, to which it refers.
-    let (given, headers) = (OPTIONS.into_iter().filter_map(find), find(HEADERS));
-    let is_valid = |option: &Given<'_>| {
-        let tried: Vec<_> = headers
-            .filter(|_| option.0 == SECRET_HEADERS)
-            .into_iter()
-            .chain([*option])
-            .collect();
-        add_options(&request_of(&tried), &mut definition.clone()).is_ok()
-    };
-    let (valid, invalid): (Vec<_>, Vec<_>) = given.partition(is_valid);
+    let headers = find_option(fields, HEADERS);
+
+    let mut valid = Vec::new();
+    let mut invalid_paths = Vec::new();
+    for path in OPTIONS {
+        let Some(option) = find_option(fields, path) else {
+            continue;
+        };
+
+        // Try each option alone, on a copy of the definition. Only `secret_headers` also needs `headers`.
+        let trial = match headers {
+            Some(headers) if path == SECRET_HEADERS => request_of(&[headers, option]),
+            _ => request_of(&[option]),
+        };
+        if add_options(&trial, &mut definition.clone()).is_ok() {
+            valid.push(option);
+        } else {
+            invalid_paths.push(path.to_owned());
+        }
+    }
+
     add_options(&request_of(&valid), definition)?;
-    Ok(invalid.into_iter().map(|(path, _)| path.to_owned()).collect())
+    Ok(invalid_paths)
+}
+
+fn find_option<'a>(fields: &[(String, &'a RawValue)], path: &'static str) -> Option<OptionField<'a>> {
+    let (_, value) = fields.iter().find(|(name, _)| name == path)?;
+    Some((path, *value))
 }
 
 /// Builds a JSON request body that contains only the given options.
-fn request_of(options: &[Given<'_>]) -> Vec<u8> {
-    let (mut outer, mut inner) = (Vec::new(), Vec::new());
+fn request_of(options: &[OptionField<'_>]) -> Vec<u8> {
+    let mut task_members = Vec::new();
+    let mut callback_members = Vec::new();
     for (path, value) in options {
         match path.strip_prefix(IN_CALLBACK) {
-            Some(name) => inner.push(format!(r#""{name}":{value}"#)),
-            None => outer.push(format!(r#""{path}":{value}"#)),
+            Some(name) => callback_members.push(format!(r#""{name}":{value}"#)),
+            None => task_members.push(format!(r#""{path}":{value}"#)),
         }
     }
-    outer.push(format!(r#""callback":{{{}}}"#, inner.join(",")));
-    format!("{{{}}}", outer.join(",")).into_bytes()
+
+    task_members.push(format!(r#""callback":{{{}}}"#, callback_members.join(",")));
+    format!("{{{}}}", task_members.join(",")).into_bytes()
 }

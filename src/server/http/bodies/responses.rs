@@ -38,12 +38,12 @@ pub(crate) struct ResponseMemory(Arc<Shared>);
 struct Shared {
     shares: Mutex<FairShare<Account>>,
     /// One first-in, first-out queue per tenant, for list requests that wait for memory.
-    gates: InUse<Tenant, Gate>,
+    list_queues: InUse<Tenant, ListQueue>,
     released: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Gate {
+struct ListQueue {
     first: tokio::sync::Mutex<()>,
     /// Each running list handler holds a clone, so the reference count shows whether any is running.
     collecting: Arc<()>,
@@ -51,16 +51,16 @@ struct Gate {
 
 /// The memory reservation of one response. Released on drop.
 #[derive(Debug)]
-struct Held {
+struct Reservation {
     shared: Arc<Shared>,
     account: Account,
     bytes: usize,
 }
 
 /// A response body that keeps its memory reservation until the connection has dropped the last of its bytes.
-struct Counted {
+struct ReservedBody {
     bytes: Bytes,
-    _held: Held,
+    _held: Reservation,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,9 +77,9 @@ impl ResponseMemory {
         limit: Option<Duration>,
         handler: impl Future<Output = Response>,
     ) -> Result<Response, ApiError> {
-        let gate = self.0.gates.get(tenant, Gate::default);
-        let _reserved = self.turn(&gate, Account::Lists(tenant), limit).await?;
-        let _collecting = gate.collecting.clone();
+        let queue = self.0.list_queues.get(tenant, ListQueue::default);
+        let _reserved = self.wait_for_list_memory(&queue, Account::Lists(tenant), limit).await?;
+        let _collecting = queue.collecting.clone();
         Ok(self.count(Account::Lists(tenant), handler.await).await)
     }
 
@@ -102,7 +102,7 @@ impl ResponseMemory {
             return Ok(response);
         };
         let held = self.reserve(Account::Others(tenant), bytes).ok_or_else(full)?;
-        Ok(holding(response, held).await)
+        Ok(attach_reservation(response, held).await)
     }
 
     /// Charges a response to `account`, even if that exceeds the limit.
@@ -111,15 +111,20 @@ impl ResponseMemory {
             return response;
         };
         let held = self.hold(&mut self.0.shares.lock(), account, bytes);
-        holding(response, held).await
+        attach_reservation(response, held).await
     }
 
     /// Waits for the memory to build one page of a list. Waits up to `limit` while the tenant's other list handlers are
     /// running, because they finish soon. Gives up after one `UNREAD_WAIT` if unread responses hold the memory, because
     /// clients may never read them.
-    async fn turn(&self, gate: &Gate, account: Account, limit: Option<Duration>) -> Result<Held, ApiError> {
+    async fn wait_for_list_memory(
+        &self,
+        queue: &ListQueue,
+        account: Account,
+        limit: Option<Duration>,
+    ) -> Result<Reservation, ApiError> {
         let mut reserved = pin!(async {
-            let _first = gate.first.lock().await;
+            let _head_of_queue = queue.first.lock().await;
             loop {
                 let released = self.0.released.notified();
                 match self.reserve(account, LIST_COLLECTING_BYTES) {
@@ -128,14 +133,18 @@ impl ResponseMemory {
                 }
             }
         });
+
         let mut waited = Duration::ZERO;
         loop {
             if let Ok(held) = timeout(UNREAD_WAIT, &mut reserved).await {
                 return Ok(held);
             }
             waited += UNREAD_WAIT;
-            let is_moving = Arc::strong_count(&gate.collecting) > 1 || self.fits(account, LIST_COLLECTING_BYTES);
-            if !is_moving || limit.is_some_and(|limit| waited + UNREAD_WAIT > limit) {
+
+            let has_running_lists = Arc::strong_count(&queue.collecting) > 1;
+            let will_free_up = has_running_lists || self.fits(account, LIST_COLLECTING_BYTES);
+            let is_out_of_time = limit.is_some_and(|limit| waited + UNREAD_WAIT > limit);
+            if !will_free_up || is_out_of_time {
                 return Err(full());
             }
         }
@@ -145,15 +154,17 @@ impl ResponseMemory {
         self.0.shares.lock().fits(&account, 0, bytes, LIMIT)
     }
 
-    fn reserve(&self, account: Account, bytes: usize) -> Option<Held> {
+    fn reserve(&self, account: Account, bytes: usize) -> Option<Reservation> {
         let mut shares = self.0.shares.lock();
-        let fits = shares.fits(&account, 0, bytes, LIMIT);
-        fits.then(|| self.hold(&mut shares, account, bytes))
+        if !shares.fits(&account, 0, bytes, LIMIT) {
+            return None;
+        }
+        Some(self.hold(&mut shares, account, bytes))
     }
 
-    fn hold(&self, shares: &mut FairShare<Account>, account: Account, bytes: usize) -> Held {
+    fn hold(&self, shares: &mut FairShare<Account>, account: Account, bytes: usize) -> Reservation {
         shares.add(account, bytes);
-        Held {
+        Reservation {
             shared: self.0.clone(),
             account,
             bytes,
@@ -169,10 +180,10 @@ fn counted_bytes(response: &Response) -> Option<usize> {
 }
 
 /// Attaches the reservation `held` to the response's body, so that it is released when the bytes are dropped.
-async fn holding(response: Response, held: Held) -> Response {
+async fn attach_reservation(response: Response, held: Reservation) -> Response {
     let (parts, body) = response.into_parts();
     let whole = body.collect().await.expect("a body of a known size is in memory");
-    let counted = Counted {
+    let counted = ReservedBody {
         bytes: whole.to_bytes(),
         _held: held,
     };
@@ -186,13 +197,13 @@ fn full() -> ApiError {
     ApiError::new(Code::TooManyRequests, message).retry_after(RETRY_AFTER_MS)
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for ReservedBody {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-impl Drop for Held {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.shared.shares.lock().remove(&self.account, self.bytes);
         self.shared.released.notify_waiters();

@@ -6,17 +6,23 @@ use hyper::header::ACCEPT;
 use xcron_runtime::metrics::PageFormat;
 
 /// A client's preference for a format: the `q` weight, and then how specific the matching media range is.
-type Preference = (f32, u8);
+#[derive(Default, PartialEq, PartialOrd)]
+struct Preference {
+    weight: f32,
+    specificity: u8,
+}
 
 /// Chooses `OpenMetrics`, unless the client prefers the Prometheus text format. A client that accepts neither also gets
 /// `OpenMetrics` instead of a 406, because scripts often send arbitrary `Accept` headers.
 pub(super) fn format(headers: &HeaderMap) -> PageFormat {
     let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let ranges: Vec<_> = values.flat_map(|value| split(value, ',')).collect();
+
     // Accept version 0.0.1 too, which is what Prometheus called `OpenMetrics` before 1.0.0.
-    let open = preference(&ranges, ("application", "openmetrics-text"), &["1.0.0", "0.0.1"]);
-    let plain = preference(&ranges, ("text", "plain"), &["0.0.4"]);
-    if plain.0 > 0.0 && plain > open {
+    let open_metrics = preference(&ranges, "application", "openmetrics-text", &["1.0.0", "0.0.1"]);
+    let plain = preference(&ranges, "text", "plain", &["0.0.4"]);
+
+    if plain.weight > 0.0 && plain > open_metrics {
         PageFormat::Prometheus
     } else {
         PageFormat::OpenMetrics
@@ -25,38 +31,45 @@ pub(super) fn format(headers: &HeaderMap) -> PageFormat {
 
 /// Returns the client's preference for a media type, taken from the most specific matching range. The weight is 0 if
 /// none matches.
-fn preference(ranges: &[&str], media_type: (&str, &str), versions: &[&str]) -> Preference {
-    let matching = ranges.iter().filter_map(|range| of_range(range, media_type, versions));
-    let best = matching.max_by(|a, b| a.1.cmp(&b.1).then(a.0.total_cmp(&b.0)));
-    best.unwrap_or((0.0, 0))
+fn preference(ranges: &[&str], kind: &str, subtype: &str, versions: &[&str]) -> Preference {
+    ranges
+        .iter()
+        .filter_map(|range| of_range(range, kind, subtype, versions))
+        .max_by(|a, b| a.specificity.cmp(&b.specificity).then(a.weight.total_cmp(&b.weight)))
+        .unwrap_or_default()
 }
 
 /// Returns the weight and specificity of one media range of `Accept`. Returns `None` if the range is malformed, or is
 /// for another type or version.
-fn of_range(range: &str, (kind, subtype): (&str, &str), versions: &[&str]) -> Option<Preference> {
+fn of_range(range: &str, kind: &str, subtype: &str, versions: &[&str]) -> Option<Preference> {
     let range = range.to_ascii_lowercase();
     let mut parts = split(&range, ';');
-    let mut exactness = match parts.next()?.split_once('/')? {
+
+    let mut specificity = match parts.next()?.split_once('/')? {
         ("*", "*") => 1,
-        named if named == (kind, "*") => 2,
-        named if named == (kind, subtype) => 3,
+        media_type if media_type == (kind, "*") => 2,
+        media_type if media_type == (kind, subtype) => 3,
         _ => return None,
     };
+
     let mut weight = 1.0;
     for (name, value) in parts.filter_map(|parameter| parameter.split_once('=')) {
         match (name.trim(), value.trim().trim_matches('"')) {
             ("q", value) => weight = value.parse().ok().filter(|weight| (0.0..=1.0).contains(weight))?,
-            ("version", version) if versions.contains(&version) => exactness = 4,
+            ("version", version) if versions.contains(&version) => specificity = 4,
             ("version", _) => return None,
             _ => {}
         }
     }
-    Some((weight, exactness))
+
+    Some(Preference { weight, specificity })
 }
 
 /// Splits at each separator outside of quotes.
 fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+
     let parts = text.split(move |letter| {
         is_quoted ^= letter == '"' && !is_escaped;
         is_escaped = is_quoted && letter == '\\' && !is_escaped;

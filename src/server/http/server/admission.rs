@@ -52,12 +52,16 @@ impl Admission {
         server: &Arc<Server>,
     ) -> BoxFuture<'static, Result<Response, Infallible>> {
         slot.set_busy();
-        let (parts, headers, uri) = (&self.parts, request.headers(), request.uri());
+        let parts = &self.parts;
+        let headers = request.headers();
+        let uri = request.uri();
         let access = &parts.access;
+
         let source = Source::of(headers, peer, parts.certificate.is_some(), access.trusted_proxies());
         if source.is_forwarded && parts.guard.is_loopback && access.is_open() {
             self.warn_of_proxy(peer);
         }
+
         let caller = access.identify(headers, uri.path(), source.client.ip());
         let party = Party::of(&caller, uri.query().unwrap_or_default());
         let context = Context {
@@ -70,42 +74,59 @@ impl Admission {
             bodies: parts.bodies.clone(),
             server: server.clone(),
         };
-        let (permits, refused) = match parts.guard.refuse(&request, source.is_trusted, context.id) {
-            Some(refused) => (Permits::default(), Some(refused)),
+
+        let (permits, refusal) = match parts.guard.refuse(&request, source.is_trusted, context.id) {
+            Some(refusal) => (Permits::default(), Some(refusal)),
             None => match self.shares.take(&request, &caller, &party) {
                 Ok(permits) => (permits, None),
-                Err(why) => (Permits::default(), Some(limit_response(&why, uri.path(), context.id))),
+                Err(limit) => (Permits::default(), Some(limit_response(&limit, uri.path(), context.id))),
             },
         };
         let busy = Busy {
             slot: slot.clone(),
             _permits: permits,
         };
-        let revoked = caller.0.is_ok().then(|| access.revoked(headers));
+
+        // A streamed response ends when its token is revoked.
+        let revoked = if caller.0.is_ok() {
+            Some(access.revoked(headers))
+        } else {
+            None
+        };
         let revoked = async move {
             match revoked {
                 Some(revoked) => revoked.await,
                 None => std::future::pending().await,
             }
         };
+
+        let Context { id, client, .. } = context;
         request.extensions_mut().insert(caller);
-        let (id, client) = (context.id, context.client);
         request.extensions_mut().insert(context);
-        let whole = parts
-            .whole
-            .get()
-            .filter(|_| ![INIT.path, RESTORE.path].contains(&request.uri().path()));
-        let (mut app, metrics) = (whole.unwrap_or(&parts.app).clone(), parts.metrics.clone());
+
+        let mut app = self.router_for(request.uri().path()).clone();
+        let metrics = parts.metrics.clone();
         Box::pin(async move {
-            let _counted = metrics.in_flight.hold();
-            let Ok(mut answer) = match refused {
-                Some(refused) => Ok(refused),
+            let _in_flight = metrics.in_flight.hold();
+            let Ok(mut response) = match refusal {
+                Some(refusal) => Ok(refusal),
                 None => app.call(request.map(Body::new)).await,
             };
-            finish(id, client, &mut answer);
-            metrics.note_status(answer.status());
-            Ok(until_end(answer, busy, revoked))
+
+            finish(id, client, &mut response);
+            metrics.note_status(response.status());
+            Ok(until_end(response, busy, revoked))
         })
+    }
+
+    /// Returns the full API once the node has joined a cluster. Requests that create a cluster stay with the routes
+    /// that the server started with.
+    fn router_for(&self, path: &str) -> &axum::Router {
+        let creates_cluster = path == INIT.path || path == RESTORE.path;
+        match self.parts.whole.get() {
+            Some(full_api) if !creates_cluster => full_api,
+            _ => &self.parts.app,
+        }
     }
 
     /// Logs a rate-limited warning that a proxy exposes this node without authentication. A node on loopback needs no
@@ -125,7 +146,7 @@ impl Admission {
 }
 
 /// Builds the 429 response for a caller that has reached its limit of concurrent requests or event streams.
-fn limit_response(why: &LimitReached, path: &str, id: Uuid) -> Response {
-    let error = ApiError::new(Code::TooManyRequests, why.to_string());
+fn limit_response(limit: &LimitReached, path: &str, id: Uuid) -> Response {
+    let error = ApiError::new(Code::TooManyRequests, limit.to_string());
     error.retry_after(1_000).refusal(path, id)
 }

@@ -35,15 +35,17 @@ impl Source {
     /// Determines the client of a request that arrived from `peer`, over TLS if `has_tls`. Forwarding headers are used
     /// only if `peer` is in `proxies`.
     pub(super) fn of(headers: &HeaderMap, peer: SocketAddr, has_tls: bool, proxies: &Networks) -> Self {
-        let marks = [FOR, PROTO, HOST, REAL_IP, FORWARDED, VIA];
-        let is_forwarded = headers.keys().any(|name| marks.contains(name));
+        let proxy_headers = [FOR, PROTO, HOST, REAL_IP, FORWARDED, VIA];
+        let is_forwarded = headers.keys().any(|name| proxy_headers.contains(name));
         let is_trusted = is_forwarded && proxies.contains(peer.ip());
+
         let mut source = Self {
             client: peer,
             is_secure: has_tls,
             is_forwarded,
             is_trusted,
         };
+
         if is_trusted {
             source.client = client(headers, proxies);
             // Use the first value, which comes from the proxy that the client connected to.
@@ -79,9 +81,11 @@ fn list(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item 
 /// Parses an IP address with an optional port, which some load balancers add.
 fn address(text: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(text).ok()?;
-    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-    let alone = bare.unwrap_or(text).parse().map(|ip| SocketAddr::new(ip, 0));
-    alone.or_else(|_| text.parse()).ok()
+    let unbracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    match unbracketed.unwrap_or(text).parse() {
+        Ok(ip) => Some(SocketAddr::new(ip, 0)),
+        Err(_) => text.parse().ok(),
+    }
 }
 
 #[cfg(test)]

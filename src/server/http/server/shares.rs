@@ -78,41 +78,73 @@ impl Shares {
         caller: &Identified,
         party: &Party,
     ) -> Result<Permits, LimitReached> {
-        let (pools, path) = (&self.0, request.uri().path());
+        let pools = &self.0;
+        let path = request.uri().path();
+
         // Health checks need no permit, because they read no body and respond immediately.
         if [ALIVE_PATH, READY_PATH].contains(&path) {
             return Ok(Permits::default());
         }
-        let factor = if party.is_of_cluster() { CLUSTER_SHARE_FACTOR } else { 1 };
-        let is_fair = |held: usize, free: usize| held < free * factor;
+
         let caller = caller.0.as_ref().ok();
-        let (mut stream, mut token_stream) = (None, None);
-        if let Some(caller) = caller.filter(|_| path == EVENTS_PATH) {
-            if &*caller.name != ANYBODY {
-                let permit = Pool::take(&pools.token_streams, &caller.name, |held, _| {
-                    held < STREAMS_PER_TOKEN_MAX
-                });
-                token_stream = Some(permit.ok_or_else(|| LimitReached::TokenStreams(caller.name.clone()))?);
-            }
-            let fits = |held, free| is_fair(held, free) && (party.is_of_cluster() || held < STREAMS_PER_NAMESPACE_MAX);
-            stream = Some(Pool::take(&pools.streams, party, fits).ok_or_else(|| LimitReached::Streams(party.clone()))?);
+        let mut token_stream = None;
+        let mut stream = None;
+        if let Some(caller) = caller
+            && path == EVENTS_PATH
+        {
+            token_stream = self.take_token_stream(&caller.name)?;
+            stream = Some(self.take_stream(party)?);
         }
-        let mut permit = Pool::take(&pools.requests, party, is_fair);
+
+        let mut permit = Pool::take(&pools.requests, party, |held, free| is_within_share(party, held, free));
+
+        // An admin must be able to revoke the very token that has used up the pool.
         let is_revocation = request.method() == Method::DELETE && path.starts_with(TOKENS_PATH);
         if permit.is_none() && is_revocation && caller.is_some_and(|caller| caller.scope == Scope::Admin) {
             permit = Pool::take(&pools.revocations, party, |held, free| held < free);
         }
+        let permit = permit.ok_or_else(|| LimitReached::Requests(party.clone()))?;
+
         Ok(Permits {
-            _request: Some(permit.ok_or_else(|| LimitReached::Requests(party.clone()))?),
+            _request: Some(permit),
             _stream: stream,
             _token_stream: token_stream,
         })
     }
+
+    /// Counts an event stream against its token. Returns `None` on a node that needs no token.
+    fn take_token_stream(&self, token: &Arc<str>) -> Result<Option<Permit<Arc<str>>>, LimitReached> {
+        if &**token == ANYBODY {
+            return Ok(None);
+        }
+
+        match Pool::take(&self.0.token_streams, token, |held, _| held < STREAMS_PER_TOKEN_MAX) {
+            Some(permit) => Ok(Some(permit)),
+            None => Err(LimitReached::TokenStreams(token.clone())),
+        }
+    }
+
+    fn take_stream(&self, party: &Party) -> Result<Permit<Party>, LimitReached> {
+        let fits = |held, free| {
+            let is_below_cap = party.is_of_cluster() || held < STREAMS_PER_NAMESPACE_MAX;
+            is_within_share(party, held, free) && is_below_cap
+        };
+        Pool::take(&self.0.streams, party, fits).ok_or_else(|| LimitReached::Streams(party.clone()))
+    }
+}
+
+/// Whether a party that has `held` permits may take one of the `free` ones.
+fn is_within_share(party: &Party, held: usize, free: usize) -> bool {
+    let factor = if party.is_of_cluster() { CLUSTER_SHARE_FACTOR } else { 1 };
+    held < free * factor
 }
 
 /// The total number of permits, and how many of them each holder has.
 #[derive(Debug)]
-struct Pool<K>(usize, Mutex<FairShare<K>>);
+struct Pool<K> {
+    capacity: usize,
+    shares: Mutex<FairShare<K>>,
+}
 
 /// One permit from a [`Pool`]. Released on drop.
 #[derive(Debug)]
@@ -123,17 +155,22 @@ struct Permit<K: Ord> {
 
 impl<K: Ord + Clone> Pool<K> {
     fn new(permits: usize) -> Arc<Self> {
-        Arc::new(Self(permits, Mutex::default()))
+        Arc::new(Self {
+            capacity: permits,
+            shares: Mutex::default(),
+        })
     }
 
     /// Takes a permit if one is free and `fits(held, free)` allows it. A holder's first permit does not depend on
     /// `fits`.
     fn take(pool: &Arc<Self>, holder: &K, fits: impl FnOnce(usize, usize) -> bool) -> Option<Permit<K>> {
-        let mut shares = pool.1.lock();
-        let (held, free) = (shares.held_by(holder), pool.0 - shares.used());
+        let mut shares = pool.shares.lock();
+        let held = shares.held_by(holder);
+        let free = pool.capacity - shares.used();
         if free == 0 || (held > 0 && !fits(held, free)) {
             return None;
         }
+
         shares.add(holder.clone(), 1);
         Some(Permit {
             pool: pool.clone(),
@@ -144,7 +181,7 @@ impl<K: Ord + Clone> Pool<K> {
 
 impl<K: Ord> Drop for Permit<K> {
     fn drop(&mut self) {
-        self.pool.1.lock().remove(&self.holder, 1);
+        self.pool.shares.lock().remove(&self.holder, 1);
     }
 }
 
@@ -191,8 +228,8 @@ mod tests {
         let (unknown, _) = ask(&shares, &Identified(Err(Unidentified::NoToken)), "POST /login", 750);
         assert_eq!((second.len(), unknown.len()), (38, 19));
         drop((first, second, unknown));
-        let counts = shares.0.requests.1.lock();
-        assert_eq!((shares.0.requests.0 - counts.used(), counts.holders()), (150, 0));
+        let counts = shares.0.requests.shares.lock();
+        assert_eq!((shares.0.requests.capacity - counts.used(), counts.holders()), (150, 0));
     }
 
     #[test]

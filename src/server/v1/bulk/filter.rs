@@ -28,34 +28,50 @@ pub(super) fn parse(json: &RawJson, namespace: &Namespace) -> Result<(String, Fi
         )
     };
     let JsonMembers(members) = serde_json::from_str(json.as_str()).map_err(|_| invalid())?;
-    let own = || vec![Scalar::String(namespace.to_string())];
-    let mut parameters = Vec::from_iter((!namespace.is_default()).then(|| BTreeMap::from([("namespace", own())])));
-    let known = query::names::<Filter>();
+
+    let own_namespace = || vec![Scalar::String(namespace.to_string())];
+    let mut parameters = Vec::new();
+    if !namespace.is_default() {
+        parameters.push(BTreeMap::from([("namespace", own_namespace())]));
+    }
+
     for (name, value) in &members {
-        let one = |_| serde_json::from_str(value.get()).map(|one| vec![one]);
-        let values: Option<Vec<Scalar>> = serde_json::from_str(value.get()).or_else(one).ok();
+        let values = parse_values(value.get());
+
         // Reject empty values, so that a program that forgets to fill one in does not match every task.
         let is_empty = |value: &Scalar| *value == Scalar::String(String::new());
         if values.as_ref().is_some_and(|values| values.iter().all(is_empty)) {
             return Err(malformed(format!("`filter.{name}` must not be empty; omit it to match all tasks")).into());
         }
+
         if name != "namespace" {
-            parameters.push(BTreeMap::from([(&**name, values.ok_or_else(invalid)?)]));
-        } else if values != Some(own()) {
+            let values = values.ok_or_else(invalid)?;
+            parameters.push(BTreeMap::from([(&**name, values)]));
+        } else if values != Some(own_namespace()) {
             let message = "`filter.namespace` must match the request's namespace, which is set in the query string: ?namespace=billing";
             return Err(Invalid::new(Fault::OtherNamespace, message).into());
         }
     }
-    if let Some((name, _)) = members
-        .iter()
-        .find(|(name, _)| name != "namespace" && !known.contains(&&**name))
-    {
+
+    let known = query::names::<Filter>();
+    let mut names = members.iter().map(|(name, _)| &**name);
+    if let Some(name) = names.find(|name| *name != "namespace" && !known.contains(name)) {
         let message = format!("unknown filter {name:?}: expected one of {}", known.join(", "));
         return Err(ApiError::malformed(message));
     }
+
     let query = query::encode(&parameters);
     let filter = query::parse(&query)?;
     Ok((query, filter))
+}
+
+/// Parses either an array of scalars or a single one.
+fn parse_values(json: &str) -> Option<Vec<Scalar>> {
+    if let Ok(values) = serde_json::from_str(json) {
+        return Some(values);
+    }
+    let value = serde_json::from_str(json).ok()?;
+    Some(vec![value])
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use xcron_types::limits::{CALENDAR_DRY_RUN_CHANGES_MAX, CALENDAR_DRY_RUN_TASKS_M
 const READ_TIME: Duration = Duration::from_secs(2);
 const NOTES_MAX: usize = 20;
 
+/// Returns the runs that replacing the calendar `old` by `new` would change, and notes on past dates.
 pub(super) async fn effect(
     api: &ApiState,
     editor: &Editor,
@@ -34,80 +35,110 @@ pub(super) async fn effect(
     let Some(old) = old else {
         return Ok(Default::default());
     };
-    let read = within(editor.limit, tasks(api, editor, name, [old, &new])).await;
-    let (tasks, has_more, notes) =
-        read.ok_or_else(|| timed_out(editor.limit, "could not read the calendar's tasks", "retry"))??;
-    let (tasks, versions, now_ms) = (Arc::new(tasks), [old.clone(), new].map(Arc::new), api.clock.wall_ms());
-    let search = move || {
-        let dates = versions[0].days.affected_by(&versions[1].days, Day::at(now_ms));
-        let mut effect = CalendarEffect {
-            truncated: has_more,
-            ..CalendarEffect::default()
-        };
-        let examine = |task: &Task| {
-            effect
-                .changes
-                .extend(changes(task, &versions, &dates, now_ms).unwrap_or_default());
+
+    let reading = read_users(api, editor, name, old, &new);
+    let Some(users) = within(editor.limit, reading).await else {
+        return Err(timed_out(editor.limit, "could not read the calendar's tasks", "retry"));
+    };
+    let CalendarUsers { tasks, has_more, notes } = users?;
+
+    let old = Arc::new(old.clone());
+    let new = Arc::new(new);
+    let now_ms = api.clock.wall_ms();
+    let search = move || Ok(compare(&tasks, &old, &new, now_ms));
+
+    let mut effect = run_search(api, editor.namespace.as_str(), search).await?;
+    effect.truncated |= has_more;
+    Ok((effect, notes))
+}
+
+/// Collects the earliest changes to the runs of `tasks`, as far as one request's search steps allow.
+fn compare(tasks: &[Task], old: &Arc<Calendar>, new: &Arc<Calendar>, now_ms: u64) -> CalendarEffect {
+    let dates = old.days.affected_by(&new.days, Day::at(now_ms));
+    let mut effect = CalendarEffect::default();
+
+    let finished = steps::within(REQUEST_STEPS_MAX, || {
+        for task in tasks {
+            let task_changes = changes(task, old, new, &dates, now_ms).unwrap_or_default();
+            effect.changes.extend(task_changes);
             effect.tasks += 1;
+
             effect.changes.sort_by_key(|change| change.date);
             effect.truncated |= effect.changes.len() > CALENDAR_DRY_RUN_CHANGES_MAX;
             effect.changes.truncate(CALENDAR_DRY_RUN_CHANGES_MAX);
-        };
-        let is_whole = steps::within(REQUEST_STEPS_MAX, || tasks.iter().for_each(examine)).is_some();
-        effect.truncated |= !is_whole;
-        Ok(effect)
-    };
-    Ok((run_search(api, editor.namespace.as_str(), search).await?, notes))
+        }
+    });
+
+    effect.truncated |= finished.is_none();
+    effect
 }
 
-/// Reads the pending tasks that use a calendar. Returns the tasks without their callback bodies, whether there may be
-/// more, and notes on how the new version affects their past dates.
-pub(super) async fn tasks(
+/// The pending tasks that use a calendar.
+pub(super) struct CalendarUsers {
+    /// The tasks, without their callback bodies.
+    tasks: Vec<Task>,
+    has_more: bool,
+    /// How the calendar's new version affects the past dates of these tasks.
+    pub(super) notes: Vec<String>,
+}
+
+/// Reads the pending tasks that use a calendar, up to the limits on their number and on time.
+pub(super) async fn read_users(
     api: &ApiState,
     editor: &Editor,
     name: &str,
-    [old, new]: [&Calendar; 2],
-) -> Result<(Vec<Task>, bool, Vec<String>), ApiError> {
-    let mut notes = Vec::new();
+    old: &Calendar,
+    new: &Calendar,
+) -> Result<CalendarUsers, ApiError> {
     let id = CalendarId::of(editor.namespace.as_str(), name);
-    let (began, mut tasks, mut next) = (api.clock.monotonic(), Vec::new(), Some(Cursor::default()));
-    while let Some(from) =
-        next.take_if(|_| tasks.len() <= CALENDAR_DRY_RUN_TASKS_MAX && api.clock.monotonic() < began + READ_TIME)
-    {
-        let page = api
-            .tasks
-            .page_of(
-                &editor.namespace,
-                Some(Facet::Label(id.label())),
-                from,
-                Consistency::Stale,
-            )
-            .await;
-        let page = page.map_err(|failed| read_error(failed, "id"))?;
+    let deadline = api.clock.monotonic() + READ_TIME;
+
+    let mut tasks = Vec::new();
+    let mut notes = Vec::new();
+    let mut next = Some(Cursor::default());
+    while tasks.len() <= CALENDAR_DRY_RUN_TASKS_MAX && api.clock.monotonic() < deadline {
+        let Some(from) = next.take() else { break };
+        let index = Some(Facet::Label(id.label()));
+        let reading = api.tasks.page_of(&editor.namespace, index, from, Consistency::Stale);
+        let page = reading.await.map_err(|failed| read_error(failed, "id"))?;
+
         for mut view in page.tasks {
             if notes.len() < NOTES_MAX {
                 notes.extend(of_calendar(&view, &old.days, &new.days, api.clock.wall_ms()));
             }
-            view.task.definition.callback.body = Vec::new();
-            tasks.extend(
-                (view.state.life == Life::Pending && view.state.extract.calendar == Some(id)).then_some(view.task),
-            );
+            if view.state.life == Life::Pending && view.state.extract.calendar == Some(id) {
+                // Bodies can be large, and do not affect the schedule.
+                view.task.definition.callback.body = Vec::new();
+                tasks.push(view.task);
+            }
         }
         next = page.next;
     }
+
     let has_more = next.is_some() || tasks.len() > CALENDAR_DRY_RUN_TASKS_MAX;
     tasks.truncate(CALENDAR_DRY_RUN_TASKS_MAX);
-    notes.extend((notes.len() >= NOTES_MAX).then(|| "More tasks may be affected.".to_owned()));
-    Ok((tasks, has_more, notes))
+    if notes.len() >= NOTES_MAX {
+        notes.push("More tasks may be affected.".to_owned());
+    }
+    Ok(CalendarUsers { tasks, has_more, notes })
 }
 
-fn changes(task: &Task, versions: &[Arc<Calendar>; 2], dates: &BTreeSet<Day>, now_ms: u64) -> Option<Vec<RunChange>> {
-    let [old, new] = versions.each_ref().map(|calendar| {
+/// Compares one task's runs on `dates` under two versions of its calendar. Returns `None` if it has no business days.
+fn changes(
+    task: &Task,
+    old: &Arc<Calendar>,
+    new: &Arc<Calendar>,
+    dates: &BTreeSet<Day>,
+    now_ms: u64,
+) -> Option<Vec<RunChange>> {
+    let timetable_with = |calendar: &Arc<Calendar>| {
         let mut task = task.clone();
         task.definition.bounds.calendar.as_mut()?.attached = Some(calendar.clone());
         task.timetable().ok()?
-    });
-    let (old, new) = old.zip(new)?;
+    };
+    let old = timetable_with(old)?;
+    let new = timetable_with(new)?;
+
     let span = (now_ms.max(old.start_ms.saturating_sub(1)), old.end_ms);
     let changes = old
         .business()?
@@ -119,5 +150,7 @@ fn changes(task: &Task, versions: &[Arc<Calendar>; 2], dates: &BTreeSet<Day>, no
             from: from_ms.map(Timestamp::from_millis),
             to: to_ms.map(Timestamp::from_millis),
         });
+
+    // One more than the limit tells the caller that the list is truncated.
     Some(changes.take(CALENDAR_DRY_RUN_CHANGES_MAX + 1).collect())
 }

@@ -22,9 +22,12 @@ pub(super) fn of_overdue_work(directory: &Directory, findings: &[HealthFinding])
     let mut notes: Vec<HealthFinding> = Vec::new();
     for overdue in findings.iter().filter(|finding| finding.kind == FindingKind::Overdue) {
         let Some(namespace) = &overdue.namespace else { continue };
-        let rules: Vec<_> = directory.rules_of(namespace).collect();
-        let is_covered = (rules.iter())
-            .any(|(name, rule)| rule.when.reports_overdue() && overdue.alert_rules.iter().any(|own| own == name));
+
+        let is_covered = directory.rules_of(namespace).any(|(name, rule)| {
+            let matches_task = overdue.alert_rules.iter().any(|matching| matching == name);
+            matches_task && rule.when.reports_overdue()
+        });
+        // Without any rule, `of_namespaces` has noted the namespace already.
         let is_noted = directory.rules.is_empty() || notes.iter().any(|note| note.namespace == overdue.namespace);
         if is_covered || is_noted {
             continue;

@@ -47,11 +47,15 @@ pub(super) fn findings(
         .map(|(id, node)| (names.get(id).unwrap_or(id).as_str(), node))
         .collect();
     nodes.sort_by_key(|(name, _)| *name);
-    let public = [NodeSettings::SECRET, NodeSettings::HEADER_KEYS].into_iter();
-    let compared = MUST_MATCH.iter().chain(SHOULD_MATCH);
-    (public.filter_map(|file| public_key(&nodes, file)))
-        .chain(compared.filter_map(|key| disagreement(&nodes, key, is_rolling)))
-        .collect()
+
+    let mut findings = Vec::new();
+    for file in [NodeSettings::SECRET, NodeSettings::HEADER_KEYS] {
+        findings.extend(public_key(&nodes, file));
+    }
+    for key in MUST_MATCH.iter().chain(SHOULD_MATCH) {
+        findings.extend(disagreement(&nodes, key, is_rolling));
+    }
+    findings
 }
 
 fn finding(message: String, is_warning: bool) -> HealthFinding {
@@ -62,14 +66,23 @@ fn finding(message: String, is_warning: bool) -> HealthFinding {
     finding
 }
 
+/// Reports the nodes whose key `file` contains a publicly known key.
 fn public_key(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFinding> {
-    let (names, lines): (Vec<_>, Vec<_>) = nodes
-        .iter()
-        .filter_map(|(name, node)| Some((*name, node.keys_in(file).iter().position(|key| key.public)?)))
-        .unzip();
+    let mut names = Vec::new();
+    let mut is_first_key = false;
+    for (name, node) in nodes {
+        if let Some(position) = node.keys_in(file).iter().position(|key| key.public) {
+            names.push(*name);
+            is_first_key |= position == 0;
+        }
+    }
+    if names.is_empty() {
+        return None;
+    }
+
     // Decide whether the publicly known key is still in use. Every key in the cluster secret's file grants access, but
     // in a file of encryption keys only the first encrypts new data.
-    let is_in_use = *lines.iter().min()? == 0 || file == NodeSettings::SECRET;
+    let is_in_use = is_first_key || file == NodeSettings::SECRET;
     let advice = if is_in_use {
         PEM_WARNING
     } else {
@@ -78,6 +91,7 @@ fn public_key(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFindi
     Some(finding(format!("{file} on {}: {advice}", names.join(", ")), is_in_use))
 }
 
+/// Reports that the nodes have different values for the setting `key`.
 fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str, is_rolling: bool) -> Option<HealthFinding> {
     let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for (name, node) in nodes {
@@ -86,6 +100,8 @@ fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str, is_rolling: bool) ->
     if groups.len() < 2 {
         return None;
     }
+
+    // The smallest group comes first, because it most likely has the wrong value.
     let mut groups: Vec<_> = groups.into_values().collect();
     groups.sort_by_key(Vec::len);
     let groups: Vec<_> = groups.iter().map(|names| names.join(", ")).collect();

@@ -36,19 +36,27 @@ async fn count(
 ) -> Result<Json<TaskCounts>, ApiError> {
     let filter = Filter::new(namespace, filter)?;
     let read_max = query.limit.and_then(|limit| limit.0.try_into().ok());
+
     let mut counts = TaskCounts::default();
-    let add = |view: TaskView| {
-        if filter.order != ListOrder::Due || filter.start_of(&view).is_some() {
+    let count_task = |view: TaskView| {
+        // A list by due time omits the tasks that have no next run.
+        let is_listed = filter.order != ListOrder::Due || filter.start_of(&view).is_some();
+        if is_listed {
             counts.total += 1;
             *counts.health.entry(view.state.health().to_string()).or_default() += 1;
         }
     };
-    let scanned = within(limit, scan(&api, &filter, read_max.unwrap_or(SORTED_TASKS_MAX), add)).await;
+    let scanned = within(
+        limit,
+        scan(&api, &filter, read_max.unwrap_or(SORTED_TASKS_MAX), count_task),
+    )
+    .await;
     let scanned = scanned.ok_or_else(|| timed_out(limit, "could not count the tasks", "retry"))?;
+
     counts.more = scanned.has_more;
     for (group, failed) in scanned.failed {
-        let (group, reason) = (group.0, read_error(failed, "id").message);
-        counts.incomplete.push(MissingGroup { group, reason });
+        let reason = read_error(failed, "id").message;
+        counts.incomplete.push(MissingGroup { group: group.0, reason });
     }
     Ok(Json(counts))
 }

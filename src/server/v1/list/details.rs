@@ -23,25 +23,33 @@ const HISTORIES_AT_ONCE: usize = 32;
 /// Reads the latest outcomes of each task from its history, oldest first. An entry is `None` if the outcomes in the
 /// task's state are enough, or if the history could not be read.
 pub(super) async fn outcomes(api: &ApiState, views: Vec<&TaskView>, details: ListDetails) -> Vec<Option<Vec<Outcome>>> {
-    let (wanted, mut all) = (wanted(details), vec![None; views.len()]);
+    let mut outcomes_by_task = vec![None; views.len()];
+    let Some(count) = requested_outcomes(details) else {
+        return outcomes_by_task;
+    };
+
     let mut reads = Vec::new();
     for (index, TaskView { task, state }) in views.into_iter().enumerate() {
-        if let Some(wanted) =
-            wanted.filter(|wanted| state.outcomes.len() < *wanted && state.pages.first < state.pages.end)
-        {
-            reads.push(async move { (index, api.tasks.fires(task.id.clone(), NEWEST, wanted).await) });
+        let has_history = state.pages.first < state.pages.end;
+        if has_history && state.outcomes.len() < count {
+            reads.push(async move { (index, api.tasks.fires(task.id.clone(), NEWEST, count).await) });
         }
     }
+
     let reading = async {
         let mut reads = stream::iter(reads).buffer_unordered(HISTORIES_AT_ONCE);
-        while let Some((index, found)) = reads.next().await {
-            all[index] = (found.ok()).map(|found| found.fires.iter().rev().map(|fire| fire.outcome).collect());
+        while let Some((index, result)) = reads.next().await {
+            if let Ok(history) = result {
+                let oldest_first = history.fires.iter().rev().map(|fire| fire.outcome);
+                outcomes_by_task[index] = Some(oldest_first.collect());
+            }
         }
     };
     within(Some(HISTORY_TIME), reading).await;
-    all
+    outcomes_by_task
 }
 
+/// Builds a task's entry in a list. `outcomes` from its history, if given, replace the few in its state.
 pub(super) fn task(
     api: &ApiState,
     stored: &TaskView,
@@ -49,21 +57,23 @@ pub(super) fn task(
     details: ListDetails,
     visibility: UrlVisibility,
 ) -> Result<TaskInfo, ApiError> {
-    let (mut task, key) = (
-        view::described(api, stored, visibility, details.describe)?,
-        stored.task.id.key(),
-    );
+    let mut task = view::described(api, stored, visibility, details.describe)?;
+
     if let Some(outcomes) = outcomes {
+        let key = stored.task.id.key();
         task.outcomes = outcomes
             .iter()
             .map(|outcome| show::tracked_outcome(outcome, key, &stored.state).into())
             .collect();
     }
-    let surplus = wanted(details).map_or(0, |wanted| task.outcomes.len().saturating_sub(wanted));
-    task.outcomes.drain(..surplus);
+
+    if let Some(count) = requested_outcomes(details) {
+        let surplus = task.outcomes.len().saturating_sub(count);
+        task.outcomes.drain(..surplus);
+    }
     Ok(task)
 }
 
-fn wanted(details: ListDetails) -> Option<usize> {
+fn requested_outcomes(details: ListDetails) -> Option<usize> {
     details.outcomes?.0.try_into().ok()
 }

@@ -24,29 +24,40 @@ pub(super) struct Scanned {
 /// Gives `visit` each matching task, until more than `read_max` of the namespace's tasks have been read.
 pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut visit: impl FnMut(TaskView)) -> Scanned {
     let read = async |from: Cursor| (from.group, filter.read(api, from).await);
-    let start = |number| Cursor {
+    let start_of_group = |number| Cursor {
         group: GroupId(number),
         row: Vec::new(),
     };
-    let mut unread = (0..api.tasks.group_count()).map(start);
-    let mut reading: FuturesUnordered<_> = unread.by_ref().take(GROUPS_AT_ONCE.into()).map(read).collect();
-    let (mut scanned, mut tasks_read) = (Scanned::default(), 0);
+    let mut unread_groups = (0..api.tasks.group_count()).map(start_of_group);
+    let mut reading: FuturesUnordered<_> = unread_groups.by_ref().take(GROUPS_AT_ONCE.into()).map(read).collect();
+
+    let mut scanned = Scanned::default();
+    let mut tasks_read = 0;
     while let Some((group, page)) = reading.next().await {
         let page = page
             .map_err(|failed| scanned.failed.push((group, failed)))
             .unwrap_or_default();
         for task in page.tasks {
-            tasks_read += usize::from(task.task.id.namespace() == filter.namespace.as_str());
+            if task.task.id.namespace() == filter.namespace.as_str() {
+                tasks_read += 1;
+            }
             if filter.matches(&task) {
                 visit(task);
             }
         }
-        let next = page.next.filter(|next| next.group == group).or_else(|| unread.next());
+
+        // Continue with the same group, or else start one that has not been read.
+        let next = match page.next {
+            Some(next) if next.group == group => Some(next),
+            _ => unread_groups.next(),
+        };
         reading.extend(next.map(read));
+
         if tasks_read > read_max {
             scanned.has_more = true;
             break;
         }
+
         // Yield to other async tasks explicitly, because a read from a group that is stored on this node never yields.
         tokio::task::yield_now().await;
     }

@@ -15,61 +15,62 @@ use xcron_types::limits::{LIST_PAGE_BYTES_MAX, SORTED_TASKS_MAX};
 type Sorted = Result<StoredPage, ApiError>;
 
 pub(super) async fn by_creation(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> Sorted {
-    let place = |view: &TaskView| {
-        let (at_ms, key) = (view.task.created_ms, view.task.id.key());
-        Some(DueCursor { at_ms, key })
+    let sort_key = |view: &TaskView| {
+        Some(DueCursor {
+            at_ms: view.task.created_ms,
+            key: view.task.id.key(),
+        })
     };
-    sorted(api, filter, from, page_size, place, Position::Created).await
+    sorted(api, filter, from, page_size, sort_key, Position::Created).await
 }
 
 pub(super) async fn by_start(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> Sorted {
-    sorted(
-        api,
-        filter,
-        from,
-        page_size,
-        |view| filter.start_of(view),
-        Position::Due,
-    )
-    .await
+    let sort_key = |view: &TaskView| filter.start_of(view);
+    sorted(api, filter, from, page_size, sort_key, Position::Due).await
 }
 
 pub(super) async fn by_name(api: &ApiState, filter: &Filter, from: (String, TaskKey), page_size: usize) -> Sorted {
-    let place = |TaskView { task, .. }: &TaskView| {
-        let name = Some(task.definition.name.as_str()).filter(|name| !name.is_empty());
-        Some((name.unwrap_or(task.id.id()).to_lowercase(), task.id.key()))
+    let sort_key = |TaskView { task, .. }: &TaskView| {
+        let name = match task.definition.name.as_str() {
+            "" => task.id.id(),
+            name => name,
+        };
+        Some((name.to_lowercase(), task.id.key()))
     };
-    sorted(api, filter, from, page_size, place, |(name, key)| {
-        Position::Name(name, key)
-    })
-    .await
+    let position = |(name, key)| Position::Name(name, key);
+    sorted(api, filter, from, page_size, sort_key, position).await
 }
 
+/// Returns the page of tasks with the lowest sort keys from `from` on. Holds only one page in memory during the scan.
 async fn sorted<P: Ord>(
     api: &ApiState,
     filter: &Filter,
     from: P,
     page_size: usize,
-    place_of: impl Fn(&TaskView) -> Option<P>,
+    sort_key_of: impl Fn(&TaskView) -> Option<P>,
     position: fn(P) -> Position,
 ) -> Sorted {
-    let mut first: BTreeMap<P, TaskView> = BTreeMap::new();
-    // `next` is the lowest sort key that did not fit into the page.
-    let (mut bytes, mut next) = (0, None);
-    let keep = |task: TaskView| {
-        let fits = |place: &P| *place >= from && next.as_ref().is_none_or(|next| place < next);
-        if let Some(place) = place_of(&task).filter(fits) {
+    let mut page: BTreeMap<P, TaskView> = BTreeMap::new();
+    let mut bytes = 0;
+    // The lowest sort key that did not fit into the page.
+    let mut next = None;
+
+    let add_to_page = |task: TaskView| {
+        let fits = |sort_key: &P| *sort_key >= from && next.as_ref().is_none_or(|next| sort_key < next);
+        if let Some(sort_key) = sort_key_of(&task).filter(fits) {
             bytes += task_bytes(&task);
-            first.insert(place, task);
+            page.insert(sort_key, task);
         }
-        while (first.len() > page_size || bytes > LIST_PAGE_BYTES_MAX)
-            && let Some((place, last)) = first.pop_last()
+
+        while (page.len() > page_size || bytes > LIST_PAGE_BYTES_MAX)
+            && let Some((sort_key, evicted)) = page.pop_last()
         {
-            bytes -= task_bytes(&last);
-            next = Some(place);
+            bytes -= task_bytes(&evicted);
+            next = Some(sort_key);
         }
     };
-    let mut scanned = scan(api, filter, SORTED_TASKS_MAX, keep).await;
+    let mut scanned = scan(api, filter, SORTED_TASKS_MAX, add_to_page).await;
+
     // Fail if any group is unreadable, because its tasks could belong on any page.
     if let Some((_, failed)) = scanned.failed.pop() {
         return Err(read_error(failed, "id"));
@@ -80,8 +81,12 @@ async fn sorted<P: Ord>(
             filter.order
         )));
     }
+
     Ok(StoredPage {
-        tasks: first.into_iter().map(|(place, view)| (position(place), view)).collect(),
+        tasks: page
+            .into_iter()
+            .map(|(sort_key, view)| (position(sort_key), view))
+            .collect(),
         next: next.map(position),
         missing: Vec::new(),
     })

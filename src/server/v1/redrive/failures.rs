@@ -83,22 +83,22 @@ pub(super) async fn search(
     takes: &(dyn Fn(&Outcome) -> bool + Sync),
 ) -> FailurePage {
     let began = api.clock.monotonic();
-    let mut found = FailurePage {
+    let mut result = FailurePage {
         fires: Vec::new(),
         next: Some(start.clone()),
         missing: Vec::new(),
     };
 
     // Other tasks may have failed more often than the wanted ones.
-    while let Some(from) = &found.next
-        && found.fires.len() < limit
-        && found.missing.is_empty()
+    while let Some(from) = &result.next
+        && result.fires.len() < limit
+        && result.missing.is_empty()
         && api.clock.monotonic().saturating_sub(began) < SEARCH_TIME
     {
-        let left = limit - found.fires.len();
+        let remaining = limit - result.fires.len();
         let page = api
             .tasks
-            .failures_of(&wanted.namespace, from.place, before_ms, left)
+            .failures_of(&wanted.namespace, from.place, before_ms, remaining)
             .await;
 
         let mut fires = page.fires;
@@ -108,12 +108,13 @@ pub(super) async fn search(
         fires.sort_by_cached_key(Position::of);
 
         // A page cannot end between two failures that have the same position.
-        let end = (left..fires.len()).find(|&index| Position::of(&fires[index]) != Position::of(&fires[index - 1]));
+        let end =
+            (remaining..fires.len()).find(|&index| Position::of(&fires[index]) != Position::of(&fires[index - 1]));
         let rest = fires.split_off(end.unwrap_or(fires.len()));
 
-        found.fires.extend(fires);
-        found.next = rest.first().map(Position::of).or(page.next.map(Position::at));
-        found.missing = page.missing;
+        result.fires.extend(fires);
+        result.next = rest.first().map(Position::of).or(page.next.map(Position::at));
+        result.missing = page.missing;
     }
-    found
+    result
 }

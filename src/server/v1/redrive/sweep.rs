@@ -97,11 +97,12 @@ impl Sweep<'_> {
     /// Adds open failures to the page and, after the last one, waiting runs. Returns the start of the next page.
     async fn read_failures(&self, from: &Position, page: &mut SweepPage) -> Option<Stage> {
         let before_ms = self.began_ms.min(self.until_ms());
-        let found = failures::search(self.api, self.wanted, from, before_ms, self.page_size(), &|_| true).await;
-        page.runs.extend(found.fires.into_iter().map(|fire| self.failure(fire)));
-        page.missing = found.missing;
+        let failure_page = failures::search(self.api, self.wanted, from, before_ms, self.page_size(), &|_| true).await;
+        page.runs
+            .extend(failure_page.fires.into_iter().map(|fire| self.failure(fire)));
+        page.missing = failure_page.missing;
 
-        match found.next {
+        match failure_page.next {
             Some(next) => Some(Stage::Failures(next)),
             None => self.read_waiting(Cursor::default(), page).await,
         }
@@ -121,8 +122,8 @@ impl Sweep<'_> {
                 from.clone(),
                 Consistency::Linearizable,
             );
-            let found = match reading.await {
-                Ok(found) => found,
+            let task_page = match reading.await {
+                Ok(task_page) => task_page,
                 Err(failed) => {
                     let reason = read_error(failed, "id").message;
                     page.missing.push(Missing { group, reason });
@@ -130,18 +131,17 @@ impl Sweep<'_> {
                 }
             };
 
-            for view in found.tasks.iter().filter(|view| self.wanted.includes_task(view)) {
-                page.runs.extend(
-                    view.state
-                        .retrying()
-                        .filter_map(|live| self.waiting_run(view, live, &from)),
-                );
+            for view in task_page.tasks.iter().filter(|view| self.wanted.includes_task(view)) {
+                for live in view.state.retrying() {
+                    page.runs.extend(self.waiting_run(view, live, &from));
+                }
+
                 from = Cursor::behind(group, view.task.id.key());
                 if page.runs.len() >= self.page_size() {
                     return Some(Stage::Waiting(from));
                 }
             }
-            from = found.next?;
+            from = task_page.next?;
 
             // A group on this node may respond without yielding.
             tokio::task::yield_now().await;
@@ -149,6 +149,7 @@ impl Sweep<'_> {
         Some(Stage::Waiting(from))
     }
 
+    /// Turns an open failure into a candidate, and decides whether the sweep must leave it alone.
     fn failure(&self, fire: FailedFire) -> Candidate {
         let start = Stage::Failures(Position::of(&fire));
         let FailedFire { task, outcome, .. } = fire;

@@ -69,6 +69,7 @@ impl Progress {
     }
 }
 
+/// Retries one page of unfinished runs, and returns a token for the rest.
 async fn retry(
     State(api): Shared,
     Context { limit, .. }: Context,
@@ -128,6 +129,7 @@ fn batch_len(runs: &[Candidate]) -> usize {
     end.unwrap_or(runs.len())
 }
 
+/// Retries `runs` concurrently, and adds each to the response as retried, omitted or refused.
 async fn retry_batch(sweep: &Sweep<'_>, runs: &[Candidate], response: &mut RetryRunsResponse) {
     let mut selected = Vec::new();
     let mut ids = Vec::new();
@@ -148,6 +150,7 @@ async fn retry_batch(sweep: &Sweep<'_>, runs: &[Candidate], response: &mut Retry
     }
 }
 
+/// Validates the request's filter. An empty one needs `all`, so that nobody retries everything by mistake.
 fn check_filter(namespace: Namespace, request: &RetryRunsRequest) -> Result<Wanted, ApiError> {
     let filter = FailedFilter {
         verdict: None,
@@ -178,6 +181,7 @@ fn page_tokens<'a>(api: &'a ApiState, wanted: &Wanted, request: &RetryRunsReques
     )
 }
 
+/// Adds the result of one run's retry to the response.
 fn record(response: &mut RetryRunsResponse, run: &Candidate, result: Result<(), ApiError>) {
     let run = run.describe();
     match result {

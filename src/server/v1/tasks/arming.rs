@@ -15,10 +15,11 @@ impl ArmingOptions {
     /// Returns the request name that is hashed into the stored idempotency key. The format is frozen, because a retry
     /// may reach a node of another release.
     pub(super) fn name(self) -> String {
-        self.0.map_or("PUT".to_owned(), |arming| {
-            let max_wait_ms = arming.max_wait_ms.unwrap_or(0);
-            format!("PUT {} {} {max_wait_ms}", arming.revives, arming.restarts)
-        })
+        let Some(arming) = self.0 else {
+            return "PUT".to_owned();
+        };
+        let max_wait_ms = arming.max_wait_ms.unwrap_or(0);
+        format!("PUT {} {} {max_wait_ms}", arming.revives, arming.restarts)
     }
 
     pub(super) fn intent(self, definition: Definition, condition: Condition) -> Intent {
@@ -41,10 +42,12 @@ impl Input for ArmingOptions {
             restarts: query.restart == Some(true),
             max_wait_ms: query.max_wait.map(Duration::as_millis),
         };
+
         match arming.max_wait_ms {
             Some(_) if !arming.restarts => Err(ApiError::malformed("`max_wait` requires `restart=true`")),
             Some(0) => Err(ApiError::malformed("`max_wait` must be longer than 0")),
-            _ => Ok(Self((arming.revives || arming.restarts).then_some(arming))),
+            _ if arming.revives || arming.restarts => Ok(Self(Some(arming))),
+            _ => Ok(Self(None)),
         }
     }
 }

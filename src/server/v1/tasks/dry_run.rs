@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ApiState;
-use crate::http::call::{random_key, show, within};
+use crate::http::call::{random_key, read_if_exists, show, within};
 use crate::http::error::read_error;
 use crate::http::search::{bounded, run_search};
 use crate::http::{ApiError, Tagged, Upserted};
@@ -25,7 +25,6 @@ use xcron_core::task::{Definition, FireKey, Task, TaskView};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::ledgers::LedgerPreview;
-use xcron_types::problem::Code;
 use xcron_types::v1::TaskDiff;
 
 /// Simulates a write, and describes the task that it would produce. `id` is `None` if the node would generate one.
@@ -39,69 +38,88 @@ pub(super) async fn explain(
     done: &'static str,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
     let stored = match &id {
-        Some(id) => match show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
-            Err(error) if error.code == Code::TaskNotFound => None,
-            found => Some(found?),
-        },
+        Some(id) => read_if_exists(api, limit, id).await?,
         None => None,
     };
+
     let now_ms = api.clock.wall_ms();
     let request = intent::Request {
-        id: id.clone().unwrap_or_else(|| {
-            TaskId::generate(now_ms, [0; 10]).within(&Namespace::parse(namespace).unwrap_or_default())
-        }),
+        id: id.clone().unwrap_or_else(|| placeholder_id(namespace, now_ms)),
         key: random_key(api.entropy.as_ref()),
         received_ms: now_ms,
         intent,
     };
+
     let rejected = |rejection| words(done).error(Failed::Rejected(rejection));
-    if stored.is_none()
-        && let Intent::Arm(definition, _, arming) = request.intent.bare()
-        && !arming.revives
-    {
-        // Without `revive`, the id of a deleted task must be rejected. A read cannot distinguish a deleted id from an
-        // unused one, but the rejection of a write can, so send a write as a probe. The probe changes nothing, because
-        // it requires revision 0, which no task has.
-        let probe = intent::Request {
-            intent: Intent::Put(definition.clone(), Condition::Revision(0)),
-            ..request.clone()
-        };
-        match within(limit, api.tasks.write(probe)).await {
-            Some(Err(Failed::Rejected(reserved @ Rejection::Reserved { .. }))) => return Err(rejected(reserved)),
-            Some(Ok(_) | Err(Failed::Rejected(_))) => {}
-            Some(Err(failed)) => return Err(read_error(failed, "id")),
-            None => return Err(read_error(Failed::Unknown, "id")),
-        }
+    if stored.is_none() {
+        check_not_deleted(api, limit, &request).await?.map_err(rejected)?;
     }
     check_needs(api, limit, &request).await?.map_err(rejected)?;
+
     let directory = if may_need_calendar(&request.intent, stored.as_ref()) {
         fresh(api, limit).await?
     } else {
         Arc::default()
     };
-    let deleted = match id
-        .clone()
-        .filter(|_| stored.is_none() && request.intent.period().is_some())
-    {
-        Some(id) => within(limit, api.tasks.deleted_with_ledger(id))
-            .await
-            .unwrap_or(Err(Failed::Unknown)),
-        None => Ok(None),
+
+    // A task with `period` continues the ledger of a deleted task with the same id.
+    let deleted = match &id {
+        Some(id) if stored.is_none() && request.intent.period().is_some() => {
+            let result = within(limit, api.tasks.deleted_with_ledger(id.clone())).await;
+            result
+                .unwrap_or(Err(Failed::Unknown))
+                .map_err(|failed| read_error(failed, "id"))?
+        }
+        _ => None,
     };
-    let deleted = deleted.map_err(|failed| read_error(failed, "id"))?;
-    let (known, old) = (directory.clone(), stored.as_ref().map(|view| view.task.clone()));
+
+    let old = stored.as_ref().map(|view| view.task.clone());
+    let search_directory = directory.clone();
     let search = move || {
         bounded("use fewer exclusions", || {
-            rehearse_over(&request, (stored.clone(), deleted.clone()), &known, now_ms)
+            rehearse_over(&request, (stored.clone(), deleted.clone()), &search_directory, now_ms)
         })
     };
     let view = run_search(api, namespace, search).await?.map_err(rejected)?;
     let mut view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
+
     if old.as_ref().is_none_or(|old| old.definition != view.task.definition) {
         check_size(api, &view).map_err(|exceeded| words(done).error(Failed::NotDone(NotDone::Quota(exceeded))))?;
     }
     directory.attach_calendar(namespace, &mut view.task.definition.bounds);
     describe(api, view, id.as_ref(), old).await
+}
+
+/// Stands in for the id that the node would generate.
+fn placeholder_id(namespace: &str, now_ms: u64) -> TaskId {
+    let namespace = Namespace::parse(namespace).unwrap_or_default();
+    TaskId::generate(now_ms, [0; 10]).within(&namespace)
+}
+
+/// Rejects a restart without `revive` if its id belongs to a deleted task. The outer error means that the check failed.
+async fn check_not_deleted(
+    api: &ApiState,
+    limit: Option<Duration>,
+    request: &intent::Request,
+) -> Result<Result<(), Rejection>, ApiError> {
+    let definition = match request.intent.bare() {
+        Intent::Arm(definition, _, arming) if !arming.revives => definition,
+        _ => return Ok(Ok(())),
+    };
+
+    // A read cannot distinguish a deleted id from an unused one, but the rejection of a write can. This write changes
+    // nothing, because it requires revision 0, which no task has.
+    let probe = intent::Request {
+        intent: Intent::Put(definition.clone(), Condition::Revision(0)),
+        ..request.clone()
+    };
+
+    match within(limit, api.tasks.write(probe)).await {
+        Some(Err(Failed::Rejected(reserved @ Rejection::Reserved { .. }))) => Ok(Err(reserved)),
+        Some(Ok(_) | Err(Failed::Rejected(_))) => Ok(Ok(())),
+        Some(Err(failed)) => Err(read_error(failed, "id")),
+        None => Err(read_error(Failed::Unknown, "id")),
+    }
 }
 
 /// Builds the response to a dry run. `view` is the task as the write would leave it, and `old` is the stored task.
@@ -121,32 +139,31 @@ async fn describe(
         ..WriteResponse::default()
     };
 
-    let preview = ledger_effect(
-        api,
-        &view,
-        old.as_ref().is_none_or(|old| old.revision != view.state.revision),
-    )
-    .await?;
+    let is_edited = old.as_ref().is_some_and(|old| old.revision != view.state.revision);
+    let preview = ledger_effect(api, &view, old.is_none() || is_edited).await?;
+    body.periods = preview.periods;
     body.notes.extend(preview.notes);
-    if old.as_ref().is_some_and(|old| old.revision != view.state.revision) {
+    if is_edited {
         body.notes.extend(edit_notes(api, &view));
         body.notes.extend(distant_retry_note(&view.task, &view.state, now_ms));
     }
-    body.diff = old.and_then(|old| {
-        let changes = form::show::changes(&old.definition, &view.task.definition).ok()?;
-        let mut diff = TaskDiff::default();
-        diff.revision = old.revision;
-        diff.changes = changes.into_iter().map(Into::into).collect();
-        Some(diff)
-    });
-    body.request = view
-        .task
-        .definition
-        .callback
-        .is_template()
-        .then(|| rendered(&view, FireKey::scheduled(view.state.next_due_ms.unwrap_or(now_ms))));
-    body.periods = preview.periods;
+
+    body.diff = old.and_then(|old| diff(&old, &view.task));
+    if view.task.definition.callback.is_template() {
+        let next_run = FireKey::scheduled(view.state.next_due_ms.unwrap_or(now_ms));
+        body.request = Some(rendered(&view, next_run));
+    }
+
     Ok(Tagged(0, Upserted { body, location: None }))
+}
+
+fn diff(old: &Task, new: &Task) -> Option<TaskDiff> {
+    let changes = form::show::changes(&old.definition, &new.definition).ok()?;
+
+    let mut diff = TaskDiff::default();
+    diff.revision = old.revision;
+    diff.changes = changes.into_iter().map(Into::into).collect();
+    Some(diff)
 }
 
 /// Simulates a delete, and reports the periods (the days, weeks or months that runs process) that it would leave
@@ -158,19 +175,20 @@ pub(super) async fn delete(
     condition: Condition,
 ) -> Result<LedgerPreview, ApiError> {
     let stored = show(api, limit, id.clone(), Consistency::Linearizable, "id").await?;
-    let (directory, now_ms) = (fresh(api, limit).await?, api.clock.wall_ms());
+    let directory = fresh(api, limit).await?;
+
+    let now_ms = api.clock.wall_ms();
     let request = intent::Request {
         id: id.clone(),
         key: random_key(api.entropy.as_ref()),
         received_ms: now_ms,
         intent: Intent::Delete(condition),
     };
-    let search = move || {
-        let deleted = rehearse_over(&request, (Some(stored.clone()), None), &directory, now_ms);
-        let deleted = deleted.map_err(|why| words("deleted").error(Failed::Rejected(why)))?;
-        Ok(deleted
-            .map(|view| effect::of_write(&view, true, now_ms))
-            .unwrap_or_default())
+
+    let search = move || match rehearse_over(&request, (Some(stored.clone()), None), &directory, now_ms) {
+        Ok(Some(deleted)) => Ok(effect::of_write(&deleted, true, now_ms)),
+        Ok(None) => Ok(LedgerPreview::default()),
+        Err(rejection) => Err(words("deleted").error(Failed::Rejected(rejection))),
     };
     run_search(api, id.namespace(), search).await
 }
@@ -182,8 +200,9 @@ pub(super) async fn ledger_effect(
     view: &TaskView,
     is_changed: bool,
 ) -> Result<LedgerPreview, ApiError> {
-    let (own, now_ms) = (view.clone(), api.clock.wall_ms());
-    let search = move || bounded("use fewer exclusions", || effect::of_write(&own, is_changed, now_ms));
+    let task = view.clone();
+    let now_ms = api.clock.wall_ms();
+    let search = move || bounded("use fewer exclusions", || effect::of_write(&task, is_changed, now_ms));
     run_search(api, view.task.id.namespace(), search).await
 }
 
@@ -192,23 +211,25 @@ async fn check_needs(
     limit: Option<Duration>,
     request: &intent::Request,
 ) -> Result<Result<(), Rejection>, ApiError> {
-    match within(limit, api.tasks.check_needs(request))
-        .await
-        .unwrap_or(Err(Failed::Unknown))
-    {
-        Err(Failed::Rejected(why)) => Ok(Err(why)),
-        checked => checked.map(Ok).map_err(|failed| read_error(failed, "id")),
+    match within(limit, api.tasks.check_needs(request)).await {
+        Some(Ok(())) => Ok(Ok(())),
+        Some(Err(Failed::Rejected(rejection))) => Ok(Err(rejection)),
+        Some(Err(failed)) => Err(read_error(failed, "id")),
+        None => Err(read_error(Failed::Unknown, "id")),
     }
 }
 
 fn check_size(api: &ApiState, TaskView { task, .. }: &TaskView) -> Result<(), Exceeded> {
-    let most = api
+    let quota = api
         .directory
         .known()
         .and_then(|known| known.quota(task.id.namespace()).task_bytes);
     let bytes = xcron_core::stored::encode_task(task).len() as u64;
-    most.filter(|most| bytes > u64::from(*most))
-        .map_or(Ok(()), |most| Err(Exceeded::TaskBytes { bytes, most }))
+
+    match quota {
+        Some(most) if bytes > u64::from(most) => Err(Exceeded::TaskBytes { bytes, most }),
+        _ => Ok(()),
+    }
 }
 
 fn may_need_calendar(intent: &Intent, stored: Option<&TaskView>) -> bool {

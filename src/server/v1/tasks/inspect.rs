@@ -1,6 +1,8 @@
 //! Routes for inspecting a task before acting on it: the HTTP request of one of its runs, and whether its callback was
 //! sent before its delete.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use xcron_cluster::router::Consistency;
 use xcron_core::task::{BodyForm, FireKey, HIDDEN, TaskView, Trigger, secret};
@@ -13,12 +15,12 @@ use xcron_types::problem::Code;
 use xcron_types::tasks::TaskDeletion;
 use xcron_types::v1::RenderedRequest;
 
-use crate::Shared;
 use crate::http::call::{show, timed_out, within};
 use crate::http::error::read_error;
 use crate::http::search::run_search;
 use crate::http::{ApiError, Context, Json, Operation, Query, READS, TaskInPath};
 use crate::v1::directory::fresh;
+use crate::{ApiState, Shared};
 
 pub(super) static REQUEST: Operation = Operation {
     id: "getRequest",
@@ -37,39 +39,61 @@ pub(super) async fn request(
 ) -> Result<Json<RenderedRequest>, ApiError> {
     let parse = |text: String| FireId::parse(&text).ok_or_else(|| must_be("fire_id", "32 hexadecimal digits"));
     let wanted = query.fire_id.map(parse).transpose()?;
+
     let mut view = show(&api, limit, id.clone(), Consistency::Linearizable, "id").await?;
     fresh(&api, limit)
         .await?
         .attach_calendar(id.namespace(), &mut view.task.definition.bounds);
-    let (state, key) = (&view.state, id.key());
-    let manual = FireKey {
-        due_ms: api.clock.wall_ms(),
-        trigger: Trigger::Manual,
-        number: state.manual_fires.saturating_add(1),
+
+    let fire = match wanted {
+        Some(fire_id) => find_run(&api, limit, &view, fire_id).await?,
+        // Without an id, show the request that "run now" would send.
+        None => FireKey {
+            due_ms: api.clock.wall_ms(),
+            trigger: Trigger::Manual,
+            number: view.state.manual_fires.saturating_add(1),
+        },
     };
-    let live = state.live.iter().map(|live| (state.run(live.fire), live.fire));
-    let mut fire = wanted.map_or(Some(manual), |wanted| {
-        let mut open = live.chain(state.all_failures().map(|failed| (failed.run(), failed.fire)));
-        Some(open.find(|(run, _)| run.id(key) == wanted)?.1)
-    });
-    if fire.is_none() && !template::uses_last_success(&view.task.definition.callback) {
-        let history = within(limit, api.tasks.fires(id.clone(), u64::MAX, LIST_TASKS_MAX)).await;
-        let history = history.ok_or_else(|| timed_out(limit, "could not read the history", "retry"))?;
-        let mut ended = history
-            .map_err(|failed| read_error(failed, "id"))?
-            .fires
-            .into_iter()
-            .map(|ended| ended.outcome);
-        fire = ended
-            .find(|ended| Some(ended.run().id(key)) == wanted)
-            .map(|ended| ended.fire.again(ended.id_revision(), 0));
-    }
-    let fire = fire.ok_or_else(|| ApiError::new(Code::NotFailed, "the task does not know the values of this run"))?;
-    run_search(&api, id.namespace(), move || Ok(rendered(&view, fire)))
-        .await
-        .map(Json)
+
+    let request = run_search(&api, id.namespace(), move || Ok(rendered(&view, fire))).await?;
+    Ok(Json(request))
 }
 
+/// Looks for a run among the task's unfinished runs and failures, and then in its history.
+async fn find_run(
+    api: &ApiState,
+    limit: Option<Duration>,
+    TaskView { task, state }: &TaskView,
+    fire_id: FireId,
+) -> Result<FireKey, ApiError> {
+    let key = task.id.key();
+    let unknown_run = || ApiError::new(Code::NotFailed, "the task does not know the values of this run");
+
+    if let Some(live) = state.live.iter().find(|live| state.run(live.fire).id(key) == fire_id) {
+        return Ok(live.fire);
+    }
+    if let Some(failure) = state.all_failures().find(|failure| failure.run().id(key) == fire_id) {
+        return Ok(failure.fire);
+    }
+
+    // The history does not record the value that `last_success` had for a run.
+    if template::uses_last_success(&task.definition.callback) {
+        return Err(unknown_run());
+    }
+
+    let history = within(limit, api.tasks.fires(task.id.clone(), u64::MAX, LIST_TASKS_MAX))
+        .await
+        .ok_or_else(|| timed_out(limit, "could not read the history", "retry"))?
+        .map_err(|failed| read_error(failed, "id"))?;
+
+    let mut outcomes = history.fires.into_iter().map(|run| run.outcome);
+    let outcome = outcomes
+        .find(|outcome| outcome.run().id(key) == fire_id)
+        .ok_or_else(unknown_run)?;
+    Ok(outcome.fire.again(outcome.id_revision(), 0))
+}
+
+/// Returns the HTTP request of a run, with its placeholders filled in and its secrets masked.
 pub(super) fn rendered(TaskView { task, state }: &TaskView, fire: FireKey) -> RenderedRequest {
     let stored = &task.definition.callback;
     let callback = if stored.is_template() {
@@ -77,17 +101,17 @@ pub(super) fn rendered(TaskView { task, state }: &TaskView, fire: FireKey) -> Re
     } else {
         stored.clone()
     };
-    let shown = |(name, value): &(String, String)| {
-        (
-            name.clone(),
-            if callback.is_secret(name) { HIDDEN } else { value }.to_owned(),
-        )
+    let mask_header = |(name, value): &(String, String)| {
+        let value = if callback.is_secret(name) { HIDDEN } else { value };
+        (name.clone(), value.to_owned())
     };
 
     let mut request = RenderedRequest::default();
     request.url = secret::masked(&callback.url);
-    request.headers = callback.headers.iter().map(shown).collect();
-    request.body = (callback.form != BodyForm::Bytes).then(|| String::from_utf8_lossy(&callback.body).into_owned());
+    request.headers = callback.headers.iter().map(mask_header).collect();
+    if callback.form != BodyForm::Bytes {
+        request.body = Some(String::from_utf8_lossy(&callback.body).into_owned());
+    }
     request
 }
 
@@ -104,10 +128,11 @@ pub(super) async fn deletion(
     Context { limit, .. }: Context,
     TaskInPath(id): TaskInPath,
 ) -> Result<Json<TaskDeletion>, ApiError> {
-    let found = within(limit, api.tasks.deletion(id)).await;
-    let found = found.ok_or_else(|| timed_out(limit, "could not read the task", "retry"))?;
-    let found = found.map_err(|failed| read_error(failed, "id"))?;
+    let deletion = within(limit, api.tasks.deletion(id)).await;
+    let deletion = deletion.ok_or_else(|| timed_out(limit, "could not read the task", "retry"))?;
+    let deletion = deletion.map_err(|failed| read_error(failed, "id"))?;
+
     let (at_ms, fired) =
-        found.ok_or_else(|| ApiError::new(Code::TaskNotFound, "no recently deleted task has this id"))?;
+        deletion.ok_or_else(|| ApiError::new(Code::TaskNotFound, "no recently deleted task has this id"))?;
     Ok(Json(TaskDeletion::new(Timestamp::from_millis(at_ms), fired)))
 }

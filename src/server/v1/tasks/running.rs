@@ -7,20 +7,28 @@ use xcron_types::json::Timestamp;
 use xcron_types::v1::RunningJob;
 
 pub(crate) fn jobs(state: &TaskState, key: TaskKey, visibility: UrlVisibility) -> Vec<RunningJob> {
-    let at = Timestamp::from_millis;
-    let show = |(live, job): (&LiveFire, &LongJob)| {
-        let mut shown = RunningJob::default();
-        shown.fire_id = state.run(job.fire).id(key).to_string();
-        shown.due_at = at(job.fire.due_ms);
-        shown.trigger = job.fire.trigger.into();
-        shown.run = live.run;
-        shown.attempts = live.attempts;
-        shown.accepted_at = at(job.accepted_ms);
-        shown.heartbeat_at = job.heard_ms.map(at);
-        shown.deadline = at(job.deadline_ms());
-        shown.progress = job.progress.map(|millionths| f64::from(millionths) / 1e6);
-        shown.message = (visibility == UrlVisibility::Whole && !job.message.is_empty()).then(|| job.message.clone());
-        shown
-    };
-    state.running_jobs().map(show).collect()
+    state
+        .running_jobs()
+        .map(|(live, job)| show_job(state.run(job.fire).id(key).to_string(), live, job, visibility))
+        .collect()
+}
+
+fn show_job(fire_id: String, live: &LiveFire, job: &LongJob, visibility: UrlVisibility) -> RunningJob {
+    let mut shown = RunningJob::default();
+    shown.fire_id = fire_id;
+    shown.due_at = Timestamp::from_millis(job.fire.due_ms);
+    shown.trigger = job.fire.trigger.into();
+    shown.run = live.run;
+    shown.attempts = live.attempts;
+
+    shown.accepted_at = Timestamp::from_millis(job.accepted_ms);
+    shown.heartbeat_at = job.heard_ms.map(Timestamp::from_millis);
+    shown.deadline = Timestamp::from_millis(job.deadline_ms());
+    shown.progress = job.progress.map(|millionths| f64::from(millionths) / 1e6);
+
+    // A job's message may contain secrets, like a receiver's response.
+    if visibility == UrlVisibility::Whole && !job.message.is_empty() {
+        shown.message = Some(job.message.clone());
+    }
+    shown
 }

@@ -46,9 +46,13 @@ impl SizeLimits {
         id: Option<&TaskId>,
         callback: &Callback,
     ) -> Result<(), ApiError> {
-        let (false, Err(excess)) = (self.is_import, sizes::check(callback, None)) else {
+        if self.is_import {
+            return Ok(());
+        }
+        let Err(excess) = sizes::check(callback, None) else {
             return Ok(());
         };
+
         let Some(id) = id else { return Err(excess.into()) };
         match Box::pin(call::show(api, limit, id.clone(), Consistency::Linearizable, "id")).await {
             Ok(stored) => Ok(sizes::check(callback, Some(&stored.task.definition.callback))?),

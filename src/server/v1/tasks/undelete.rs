@@ -45,19 +45,19 @@ pub(super) async fn undelete(
     sizes: SizeLimits,
     body: JsonBytes<TaskSpec>,
 ) -> Result<Json<Undeleted>, ApiError> {
-    let (namespace, now_ms) = (
-        Namespace::parse(id.namespace()).unwrap_or_default(),
-        api.clock.wall_ms(),
-    );
-    let (named, definition) = read::new_task(&body.bytes, &namespace, now_ms)?;
+    let namespace = Namespace::parse(id.namespace()).unwrap_or_default();
+    let now_ms = api.clock.wall_ms();
+    let (body_id, definition) = read::new_task(&body.bytes, &namespace, now_ms)?;
     drop(body);
-    if named.is_some_and(|named| named != id) {
+
+    if body_id.is_some_and(|body_id| body_id != id) {
         return Err(must_be("id", "the id in the path").into());
     }
     // Accept only the lower half of the `u32` range, so that later edits can raise the revision without overflow.
     if !(1..=u32::MAX / 2).contains(&query.revision) {
         return Err(must_be("revision", "the revision of the exported task").into());
     }
+
     let (state, deleted_ms) = read_tombstone(&api, limit, &id).await?;
     let checked = check(&query, &definition, state.as_ref(), deleted_ms);
     let mut response = Undeleted::new(checked.err().unwrap_or(UndeleteResult::Revived));
@@ -66,12 +66,15 @@ pub(super) async fn undelete(
     let Ok(checked) = checked else {
         return Ok(Json(response));
     };
+
     api.jobs.check(&definition)?;
     sizes.check(&api, limit, None, &definition.callback).await?;
     let directory = match definition.bounds.calendar {
         Some(_) => fresh(&api, limit).await?,
         None => Arc::default(),
     };
+
+    // Simulate the write first, because only that shows the state in which the task comes back.
     let intent = Intent::Undelete(definition, checked);
     let request = intent::Request {
         id: id.clone(),
@@ -84,17 +87,16 @@ pub(super) async fn undelete(
             rehearse_over(&request, (None, state.clone()), &directory, now_ms)
         })
     };
-    let (revived, words) = (run_search(&api, id.namespace(), rehearsal).await?, words("revived"));
-    if let Some(TaskView { state, .. }) = revived.map_err(|why| words.error(Failed::Rejected(why)))? {
+    let revived = run_search(&api, id.namespace(), rehearsal).await?;
+
+    let words = words("revived");
+    if let Some(TaskView { state, .. }) = revived.map_err(|rejection| words.error(Failed::Rejected(rejection)))? {
         response.next_due_at = state.next_due_ms.map(Timestamp::from_millis);
         response.paused = state.pause.is_some();
-        response.in_doubt = state
-            .failed
-            .iter()
-            .filter(|failed| failed.is_in_doubt())
-            .map(|failed| failed.count)
-            .sum();
+        let doubtful_runs = state.failed.iter().filter(|failed| failed.is_in_doubt());
+        response.in_doubt = doubtful_runs.map(|failed| failed.count).sum();
     }
+
     if mode.dry_run != Some(true) {
         Box::pin(write(&api, limit, None, id, intent, &words)).await?;
     }
@@ -113,10 +115,12 @@ async fn read_tombstone(
         if state.as_ref().is_none_or(|state| state.life != Life::Deleted) {
             return Ok((state, None));
         }
+
         // If no deletion is found, the tombstone expired or the task was revived between the two reads.
         let (at_ms, _) = api.tasks.deletion(id.clone()).await?.ok_or(Failed::Unknown)?;
         Ok((state, Some(at_ms)))
     };
+
     within(limit, Box::pin(read))
         .await
         .unwrap_or(Err(Failed::Unknown))

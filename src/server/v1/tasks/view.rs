@@ -22,7 +22,7 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, visibility: UrlVisibilit
             format!("the stored callback body is corrupt: {error}"),
         )
     })?;
-    let (at, key) = (Timestamp::from_millis, task.id.key());
+    let key = task.id.key();
 
     let mut info = TaskInfo::default();
     task.id.id().clone_into(&mut info.id);
@@ -36,9 +36,13 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, visibility: UrlVisibilit
     info.health = state.health().into();
     info.consecutive_failures = state.consecutive_failures();
     info.definition = definition;
-    info.created_at = at(task.created_ms);
-    info.next_due_at = state.next_due_ms.map(at);
-    info.next_start_at = state.next_start_ms().filter(|_| state.delay_ms != 0).map(at);
+
+    info.created_at = Timestamp::from_millis(task.created_ms);
+    info.next_due_at = state.next_due_ms.map(Timestamp::from_millis);
+    if state.delay_ms != 0 {
+        info.next_start_at = state.next_start_ms().map(Timestamp::from_millis);
+    }
+
     info.queued = state.live.iter().filter_map(queued).collect();
     info.retrying = state.live.iter().filter_map(retrying).collect();
     info.claimed = state.live.iter().rev().find_map(claimed);
@@ -56,8 +60,8 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, visibility: UrlVisibilit
 
     if let Some(pause) = &state.pause {
         let shown = info.paused.insert(Pause::default());
-        shown.at = at(pause.at_ms);
-        shown.until = pause.until_ms.map(at);
+        shown.at = Timestamp::from_millis(pause.at_ms);
+        shown.until = pause.until_ms.map(Timestamp::from_millis);
         shown.note.clone_from(&pause.note);
     }
     Ok(info)
@@ -70,28 +74,33 @@ pub(crate) fn described(
     visibility: UrlVisibility,
     language: Option<TextLanguage>,
 ) -> Result<TaskInfo, ApiError> {
-    let (own, mut task) = (&stored.task, task(stored, visibility)?);
+    let mut info = task(stored, visibility)?;
+    let TaskView { task, state } = stored;
+
     if let Some(language) = language {
-        let (definition, seed) = (&own.definition, Seed::of(own.id.key()));
-        task.schedule_text = explain::schedule(
+        let definition = &task.definition;
+        let seed = Seed::of(task.id.key());
+        info.schedule_text = explain::schedule(
             &definition.schedule,
             &definition.bounds,
             seed,
-            own.created_ms,
+            task.created_ms,
             language.into(),
         );
     }
-    task.unfinished.open_failures = stored.state.open_failures();
+
     let now_ms = api.clock.wall_ms();
-    task.next_due_at = stored.earliest_next_due_ms(now_ms).map(Timestamp::from_millis);
-    if may_owe(&stored.state, now_ms) {
+    info.next_due_at = stored.earliest_next_due_ms(now_ms).map(Timestamp::from_millis);
+
+    info.unfinished.open_failures = state.open_failures();
+    if may_owe(state, now_ms) {
         let context = api
             .health
             .overdue_context(now_ms)
             .unwrap_or_else(|| OverdueContext::new(now_ms, Arc::default()));
-        task.unfinished.overdue = Assessment::new(Some(own), &stored.state, &context).overdue_count();
+        info.unfinished.overdue = Assessment::new(Some(task), state, &context).overdue_count();
     }
-    Ok(task)
+    Ok(info)
 }
 
 fn queued(live: &LiveFire) -> Option<QueuedRun> {
