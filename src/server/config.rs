@@ -159,7 +159,7 @@ settings! {
         /// leader
         #[serde(deserialize_with = "units::millis")]
         stop_timeout_ms: u64 = 8_000, "MS", in 100..=TIMEOUT_MS_MAX;
-        /// How long finished and deleted tasks remain readable and their ids reserved
+        /// How long finished tasks remain readable, and the ids of finished and deleted tasks reserved
         #[serde(deserialize_with = "units::secs")]
         retention_secs: u64 = DAY_SECS, "SECS", in 1..=10 * 366 * DAY_SECS;
         /// How long finished tasks with failed runs are kept for a retry. `retention_secs` applies if it is longer

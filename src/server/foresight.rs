@@ -58,13 +58,15 @@ pub(crate) fn certificate_warning(expiry_secs: u64, now_ms: u64, is_set_up: bool
     } else {
         (7, "Renew the one in tls_cert_file")
     };
-    let is_near = expiry_secs > 0 && expiry_secs < now_ms / 1_000 + days * 86_400;
-    is_near.then(|| {
-        format!(
-            "This node's certificate expires at {}. {remedy}",
-            rfc3339_ms(expiry_secs * 1_000)
-        )
-    })
+
+    // A node without TLS has the expiry 0.
+    let horizon_secs = now_ms / 1_000 + days * 86_400;
+    if expiry_secs == 0 || expiry_secs >= horizon_secs {
+        return None;
+    }
+
+    let expires_at = rfc3339_ms(expiry_secs * 1_000);
+    Some(format!("This node's certificate expires at {expires_at}. {remedy}"))
 }
 
 pub(crate) fn blocked_text(host: &str, language: Language) -> String {
@@ -88,53 +90,56 @@ impl Foresight {
     /// expiry no other tool watches. Other certificates may be short-lived by design, so they must not be reported as a
     /// problem.
     pub(crate) fn certificate_problem(&self, expiry_secs: u64, now_ms: u64) -> Option<String> {
-        certificate_warning(expiry_secs, now_ms, true).filter(|_| self.is_set_up)
+        if !self.is_set_up {
+            return None;
+        }
+        certificate_warning(expiry_secs, now_ms, true)
     }
 
     /// Returns the host of the task's callback URL if this node's target rules block it.
     pub(crate) async fn blocked_host(&self, task: &Task) -> Option<String> {
         let url = &task.definition.callback.url;
-        let is_blocked = tokio::time::timeout(LOOKUP_TIMEOUT, self.deliver.as_ref()?.is_blocked(url)).await == Ok(true);
-        url::Url::parse(url)
-            .ok()?
-            .host_str()
-            .filter(|_| is_blocked)
-            .map(str::to_owned)
+        let lookup = self.deliver.as_ref()?.is_blocked(url);
+        if tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await != Ok(true) {
+            return None;
+        }
+
+        let url = url::Url::parse(url).ok()?;
+        url.host_str().map(str::to_owned)
     }
 
     /// Returns a namespace and a problem message for each blocked target.
     pub(crate) fn problems(&self) -> Vec<(String, String)> {
-        let line = |(id, host): &(TaskId, String)| {
-            (
-                id.namespace().to_owned(),
-                format!("Task {}: {}", id.id(), blocked_text(host, Language::English)),
-            )
-        };
-        self.blocked.lock().values().map(line).collect()
+        let mut problems = Vec::new();
+        for (id, host) in self.blocked.lock().values() {
+            let message = format!("Task {}: {}", id.id(), blocked_text(host, Language::English));
+            problems.push((id.namespace().to_owned(), message));
+        }
+        problems
     }
 
     /// Scans the tasks stored on this node for callback targets (scheme, host and port) that the settings block, and
     /// keeps the number of such targets in `count`. Runs until the future is dropped. Read errors are ignored here,
     /// because a storage fault stops the node anyway.
     pub(crate) async fn sweep(self: Arc<Self>, groups: Groups, count: Gauge) {
-        let (mut places, mut checked) = (BTreeMap::<GroupId, ScanCursor>::new(), BTreeMap::new());
+        let mut cursors = BTreeMap::<GroupId, ScanCursor>::new();
+        // The round in which each target was last checked.
+        let mut checked = BTreeMap::new();
+
         for round in 0_u64.. {
             tokio::time::sleep(ROUND).await;
-            checked.retain(|_, at| *at + TRUSTED_ROUNDS > round);
-            let known: Vec<_> = self
-                .blocked
-                .lock()
-                .iter()
-                .map(|(target, (id, _))| (*target, id.key()))
-                .collect();
-            for (target, key) in known {
+            checked.retain(|_, checked_in| *checked_in + TRUSTED_ROUNDS > round);
+
+            for (target, key) in self.blocked_tasks() {
                 // If this task is gone or no longer blocked, let the scan check the next task with the same target.
                 if !self.check(&groups, target, key).await {
                     checked.remove(&target);
                 }
             }
+
             for group in groups.with_tasks().collect::<Vec<_>>() {
-                for (target, key) in next_targets(&group, places.entry(group.id()).or_default()).unwrap_or_default() {
+                let cursor = cursors.entry(group.id()).or_default();
+                for (target, key) in next_targets(&group, cursor).unwrap_or_default() {
                     if checked.contains_key(&target) {
                         continue;
                     }
@@ -146,28 +151,30 @@ impl Foresight {
                 }
                 tokio::task::yield_now().await;
             }
+
             count.set(self.blocked.lock().len());
         }
+    }
+
+    fn blocked_tasks(&self) -> Vec<(Target, TaskKey)> {
+        let blocked = self.blocked.lock();
+        blocked.iter().map(|(target, (id, _))| (*target, id.key())).collect()
     }
 
     /// Returns whether the task is pending and its target is blocked, and updates the list of blocked targets
     /// accordingly.
     async fn check(&self, groups: &Groups, target: Target, key: TaskKey) -> bool {
-        let found = async {
-            let store = groups.get(groups.group_of(key))?.store().clone();
-            store.state(key).ok()?.filter(|state| state.life == Life::Pending)?;
-            let task = store.task_without_calendar(key).ok()??;
-            self.blocked_host(&task).await.map(|host| (task.id, host))
-        }
-        .await;
+        let blocked_task = self.read_if_blocked(groups, key).await;
+
         let mut blocked = self.blocked.lock();
         let is_new = blocked.remove(&target).is_none();
-        let Some((id, host)) = found else { return false };
-        let own = blocked
+        let Some((id, host)) = blocked_task else { return false };
+
+        let in_namespace = blocked
             .values()
             .filter(|(other, _)| other.namespace() == id.namespace())
             .count();
-        if own < BLOCKED_PER_NAMESPACE_MAX && blocked.len() < BLOCKED_MAX {
+        if in_namespace < BLOCKED_PER_NAMESPACE_MAX && blocked.len() < BLOCKED_MAX {
             if is_new {
                 tracing::warn!(
                     task = id.as_str(),
@@ -179,48 +186,56 @@ impl Foresight {
         }
         true
     }
+
+    /// Returns the task's id and its callback's host, if the task is pending and that host is blocked.
+    async fn read_if_blocked(&self, groups: &Groups, key: TaskKey) -> Option<(TaskId, String)> {
+        let store = groups.get(groups.group_of(key))?.store().clone();
+        if store.state(key).ok()??.life != Life::Pending {
+            return None;
+        }
+
+        let task = store.task_without_calendar(key).ok()??;
+        let host = self.blocked_host(&task).await?;
+        Some((task.id, host))
+    }
 }
 
 /// Reads the group's next few tasks with their targets, and advances the cursors. Recurring tasks have a cursor of
 /// their own, so that millions of one-shots do not delay the check of a nightly job.
-fn next_targets(group: &Group, place: &mut ScanCursor) -> Result<Vec<(Target, TaskKey)>, StoreError> {
+fn next_targets(group: &Group, cursor: &mut ScanCursor) -> Result<Vec<(Target, TaskKey)>, StoreError> {
     let store = group.store();
-    let dues = store.dues_bounded(
-        place
-            .due
-            .unwrap_or((0, TaskKey([0; 16])))
-            .max((store.low_water_ms(), TaskKey([0; 16]))),
-        u64::MAX,
-        DUE_ROWS,
-    )?;
-    place.due = dues
-        .found
-        .get(DUE_ROWS - 1)
-        .map(|(at_ms, key, _)| (*at_ms, *key))
-        .or(dues.stopped_at);
-    let fires = dues
-        .found
-        .into_iter()
-        .filter(|(.., entry)| entry.kind == TimerKind::Fire);
-    let mut targets: Vec<_> = fires.map(|(_, key, entry)| (entry.target, key)).collect();
-    if let Some(rows) = store.with_facet_bounded(
-        Facet::Label(secondary_index::periodic()),
-        &place.recurring,
-        RECURRING_ROWS,
-    )? {
-        place.recurring = rows
-            .found
-            .get(RECURRING_ROWS - 1)
-            .map(|(row, _)| [row, &[0][..]].concat())
-            .or(rows.stopped_at)
-            .unwrap_or_default();
-        for (_, key) in rows.found {
-            targets.extend(
-                store
-                    .state(key)?
-                    .filter(|state| state.life == Life::Pending)
-                    .map(|state| (state.target, key)),
-            );
+    let mut targets = Vec::new();
+
+    // At the end of its index, each cursor starts again from the beginning.
+    let first_due = (store.low_water_ms(), TaskKey([0; 16]));
+    let from = cursor.due.unwrap_or(first_due).max(first_due);
+    let dues = store.dues_bounded(from, u64::MAX, DUE_ROWS)?;
+    cursor.due = match dues.found.get(DUE_ROWS - 1) {
+        Some((at_ms, key, _)) => Some((*at_ms, *key)),
+        None => dues.stopped_at,
+    };
+
+    for (_, key, entry) in dues.found {
+        if entry.kind == TimerKind::Fire {
+            targets.push((entry.target, key));
+        }
+    }
+
+    let recurring_index = Facet::Label(secondary_index::periodic());
+    let Some(rows) = store.with_facet_bounded(recurring_index, &cursor.recurring, RECURRING_ROWS)? else {
+        return Ok(targets);
+    };
+    cursor.recurring = match rows.found.get(RECURRING_ROWS - 1) {
+        // Appending a zero byte gives the first key after the row.
+        Some((row, _)) => [row, &[0][..]].concat(),
+        None => rows.stopped_at.unwrap_or_default(),
+    };
+
+    for (_, key) in rows.found {
+        if let Some(state) = store.state(key)?
+            && state.life == Life::Pending
+        {
+            targets.push((state.target, key));
         }
     }
     Ok(targets)

@@ -41,13 +41,14 @@ struct Subscription<'d> {
     rule: &'d Rule,
 }
 
+/// Lists each pair of a rule and a channel that gets incidents instead of single events.
 fn subscriptions(directory: &Directory) -> Vec<Subscription<'_>> {
-    // A rehearsal has the channels of the production cluster.
+    // The rehearsal of a restore has the channels of the production cluster, and must not send to them.
     if directory.is_rehearsal() {
         return Vec::new();
     }
 
-    let mut found = Vec::new();
+    let mut subscriptions = Vec::new();
     for (key, rule) in &directory.rules {
         let (namespace, rule_name) = parts_of(key);
         for channel in &rule.channels {
@@ -58,7 +59,7 @@ fn subscriptions(directory: &Directory) -> Vec<Subscription<'_>> {
             };
             let channel = directory.channels.get(&mailbox.channel_key());
             if channel.is_some_and(|channel| rule.sends_incidents(channel.kind)) {
-                found.push(Subscription {
+                subscriptions.push(Subscription {
                     mailbox,
                     rule_name,
                     rule,
@@ -66,7 +67,7 @@ fn subscriptions(directory: &Directory) -> Vec<Subscription<'_>> {
             }
         }
     }
-    found
+    subscriptions
 }
 
 /// Reviews incidents, and reports a lost majority, until the future is dropped. Sets no timer while no rule needs that.
@@ -88,13 +89,15 @@ pub(crate) async fn run(api: &ApiState, node: NodeId, mut directory: KnownDirect
     }
 }
 
+/// Reviews the mailboxes at a fixed interval, and sooner when new events arrive.
 async fn keep_reviewing(api: &ApiState) -> Infallible {
     let mut next_review = api.clock.monotonic();
-    let mut next_for_events = api.clock.monotonic();
+    let mut next_early_review = api.clock.monotonic();
     loop {
         sleep(POLL_INTERVAL).await;
         let now = api.clock.monotonic();
-        let is_for_events = (now >= next_for_events || api.test_clock.is_some()) && has_new_events(api);
+        let may_review_early = now >= next_early_review || api.test_clock.is_some();
+        let is_for_events = may_review_early && has_new_events(api);
         if !is_for_events && now < next_review {
             continue;
         }
@@ -102,7 +105,7 @@ async fn keep_reviewing(api: &ApiState) -> Infallible {
         review(api).await;
         next_review = api.clock.monotonic() + REVIEW_INTERVAL;
         if is_for_events {
-            next_for_events = api.clock.monotonic() + BUSY_INTERVAL;
+            next_early_review = api.clock.monotonic() + BUSY_INTERVAL;
         }
     }
 }
@@ -112,7 +115,7 @@ fn has_new_events(api: &ApiState) -> bool {
         return false;
     };
     let subscriptions = subscriptions(&directory);
-    let mut mailboxes = (subscriptions.iter()).filter_map(|own| api.alerts.led_mailbox(&own.mailbox));
+    let mut mailboxes = (subscriptions.iter()).filter_map(|subscription| api.alerts.led_mailbox(&subscription.mailbox));
     mailboxes.any(|(mailbox, _)| mailbox.message.is_none() && !mailbox.pending.is_empty())
 }
 
@@ -124,6 +127,7 @@ pub(crate) async fn review(api: &ApiState) {
     }
 }
 
+/// Reviews each mailbox (one rule's queue for one channel) that this node leads, and that has no unsent message.
 async fn review_all(api: &ApiState) {
     let Some(directory) = api.directory.known() else {
         return;
@@ -133,32 +137,33 @@ async fn review_all(api: &ApiState) {
     }
 
     // Events are taken before the report is read, so that the report is at least as new as they are.
-    let mut own = Vec::new();
-    let mut takes = Vec::new();
+    let mut to_review = Vec::new();
+    let mut event_transfers = Vec::new();
     for subscription in subscriptions(&directory) {
         let id = &subscription.mailbox;
-        let led = api.alerts.led_mailbox(id);
-        let Some((mailbox, _)) = led.filter(|(mailbox, _)| mailbox.message.is_none()) else {
+        let Some((mailbox, _)) = api.alerts.led_mailbox(id) else {
             continue;
         };
+        // A mailbox holds one message at a time, so the previous one must be sent first.
+        if mailbox.message.is_some() {
+            continue;
+        }
 
         if !mailbox.pending.is_empty() && !directory.holds_firing() {
-            takes.push(
-                api.alerts
-                    .edit_incidents(&id.namespace, SharedOp::TakeEvents(id.clone())),
-            );
+            let op = SharedOp::TakeEvents(id.clone());
+            event_transfers.push(api.alerts.edit_incidents(&id.namespace, op));
         }
-        own.push(subscription);
+        to_review.push(subscription);
     }
-    join_all(takes).await;
+    join_all(event_transfers).await;
 
     let review = Review {
         api,
         directory: &directory,
         reports: Default::default(),
     };
-    for subscription in &own {
-        review.of_mailbox(subscription).await;
+    for subscription in &to_review {
+        review.review_mailbox(subscription).await;
     }
 }
 
@@ -170,35 +175,34 @@ struct Review<'a> {
 }
 
 impl Review<'_> {
-    async fn of_mailbox(
-        &self,
-        Subscription {
+    /// Compares a mailbox's stored incidents with the current findings, and queues a notice if one is due.
+    async fn review_mailbox(&self, subscription: &Subscription<'_>) {
+        let Subscription {
             mailbox: id,
             rule_name,
             rule,
-        }: &Subscription<'_>,
-    ) {
+        } = subscription;
         let api = self.api;
         let sees_cluster = rule.covers_cluster(&id.namespace);
         let findings = self.findings(sees_cluster).await;
         let absent_nodes = absent_nodes(api, sees_cluster).await;
-        let Some((mailbox, stored)) = api.alerts.led_mailbox(id) else {
+        let Some((mailbox, stored_log)) = api.alerts.led_mailbox(id) else {
             return;
         };
 
         let mut evidence = Evidence::new(id, rule_name, rule, self.directory, findings);
         evidence.absent_nodes = &absent_nodes;
-        let mut seen = stored.observe(&evidence);
-        self.read_tasks(id, &mut seen).await;
+        let mut observations = stored_log.observe(&evidence);
+        self.read_tasks(id, &mut observations).await;
 
-        let mut log = stored.clone();
-        let mut notice = log.review(seen, &mailbox, rule.digest_ms, api.clock.wall_ms());
+        let mut log = stored_log.clone();
+        let mut notice = log.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
         if let Some(notice) = &mut notice {
             self.read_responses(id, notice).await;
         }
 
         // If the write fails, the next review comes to the same conclusions.
-        if notice.is_some() || log != stored {
+        if notice.is_some() || log != stored_log {
             let update = IncidentUpdate::new(id.clone(), log, notice.as_ref());
             let op = SharedOp::UpdateIncidents(Box::new(update));
             api.alerts.edit_incidents(&id.namespace, op).await;
@@ -214,18 +218,19 @@ impl Review<'_> {
         self.reports[usize::from(sees_cluster)].get_or_init(read).await
     }
 
-    async fn read_tasks(&self, mailbox: &MailboxId, seen: &mut Observations) {
-        let ids = seen.tasks().into_iter().filter_map(|id| task_id(mailbox, &id));
+    /// Adds the current state of each task that the observations mention.
+    async fn read_tasks(&self, mailbox: &MailboxId, observations: &mut Observations) {
+        let ids = observations.tasks().into_iter().filter_map(|id| task_id(mailbox, &id));
         let reads: Vec<_> = ids
             .map(|id| timeout(READ_TIMEOUT, self.api.tasks.read(id, Consistency::Linearizable)))
             .collect();
 
         for read in join_all(reads).await {
             match read {
-                Ok(Ok(view)) => seen.add_task(&view, mailbox.rule, self.api.clock.wall_ms()),
+                Ok(Ok(view)) => observations.add_task(&view, mailbox.rule, self.api.clock.wall_ms()),
                 // The task was deleted.
                 Ok(Err(Failed::Rejected(_))) => {}
-                _ => seen.add_unread_task(),
+                _ => observations.add_unread_task(),
             }
         }
     }

@@ -16,14 +16,19 @@ impl FromStr for EarlierRelease {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let earlier = &VERSIONS[..usize::from(PREVIOUS)];
-        match (FIRST..).zip(earlier).find(|(_, version)| **version == text) {
-            None if !text.is_empty() => Err(format!(
-                "{text:?} is not an earlier release: use {}",
-                earlier.join(" or ")
-            )),
-            found => Ok(Self(found.map(|(release, _)| release))),
+        if text.is_empty() {
+            return Ok(Self(None));
         }
+
+        let earlier = &VERSIONS[..usize::from(PREVIOUS)];
+        for (release, version) in (FIRST..).zip(earlier) {
+            if *version == text {
+                return Ok(Self(Some(release)));
+            }
+        }
+
+        let choices = earlier.join(" or ");
+        Err(format!("{text:?} is not an earlier release: use {choices}"))
     }
 }
 

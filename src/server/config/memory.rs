@@ -20,18 +20,39 @@ pub fn memory_budget() -> u64 {
     budget(|path| std::fs::read_to_string(path).ok())
 }
 
+/// Like [`memory_budget`], but gets the files of `/proc` and `/sys` from `read`.
 fn budget(read: impl Fn(&Path) -> Option<String>) -> u64 {
-    let kib = |text: String| {
-        text.strip_prefix("MemTotal:")?
-            .split_whitespace()
-            .next()?
-            .parse::<u64>()
-            .ok()
-    };
-    let machine = read("/proc/meminfo".as_ref()).and_then(kib).map(|kib| kib << 10);
-    let own = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
+    let meminfo = read(Path::new("/proc/meminfo"));
+    let machine_bytes = meminfo.as_deref().and_then(total_bytes_in);
+
+    if let Some(limit) = lowest_cgroup_limit(read)
+        && limit < machine_bytes.unwrap_or(UNLIMITED)
+    {
+        return limit;
+    }
+
+    match machine_bytes {
+        Some(bytes) => bytes / 4,
+        None => BUDGET_DEFAULT,
+    }
+}
+
+fn total_bytes_in(meminfo: &str) -> Option<u64> {
+    let number = meminfo.strip_prefix("MemTotal:")?.split_whitespace().next()?;
+    let kib: u64 = number.parse().ok()?;
+    Some(kib << 10)
+}
+
+/// Returns the lowest memory limit among this process's cgroups (v1 and v2) and their ancestors.
+fn lowest_cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    // Each line is `id:controllers:/path`. With cgroups v2, the list of controllers is empty.
+    let memberships = read(Path::new("/proc/self/cgroup"))?;
+
     let mut limits = Vec::new();
-    for (controllers, path) in own.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
+    for line in memberships.lines() {
+        let Some((controllers, path)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(":/")) else {
+            continue;
+        };
         let (root, files) = match controllers {
             // Treat `memory.high` as a limit too. Above it the kernel throttles the process, and a throttled Raft
             // leader cannot renew its leadership lease in time.
@@ -42,20 +63,17 @@ fn budget(read: impl Fn(&Path) -> Option<String>) -> u64 {
             }
             _ => continue,
         };
+
         // Check every ancestor up to the root, because a container may see its own cgroup mounted as the root.
         for cgroup in Path::new(path).ancestors() {
-            limits.extend(
-                files
-                    .iter()
-                    .filter_map(|file| limit_in(&read(&Path::new(root).join(cgroup).join(file))?)),
-            );
+            let directory = Path::new(root).join(cgroup);
+            for file in files {
+                let text = read(&directory.join(file));
+                limits.extend(text.as_deref().and_then(limit_in));
+            }
         }
     }
-    let lowest = limits
-        .into_iter()
-        .min()
-        .filter(|limit| *limit < machine.unwrap_or(UNLIMITED));
-    lowest.unwrap_or_else(|| machine.map_or(BUDGET_DEFAULT, |bytes| bytes / 4))
+    limits.into_iter().min()
 }
 
 fn limit_in(text: &str) -> Option<u64> {
@@ -72,15 +90,17 @@ impl Config {
         if self.memory_bytes == 0 {
             self.memory_bytes = memory_budget();
         }
-        let free = self.memory_bytes.saturating_sub(FIXED_BYTES);
+        let available = self.memory_bytes.saturating_sub(FIXED_BYTES);
+
         if is_default("store.cache_bytes") {
-            self.store.cache_bytes = (free / 16).clamp(16 * MIB, 128 * MIB);
+            self.store.cache_bytes = (available / 16).clamp(16 * MIB, 128 * MIB);
             if self.store.memtable_bytes == 0 {
-                self.store.memtable_bytes = (free / 12).clamp(16 * MIB, 512 * MIB);
+                self.store.memtable_bytes = (available / 12).clamp(16 * MIB, 512 * MIB);
             }
         }
+
         if is_default("fire.prepared_bytes") {
-            self.fire.prepared_bytes = (free / 5).clamp(16 * MIB, 1_024 * MIB);
+            self.fire.prepared_bytes = (available / 5).clamp(16 * MIB, 1_024 * MIB);
         }
     }
 }

@@ -29,9 +29,11 @@ impl FromStr for PublicOrigins {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
         let origin = |part: &str| bare_target(part).ok_or_else(|| NotOrigins::Invalid(part.to_owned()));
         let origins: Vec<_> = parts.map(origin).collect::<Result<_, _>>()?;
-        (origins.len() <= REPORT_ORIGINS_MAX)
-            .then_some(Self(origins))
-            .ok_or(NotOrigins::TooMany)
+
+        if origins.len() > REPORT_ORIGINS_MAX {
+            return Err(NotOrigins::TooMany);
+        }
+        Ok(Self(origins))
     }
 }
 

@@ -44,16 +44,21 @@ impl Config {
         } else {
             PrivateTargets::Deny
         };
-        let all = values(&shared).into_iter();
-        all.filter(|(key, _)| !OF_MACHINE.contains(&key.as_str())).collect()
+
+        let settings = values(&shared).into_iter();
+        settings
+            .filter(|(key, _)| !OF_MACHINE.contains(&key.as_str()))
+            .collect()
     }
 
     /// The name or IP address at which other nodes reach this one.
     pub fn host(&self) -> String {
+        if let Some(name) = &self.peer_name {
+            return host_of(name).to_owned();
+        }
+
         let address = self.peer_advertise.0.or(self.peer_listen.0).unwrap_or(self.listen);
-        self.peer_name
-            .as_deref()
-            .map_or_else(|| address.ip().to_string(), |name| host_of(name).to_owned())
+        address.ip().to_string()
     }
 
     /// The origin of the API on `host`, if that machine uses this node's scheme and port.
@@ -69,19 +74,17 @@ impl Config {
     /// `public_url`, with [`NODE_ORIGINS`] in place of the origins of this node and of the nodes in `join`.
     pub(crate) fn shared_origins(&self) -> Vec<String> {
         let mut origins = self.public_url.0.clone();
-        let own = self.origin_on(&self.host());
-        if let Some(origin) = origins
-            .iter_mut()
-            .find(|origin| Some(origin.as_str()) == own.as_deref())
-        {
-            NODE_ORIGINS.clone_into(origin);
-            let others: Vec<_> = self
-                .join
-                .0
-                .iter()
-                .filter_map(|peer| self.origin_on(host_of(peer)))
-                .collect();
-            origins.retain(|origin| !others.contains(origin));
+        let own_origin = self.origin_on(&self.host());
+        let Some(index) = origins.iter().position(|origin| Some(origin) == own_origin.as_ref()) else {
+            return origins;
+        };
+
+        // One placeholder stands for all nodes, so the peers' origins are removed.
+        NODE_ORIGINS.clone_into(&mut origins[index]);
+        for peer in &self.join.0 {
+            if let Some(peer_origin) = self.origin_on(host_of(peer)) {
+                origins.retain(|origin| *origin != peer_origin);
+            }
         }
         origins
     }

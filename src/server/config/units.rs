@@ -48,14 +48,23 @@ fn text<'de, D: Deserializer<'de>>(value: D) -> Result<String, D::Error> {
 impl Config {
     /// Returns a warning for each setting that is valid, but so small that its unit was probably left out.
     pub fn warnings(&self) -> Vec<String> {
-        let warnings = self.numbers().into_iter().filter_map(|number| {
-            let (key, value) = (number.key, number.value);
-            let (_, least, unit, meant) = PLAUSIBLE.iter().find(|(end, ..)| key.ends_with(end))?;
-            // Do not warn about a small value that is already the highest allowed. Another setting caps it, and that
-            // setting gets the warning.
-            ((1..*least).contains(&value) && value != *number.range.end())
-                .then(|| format!("{key} is only {value} {unit}; if you mean more, add a unit, as in {value}{meant}"))
-        });
-        warnings.collect()
+        let mut warnings = Vec::new();
+        for number in self.numbers() {
+            let key = number.key;
+            let value = number.value;
+            let Some((_, minimum, unit, likely_unit)) = PLAUSIBLE.iter().find(|(suffix, ..)| key.ends_with(suffix))
+            else {
+                continue;
+            };
+
+            // If another setting caps this one at a small value, that other setting gets the warning.
+            let is_capped = value == *number.range.end();
+            if value > 0 && value < *minimum && !is_capped {
+                warnings.push(format!(
+                    "{key} is only {value} {unit}; if you mean more, add a unit, as in {value}{likely_unit}"
+                ));
+            }
+        }
+        warnings
     }
 }

@@ -20,16 +20,21 @@ xcron_types::as_text!(WatchdogUrl);
 impl WatchdogUrl {
     /// Validates and returns the URL. Returns `Ok(None)` if none is set.
     pub(crate) fn url(&self) -> Result<Option<Url>, &'static str> {
-        let is_http = |url: &Url| matches!(url.scheme(), "http" | "https");
-        match Url::parse(&self.0).ok().filter(is_http) {
-            None if self.0.is_empty() => Ok(None),
-            None if self.0 == HIDDEN => Err("*** is a placeholder for the redacted URL: replace it with the real one"),
-            None => Err("must be an http:// or https:// URL"),
-            Some(url) if !url.username().is_empty() || url.password().is_some() => {
-                Err("must not have a user or a password")
-            }
-            url => Ok(url),
+        if self.0.is_empty() {
+            return Ok(None);
         }
+        if self.0 == HIDDEN {
+            return Err("*** is a placeholder for the redacted URL: replace it with the real one");
+        }
+
+        let url = match Url::parse(&self.0) {
+            Ok(url) if matches!(url.scheme(), "http" | "https") => url,
+            _ => return Err("must be an http:// or https:// URL"),
+        };
+        if !url.username().is_empty() || url.password().is_some() {
+            return Err("must not have a user or a password");
+        }
+        Ok(Some(url))
     }
 }
 

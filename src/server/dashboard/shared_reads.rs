@@ -48,8 +48,11 @@ impl SharedReads {
     /// Returns the request's cache key. Returns `None` unless it is a `GET` from an authenticated caller that accepts a
     /// cached response.
     pub(super) fn key(request: &Request<Bytes>) -> Option<Key> {
-        let accepts = request.headers().get(CACHE_CONTROL)? == ACCEPTS_RECENT && request.method() == Method::GET;
-        let caller = Caller::of(request.extensions()).ok().filter(|_| accepts)?;
+        if request.method() != Method::GET || request.headers().get(CACHE_CONTROL)? != ACCEPTS_RECENT {
+            return None;
+        }
+
+        let caller = Caller::of(request.extensions()).ok()?;
         Some(Key {
             scope: caller.scope,
             namespace: caller.namespace.clone(),
@@ -57,10 +60,12 @@ impl SharedReads {
         })
     }
 
+    /// Returns the cached response for `key`, or else awaits `call`. Concurrent requests share one call.
     pub(super) async fn get(&self, key: Key, clock: &dyn Clock, call: impl Future<Output = Response>) -> Response {
         let Some(recent) = self.entry(&key, clock.monotonic()) else {
             return call.await;
         };
+
         let read = async {
             let (mut head, body) = call.await.into_parts();
             let body = to_bytes(body, usize::MAX).await.unwrap_or_else(|_| {
@@ -68,28 +73,36 @@ impl SharedReads {
                 Bytes::new()
             });
             head.extensions.clear();
+
+            // Errors and large responses go only to the requests that are already waiting.
             if head.status != StatusCode::OK || body.len() > BYTES_MAX {
                 self.0.lock().retain(|entry| entry.key != key);
             }
             (Response::from_parts(head, body), KEPT)
         };
-        Response::clone(&*recent.get(clock, read).await).map(Body::from)
+
+        let response = recent.get(clock, read).await;
+        Response::clone(&response).map(Body::from)
     }
 
+    /// Finds or creates the cache slot for `key`. Returns `None` if the cache, or the namespace's part of it, is full.
     fn entry(&self, key: &Key, now: Duration) -> Option<Arc<Recent<Response<Bytes>>>> {
         let mut entries = self.0.lock();
         entries.retain(|entry| now < entry.used + KEPT);
+
         if let Some(entry) = entries.iter_mut().find(|entry| entry.key == *key) {
             entry.used = now;
             return Some(entry.response.clone());
         }
-        let own = entries.iter().filter(|entry| entry.key.namespace == key.namespace);
-        if entries.len() >= ENTRIES_MAX || own.count() >= ENTRIES_PER_NAMESPACE_MAX {
+
+        let in_namespace = entries.iter().filter(|entry| entry.key.namespace == key.namespace);
+        if entries.len() >= ENTRIES_MAX || in_namespace.count() >= ENTRIES_PER_NAMESPACE_MAX {
             return None;
         }
-        let (key, response) = (key.clone(), Arc::<Recent<_>>::default());
+
+        let response = Arc::<Recent<_>>::default();
         entries.push(Entry {
-            key,
+            key: key.clone(),
             used: now,
             response: response.clone(),
         });

@@ -50,21 +50,24 @@ impl ClientTroubles {
             return;
         }
 
-        let mut all = self.refusals.lock();
-        if all.len() >= NAMESPACES_MAX {
-            all.retain(|_, refusals| now_ms < refusals.last_ms + RECENT_MS);
+        let mut by_namespace = self.refusals.lock();
+        if by_namespace.len() >= NAMESPACES_MAX {
+            by_namespace.retain(|_, refusals| now_ms < refusals.last_ms + RECENT_MS);
         }
-        let earlier = all
-            .remove(namespace)
-            .filter(|refusals| now_ms < refusals.last_ms + RECENT_MS);
+
+        // After a long gap, the count starts again.
+        let (count, first_ms) = match by_namespace.remove(namespace) {
+            Some(earlier) if now_ms < earlier.last_ms + RECENT_MS => (earlier.count + 1, earlier.first_ms),
+            _ => (1, now_ms),
+        };
         let refusals = Refusals {
-            count: earlier.as_ref().map_or(0, |earlier| earlier.count) + 1,
-            first_ms: earlier.map_or(now_ms, |earlier| earlier.first_ms),
+            count,
+            first_ms,
             last_ms: now_ms,
             last_code: code.clone(),
         };
-        if all.len() < NAMESPACES_MAX {
-            all.insert(namespace.to_owned(), refusals);
+        if by_namespace.len() < NAMESPACES_MAX {
+            by_namespace.insert(namespace.to_owned(), refusals);
         }
     }
 
@@ -81,12 +84,13 @@ impl ClientTroubles {
         }
     }
 
+    /// Returns a finding for each namespace whose creates have been refused repeatedly, and for minutes.
     pub(crate) fn refused_creates(&self, now_ms: u64) -> Vec<HealthFinding> {
-        let mut all = self.refusals.lock();
-        all.retain(|_, refusals| now_ms < refusals.last_ms + RECENT_MS);
+        let mut by_namespace = self.refusals.lock();
+        by_namespace.retain(|_, refusals| now_ms < refusals.last_ms + RECENT_MS);
 
         let mut findings = Vec::new();
-        for (namespace, refusals) in &*all {
+        for (namespace, refusals) in &*by_namespace {
             if refusals.count < REFUSALS_MIN || refusals.last_ms < refusals.first_ms + REFUSED_MS_MIN {
                 continue;
             }
@@ -105,6 +109,8 @@ impl ClientTroubles {
         findings
     }
 
+    /// Returns a finding for each token that is in use although it has expired, or soon will.
+    ///
     /// Tokens keep real time, so `now_ms` must not come from a test clock.
     pub(crate) fn expiring_tokens(&self, directory: &Directory, now_ms: u64) -> Vec<HealthFinding> {
         let mut uses = self.token_uses.lock();
@@ -116,17 +122,18 @@ impl ClientTroubles {
             let Some(expire_ms) = token.expire_ms else { continue };
             let life_ms = expire_ms.saturating_sub(token.created_ms);
             let notice_ms = TOKEN_NOTICE_MS.min(life_ms / 4);
-            let end = rfc3339_ms(expire_ms);
+            let expires_at = rfc3339_ms(expire_ms);
 
-            // A token for less than a day is meant to expire, so only its use afterwards is a trouble.
-            let message = if used_ms >= expire_ms && now_ms < used_ms + RECENT_MS {
-                format!("Token {name} has expired, but is still in use. It has been refused since {end}")
-            } else if life_ms > DAY_MS
-                && now_ms < expire_ms
-                && expire_ms < now_ms + notice_ms
-                && now_ms < used_ms + DAY_MS
-            {
-                format!("Token {name} is in use, and expires soon. Replace and revoke it before {end}")
+            let is_used_after_expiry = used_ms >= expire_ms && now_ms < used_ms + RECENT_MS;
+            let expires_soon = now_ms < expire_ms && expire_ms < now_ms + notice_ms;
+            let is_in_use = now_ms < used_ms + DAY_MS;
+            // A token for less than a day is meant to expire, so it gets no advance warning.
+            let is_long_lived = life_ms > DAY_MS;
+
+            let message = if is_used_after_expiry {
+                format!("Token {name} has expired, but is still in use. It has been refused since {expires_at}")
+            } else if is_long_lived && expires_soon && is_in_use {
+                format!("Token {name} is in use, and expires soon. Replace and revoke it before {expires_at}")
             } else {
                 continue;
             };

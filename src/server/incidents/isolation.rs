@@ -30,7 +30,7 @@ const ATTEMPTS_MAX: u32 = 3;
 struct Outage {
     since: Duration,
     next_message: Duration,
-    is_told: bool,
+    is_announced: bool,
     failures: u32,
 }
 
@@ -39,18 +39,24 @@ impl Outage {
         Self {
             since: now,
             next_message: now + WAIT,
-            is_told: false,
+            is_announced: false,
             failures: 0,
         }
     }
 
     /// Plans the next message: soon after a failure, and otherwise at the intervals of any other incident.
     fn note_attempt(&mut self, is_sent: bool, now: Duration) {
-        self.is_told |= is_sent;
+        self.is_announced |= is_sent;
         self.failures = if is_sent { 0 } else { (self.failures + 1) % ATTEMPTS_MAX };
 
-        let update = (3 * now.saturating_sub(self.since)).clamp(Duration::from_hours(1), Duration::from_hours(24));
-        self.next_message = now + if self.failures > 0 { RETRY_INTERVAL } else { update };
+        let update_interval =
+            (3 * now.saturating_sub(self.since)).clamp(Duration::from_hours(1), Duration::from_hours(24));
+        self.next_message = now
+            + if self.failures > 0 {
+                RETRY_INTERVAL
+            } else {
+                update_interval
+            };
     }
 }
 
@@ -81,32 +87,34 @@ async fn check(
     let now = api.clock.monotonic();
 
     // A channel gets one message, however many rules name it. An operator's rule comes last, and so wins.
-    let mut all = subscriptions(directory);
-    all.sort_by_key(|own| own.rule.covers_cluster(&own.mailbox.namespace));
-    let by_channel: BTreeMap<_, _> = all.into_iter().map(|own| (own.mailbox.channel_key(), own)).collect();
+    let mut all_subscriptions = subscriptions(directory);
+    all_subscriptions.sort_by_key(|subscription| subscription.rule.covers_cluster(&subscription.mailbox.namespace));
+    let by_channel: BTreeMap<_, _> = all_subscriptions
+        .into_iter()
+        .map(|subscription| (subscription.mailbox.channel_key(), subscription))
+        .collect();
 
     let mut checks = Vec::new();
     for (key, subscription) in by_channel {
         let outage = outages.remove(&key);
         checks.push(async move {
-            if has_leader(status, api.alerts.home_group(&subscription.mailbox.namespace)) {
-                if let Some(outage) = outage.filter(|outage| outage.is_told) {
-                    send(
-                        api,
-                        directory,
-                        &subscription,
-                        all_clear(now.saturating_sub(outage.since)),
-                        0,
-                    )
-                    .await;
+            let home_group = api.alerts.home_group(&subscription.mailbox.namespace);
+            if has_leader(status, home_group) {
+                // Only a channel that has heard of the outage needs the all-clear.
+                if let Some(outage) = outage
+                    && outage.is_announced
+                {
+                    let text = all_clear(now.saturating_sub(outage.since));
+                    send(api, directory, &subscription, text, 0).await;
                 }
                 return None;
             }
 
             let mut outage = outage.unwrap_or_else(|| Outage::begin(now));
-            if now >= outage.next_message && is_spokesman(node, status) {
+            if now >= outage.next_message && is_designated_sender(node, status) {
                 let text = alarm(status, &subscription, now.saturating_sub(outage.since));
-                outage.note_attempt(send(api, directory, &subscription, text, 1).await, now);
+                let is_sent = send(api, directory, &subscription, text, 1).await;
+                outage.note_attempt(is_sent, now);
             }
             Some((key, outage))
         });
@@ -119,13 +127,14 @@ fn has_leader(status: &ClusterStatus, group: Option<GroupId>) -> bool {
     groups.any(|known| Some(GroupId(known.group)) == group && known.leader.is_some())
 }
 
-fn is_spokesman(own: NodeId, status: &ClusterStatus) -> bool {
+fn is_designated_sender(own: NodeId, status: &ClusterStatus) -> bool {
     let responding = status.nodes.iter().filter(|node| node.responds);
     responding
         .min_by_key(|node| &node.id)
         .is_none_or(|node| node.id == NodeHex(own).to_string())
 }
 
+/// Words the message about a lost majority. Only an operator's rule gets details about the nodes.
 fn alarm(status: &ClusterStatus, subscription: &Subscription<'_>, age: Duration) -> String {
     let reached = status.nodes.iter().filter(|node| node.responds).count();
     let mut text = format!(
@@ -160,7 +169,13 @@ fn minutes(age: Duration) -> String {
 }
 
 /// Makes one attempt, and returns whether the channel has taken the message.
-async fn send(api: &ApiState, directory: &Directory, subscription: &Subscription<'_>, text: String, open: u64) -> bool {
+async fn send(
+    api: &ApiState,
+    directory: &Directory,
+    subscription: &Subscription<'_>,
+    text: String,
+    open_incidents: u64,
+) -> bool {
     let key = subscription.mailbox.channel_key();
     let Some(channel) = directory.channels.get(&key) else {
         return false;
@@ -174,7 +189,7 @@ async fn send(api: &ApiState, directory: &Directory, subscription: &Subscription
         created_ms: now_ms,
         events: EventDigest::default(),
     };
-    message.set_notice(text, open);
+    message.set_notice(text, open_incidents);
 
     let sent = api.channels.messenger.send(&key, channel, &message).await;
     if let Err(failure) = &sent {

@@ -43,22 +43,27 @@ pub(super) fn report_urls<P>(
     }
 }
 
+/// Returns a provider of the origins in `public_url` or, without that setting, of the nodes' own addresses.
 fn origins<P>(config: &Config, world: &World<P>) -> Origins {
     let public = config.public_url.0.clone();
     if !public.is_empty() {
         return Arc::new(move || public.clone());
     }
+
     let scheme = if config.tls_cert_file.as_os_str().is_empty() {
         "http"
     } else {
         "https"
     };
-    let (view, clock, is_guess) = (world.view.clone(), world.clock.clone(), !has_public_url(config));
-    let warned = LogLimit::<()>::default();
+    let view = world.view.clone();
+    let clock = world.clock.clone();
+    let is_guess = !has_public_url(config);
+    let warning_limit = LogLimit::<()>::default();
+
     Arc::new(move || {
         // A node that needs `public_url` and lacks it rejects tasks whose jobs report back. It may still have to run
         // one, if another node accepted the task, or if the setting was removed later.
-        if is_guess && let Some(omitted) = warned.line((), clock.monotonic()) {
+        if is_guess && let Some(omitted) = warning_limit.line((), clock.monotonic()) {
             tracing::warn!(
                 omitted,
                 "public_url is not set on this node, so report URLs use the nodes' own addresses, which receivers may not reach"
@@ -78,14 +83,25 @@ fn of_nodes(view: &ClusterView, scheme: &str) -> Vec<String> {
 /// Returns the nodes that a job may report to, best first: this node, the live nodes, and then dead nodes that may
 /// return before the job ends.
 fn members(view: &ClusterView) -> Vec<&Member> {
-    let is_gone = |member: &Member| {
-        let name = member.facts.name.as_ref().filter(|name| !name.is_empty());
-        let has_namesake = || name.is_some() && view.live().any(|live| live.facts.name.as_ref() == name);
-        member.successor.is_some() || (!member.is_alive && (member.facts.draining || has_namesake()))
-    };
-    let mut members: Vec<_> = view.members.values().filter(|member| !is_gone(member)).collect();
+    let mut members: Vec<_> = view.members.values().filter(|member| !is_gone(view, member)).collect();
     members.sort_by_key(|member| (member.facts.node != view.me, !member.is_alive));
     members
+}
+
+/// Whether a node will not return, because it has been replaced or drained.
+fn is_gone(view: &ClusterView, member: &Member) -> bool {
+    if member.successor.is_some() {
+        return true;
+    }
+    if member.is_alive {
+        return false;
+    }
+
+    let has_live_namesake = match &member.facts.name {
+        Some(name) if !name.is_empty() => view.live().any(|live| live.facts.name.as_ref() == Some(name)),
+        _ => false,
+    };
+    member.facts.draining || has_live_namesake
 }
 
 /// Provides the origins of the URLs to which long-running jobs report, in a cluster created by `xcron setup`. The
@@ -112,33 +128,44 @@ impl MemberOrigins {
     /// unable to reach the nodes directly.
     pub(super) fn new<P>(config: &Config, world: &World<P>) -> Option<Arc<Self>> {
         let template = config.shared_origins();
-        (config.is_set_up() && template.iter().any(|origin| origin == NODE_ORIGINS)).then(|| {
-            Arc::new(Self {
-                config: config.clone(),
-                template,
-                view: world.view.clone(),
-                known: Mutex::default(),
-            })
-        })
+        if !config.is_set_up() || !template.iter().any(|origin| origin == NODE_ORIGINS) {
+            return None;
+        }
+
+        Some(Arc::new(Self {
+            config: config.clone(),
+            template,
+            view: world.view.clone(),
+            known: Mutex::default(),
+        }))
     }
 
+    /// Asks the members for their hosts whenever that of a live member is unknown. Runs until the future is dropped.
     pub(super) async fn follow(self: Arc<Self>, cluster: Cluster) {
         loop {
             let view = self.view.borrow().clone();
             if !self.knows_all(&view) {
-                let nodes = cluster.node_settings().await;
-                let mut known = self.known.lock();
-                let current = view.members.values().filter_map(|member| {
-                    let reported = nodes.get(&NodeHex(member.facts.node).to_string());
-                    let origin = reported.and_then(|node| self.config.origin_on(&node.host));
-                    Some((
-                        process_of(member),
-                        origin.or_else(|| known.get(&process_of(member)).cloned())?,
-                    ))
-                });
-                *known = current.collect();
+                self.refresh(&cluster, &view).await;
             }
             tokio::time::sleep(MEMBERS_INTERVAL).await;
+        }
+    }
+
+    /// Asks all members for their hosts, and forgets the origins of those that have left or restarted.
+    async fn refresh(&self, cluster: &Cluster, view: &ClusterView) {
+        let settings_by_node = cluster.node_settings().await;
+
+        let mut known = self.known.lock();
+        let mut previous = std::mem::take(&mut *known);
+        for member in view.members.values() {
+            let process = process_of(member);
+            let settings = settings_by_node.get(&NodeHex(member.facts.node).to_string());
+            let reported = settings.and_then(|settings| self.config.origin_on(&settings.host));
+
+            // A member that has not responded keeps the origin that it reported earlier.
+            if let Some(origin) = reported.or_else(|| previous.remove(&process)) {
+                known.insert(process, origin);
+            }
         }
     }
 
@@ -147,23 +174,30 @@ impl MemberOrigins {
         view.live().all(|member| known.contains_key(&process_of(member)))
     }
 
+    /// Returns `public_url` with the members' origins in place of the placeholder, and without duplicates.
     fn current(&self) -> Vec<String> {
-        let (view, mut origins) = (self.view.borrow().clone(), Vec::new());
+        let view = self.view.borrow().clone();
+        let fixed_count = self.template.len().saturating_sub(1);
+        let members_max = REPORT_ORIGINS_MAX.saturating_sub(fixed_count);
+
+        let mut origins = Vec::new();
         for origin in &self.template {
             if origin == NODE_ORIGINS {
                 let known = self.known.lock();
-                let of_members = members(&view)
+                let member_origins = members(&view)
                     .into_iter()
                     .filter_map(|member| known.get(&process_of(member)).cloned());
-                origins.extend(of_members.take((REPORT_ORIGINS_MAX + 1).saturating_sub(self.template.len())));
+                origins.extend(member_origins.take(members_max));
             } else {
                 origins.push(origin.clone());
             }
         }
+
         // Add the configured `public_url` while any member's host is unknown: nodes of release 0.3.0 report none.
         if !self.knows_all(&view) {
             origins.extend_from_slice(&self.config.public_url.0);
         }
+
         let mut seen = BTreeSet::new();
         origins.retain(|origin| seen.insert(origin.clone()));
         origins.truncate(REPORT_ORIGINS_MAX);

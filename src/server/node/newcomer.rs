@@ -41,23 +41,34 @@ pub(super) async fn follow(node: &Node, awaited: &Awaited) -> IdentityError {
     if awaited.lock().is_none() {
         return std::future::pending().await;
     }
-    let (mut done, mut not_pending) = (0, 0_u32);
-    while done < CHECKS_MIN {
+
+    // Both count consecutive checks.
+    let mut checks_done = 0;
+    let mut checks_without_dead_voter = 0_u32;
+    while checks_done < CHECKS_MIN {
         tokio::time::sleep(POLL_INTERVAL).await;
         let takeover = node.cluster.takeover().await;
-        done = if takeover == Takeover::Done { done + 1 } else { 0 };
-        *awaited.lock() = if let Takeover::Pending(what) = takeover {
-            not_pending = 0;
-            Some(what)
+        checks_done = if takeover == Takeover::Done { checks_done + 1 } else { 0 };
+
+        let reason = if let Takeover::Pending(reason) = takeover {
+            checks_without_dead_voter = 0;
+            Some(reason)
         } else {
-            not_pending = not_pending.saturating_add(1);
-            (not_pending < UNLED_CHECKS_MIN).then(|| CHECKING.to_owned())
+            checks_without_dead_voter = checks_without_dead_voter.saturating_add(1);
+            if checks_without_dead_voter < UNLED_CHECKS_MIN {
+                Some(CHECKING.to_owned())
+            } else {
+                None
+            }
         };
+        *awaited.lock() = reason;
     }
+
     let store = node.identity_store.clone();
     if let Err(error) = node.groups.blocking().run(move || store.mark_newcomer(false)).await {
         return error;
     }
+
     *awaited.lock() = None;
     std::future::pending().await
 }

@@ -17,26 +17,30 @@ use xcron_storage::store::{GroupMeta, GroupStore, Kv, StoreError};
 /// A scratch store in which logs are replayed on top of a base backup. All methods do blocking I/O.
 pub struct Replaying {
     kv: Arc<dyn Kv>,
-    /// Each group's store, its metadata, and the index of its last applied log entry.
-    groups: Vec<(GroupStore, GroupMeta, u64)>,
+    groups: Vec<ReplayedGroup>,
+}
+
+struct ReplayedGroup {
+    store: GroupStore,
+    meta: GroupMeta,
+    /// The index of the last log entry that the store contains.
+    applied_index: u64,
 }
 
 impl Replaying {
     /// Opens the scratch store under `scratch`, with the memory and file limits from `config`.
     pub fn begin(scratch: &Path, config: &Config) -> Result<Self, RestoreError> {
+        let kv = FjallKv::open_sized(&scratch.join("state"), config.store.memory(), config.files.tables)?;
         Ok(Self {
-            kv: Arc::new(FjallKv::open_sized(
-                &scratch.join("state"),
-                config.store.memory(),
-                config.files.tables,
-            )?),
+            kv: Arc::new(kv),
             groups: Vec::new(),
         })
     }
 
     /// Loads one part of the base backup. Parts must be verified already, and added in order.
     pub fn add(&mut self, BackupPart { head, from, rows, .. }: BackupPart) -> Result<(), RestoreError> {
-        if from.is_empty() {
+        let begins_group = from.is_empty();
+        if begins_group {
             let (store, mut meta) = GroupStore::open(self.kv.clone(), head.groups, head.group)?;
             // Keep the group's original generation (a counter that rises with each new leader), because the run
             // outcomes in the log refer to it.
@@ -45,10 +49,15 @@ impl Replaying {
                 digest: 0,
                 ..head.state
             };
-            self.groups.push((store, meta, head.log_index));
+            self.groups.push(ReplayedGroup {
+                store,
+                meta,
+                applied_index: head.log_index,
+            });
         }
-        let (store, meta, _) = self.groups.last_mut().ok_or(BrokenBackup::Gap)?;
-        Ok(store.restore_exactly(meta, rows)?)
+
+        let group = self.groups.last_mut().ok_or(BrokenBackup::Gap)?;
+        Ok(group.store.restore_exactly(&mut group.meta, rows)?)
     }
 
     /// Applies the log entries that are not in the store yet, and verifies each Raft group's digest (the hash of its
@@ -62,15 +71,26 @@ impl Replaying {
         if read.slices.len() != self.groups.len() {
             return Err(BrokenBackup::Gap.into());
         }
-        for ((store, meta, last), slice) in self.groups.iter_mut().zip(&read.slices) {
-            let known = last.checked_sub(slice.after).ok_or(BrokenBackup::Gap)?;
-            let Some(entries) = slice.entries.get(usize::try_from(known).unwrap_or(usize::MAX)..) else {
+
+        for (group, slice) in self.groups.iter_mut().zip(&read.slices) {
+            let ReplayedGroup {
+                store,
+                meta,
+                applied_index,
+            } = group;
+
+            // A slice may overlap the entries that are applied already, or lie entirely before them.
+            let overlap = applied_index.checked_sub(slice.after).ok_or(BrokenBackup::Gap)?;
+            let overlap = usize::try_from(overlap).unwrap_or(usize::MAX);
+            let Some(entries) = slice.entries.get(overlap..) else {
                 continue;
             };
+
             if !entries.is_empty() {
-                recover::replay_entries_with(store, meta, *last + 1, entries, on_delete.as_deref_mut())?;
+                recover::replay_entries_with(store, meta, *applied_index + 1, entries, on_delete.as_deref_mut())?;
             }
-            *last = slice.last();
+            *applied_index = slice.last();
+
             if slice.digest.is_some_and(|digest| digest != meta.state.digest) {
                 return Err(BrokenBackup::Digest(store.group()).into());
             }
@@ -83,7 +103,7 @@ impl Replaying {
         Box::new(
             self.groups
                 .iter()
-                .flat_map(|(store, meta, last)| store.backup_view(*last, meta.state).parts()),
+                .flat_map(|group| group.store.backup_view(group.applied_index, group.meta.state).parts()),
         )
     }
 }

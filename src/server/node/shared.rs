@@ -19,13 +19,18 @@ pub(super) struct OwnSettings {
 impl OwnSettings {
     pub(super) fn new(config: &Config, secret: ClusterSecret, header_keys: &HeaderKeys) -> Self {
         let mut fixed = NodeSettings::default();
-        (fixed.host, fixed.settings) = (config.host(), config.shared_settings());
+        fixed.host = config.host();
+        fixed.settings = config.shared_settings();
         fixed
             .keys
             .insert(NodeSettings::HEADER_KEYS.to_owned(), header_keys.fingerprints());
-        let backup_key_file = config
-            .is_set_up()
-            .then(|| config.tls_cert_file.with_file_name(NodeSettings::BACKUP_KEYS));
+
+        let backup_key_file = if config.is_set_up() {
+            Some(config.tls_cert_file.with_file_name(NodeSettings::BACKUP_KEYS))
+        } else {
+            None
+        };
+
         Self {
             fixed,
             secret,
@@ -34,13 +39,15 @@ impl OwnSettings {
     }
 
     pub(super) fn current(&self) -> NodeSettings {
-        let mut own = self.fixed.clone();
-        own.keys
+        let mut settings = self.fixed.clone();
+        settings
+            .keys
             .insert(NodeSettings::SECRET.to_owned(), self.secret.fingerprints());
+
         if let Some(Ok((text, _))) = self.backup_key_file.as_deref().map(read_key_file) {
             let keys = key_fingerprints(text.trim_start_matches('\u{feff}'));
-            own.keys.insert(NodeSettings::BACKUP_KEYS.to_owned(), keys);
+            settings.keys.insert(NodeSettings::BACKUP_KEYS.to_owned(), keys);
         }
-        own
+        settings
     }
 }

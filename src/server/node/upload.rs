@@ -33,13 +33,20 @@ const OTHER_SECRET: &str = "this node's secret is not that of the backup, so rec
 pub(super) struct Uploads {
     init: Init,
     /// The settings, data directory and secret to restore with. Set only while the node is waiting for a cluster.
-    place: Mutex<Option<(Config, Arc<DataDirectory>, ClusterSecret)>>,
+    destination: Mutex<Option<Destination>>,
     node: OnceLock<NodeId>,
     /// The latest upload. Starting a new restore replaces it.
     current: tokio::sync::Mutex<Option<Upload>>,
     /// The directory and group count of a verified restore that is waiting to become the new cluster.
     ready: Mutex<Option<(PathBuf, GroupCount)>>,
     founding: tokio::sync::Mutex<()>,
+}
+
+#[derive(Clone, Debug)]
+struct Destination {
+    config: Config,
+    data: Arc<DataDirectory>,
+    secret: ClusterSecret,
 }
 
 #[derive(Debug)]
@@ -50,15 +57,21 @@ struct Upload {
     result: Arc<OnceLock<Result<Founded, InitError>>>,
 }
 
-fn failed(why: impl std::fmt::Display) -> InitError {
-    InitError::Failed(format!("{why}"))
+fn failed(cause: impl std::fmt::Display) -> InitError {
+    InitError::Failed(format!("{cause}"))
+}
+
+fn is_upload(file_name: &str) -> bool {
+    file_name
+        .strip_prefix(UPLOAD_PREFIX)
+        .is_some_and(|id| id.parse::<u32>().is_ok())
 }
 
 impl Uploads {
     pub(super) fn new(init: Init) -> Self {
         Self {
             init,
-            place: Mutex::default(),
+            destination: Mutex::default(),
             node: OnceLock::new(),
             current: tokio::sync::Mutex::default(),
             ready: Mutex::default(),
@@ -69,16 +82,16 @@ impl Uploads {
     /// Starts accepting restores, and deletes the partial uploads that an earlier process has left.
     pub(super) fn open(&self, config: &Config, data: &Arc<DataDirectory>, secret: &ClusterSecret) {
         for file in std::fs::read_dir(data.path()).into_iter().flatten().flatten() {
-            if file
-                .file_name()
-                .to_string_lossy()
-                .strip_prefix(UPLOAD_PREFIX)
-                .is_some_and(|id| id.parse::<u32>().is_ok())
-            {
+            if is_upload(&file.file_name().to_string_lossy()) {
                 drop(std::fs::remove_dir_all(file.path()));
             }
         }
-        *self.place.lock() = Some((config.clone(), data.clone(), secret.clone()));
+
+        *self.destination.lock() = Some(Destination {
+            config: config.clone(),
+            data: data.clone(),
+            secret: secret.clone(),
+        });
     }
 
     /// Sets the node id for the restored data. Called once the node is known to have no data of its own.
@@ -87,17 +100,21 @@ impl Uploads {
     }
 
     pub(super) fn close(&self) {
-        self.place.lock().take();
+        self.destination.lock().take();
     }
 
     /// Moves a verified restore into the data directory of the node that is bootstrapping the cluster. Returns `None`
     /// if no restore is ready.
     pub(super) fn adopt(&self, identity: &mut Identity) -> Option<Result<(), IdentityError>> {
-        let ((path, groups), (_, data, _)) = self.ready.lock().take().zip(self.place.lock().clone())?;
-        (identity.groups, identity.stage) = (groups, Stage::Settled);
+        let (path, groups) = self.ready.lock().take()?;
+        let data = self.destination.lock().as_ref()?.data.clone();
+
+        identity.groups = groups;
+        identity.stage = Stage::Settled;
         Some(data.adopt(&path, identity))
     }
 
+    /// Checks the first step of an upload, and starts the thread that receives the others.
     fn begin(self: &Arc<Self>, id: u32, step: RestoreStep) -> Result<Upload, InitError> {
         let RestoreStep::Begin {
             groups,
@@ -109,10 +126,13 @@ impl Uploads {
                 "the node has restarted, or another restore has begun; start again",
             ));
         };
-        let waiting = self.place.lock().clone().zip(self.node.get().copied());
-        let ((config, _, secret), node) = waiting.ok_or_else(|| failed("this node is not waiting for a cluster"))?;
-        let own = fingerprints(&secret.signing_texts(xcron_types::id::DEFAULT, FINGERPRINT_NAME));
-        if is_other_secret(&provenance.secrets, &own) {
+
+        let not_waiting = || failed("this node is not waiting for a cluster");
+        let Destination { config, secret, .. } = self.destination.lock().clone().ok_or_else(not_waiting)?;
+        let node = *self.node.get().ok_or_else(not_waiting)?;
+
+        let own_fingerprints = fingerprints(&secret.signing_texts(xcron_types::id::DEFAULT, FINGERPRINT_NAME));
+        if is_other_secret(&provenance.secrets, &own_fingerprints) {
             if !allows_other_secret {
                 return Err(failed(OTHER_SECRET));
             }
@@ -120,23 +140,29 @@ impl Uploads {
                 return Err(failed(format!("the new cluster secret is refused: {PEM_REFUSAL}")));
             }
         }
+
         let config = Config {
             data: config.data.join(format!("{UPLOAD_PREFIX}{id}")),
             groups,
             ..config
         };
-        let ((steps, received), result) = (mpsc::channel(STEPS_QUEUED_MAX), Arc::<OnceLock<_>>::default());
-        let (uploads, ended, runtime) = (self.clone(), result.clone(), Handle::current());
+        let (steps, step_receiver) = mpsc::channel(STEPS_QUEUED_MAX);
+        let result = Arc::<OnceLock<_>>::default();
+
+        let uploads = self.clone();
+        let result_slot = result.clone();
+        let runtime = Handle::current();
         tokio::task::spawn_blocking(move || {
             let founded = Restoring::begin(&config).map_err(failed).and_then(|mut restoring| {
                 restoring.set_node(node);
                 restoring.set_provenance(provenance);
                 restoring.hold_firing();
-                runtime.block_on(uploads.receive(restoring, received, &config))
+                runtime.block_on(uploads.receive(restoring, step_receiver, &config))
             });
             drop(std::fs::remove_dir_all(&config.data));
-            ended.get_or_init(|| founded);
+            result_slot.get_or_init(|| founded);
         });
+
         Ok(Upload {
             id,
             next: 1,
@@ -153,18 +179,21 @@ impl Uploads {
         mut steps: mpsc::Receiver<RestoreStep>,
         config: &Config,
     ) -> Result<Founded, InitError> {
-        let wanted = loop {
+        let expected_inventory = loop {
             match tokio::time::timeout(SILENCE_MAX, steps.recv()).await {
                 Ok(Some(RestoreStep::Part(part))) => restoring.add(part).map_err(failed)?,
-                Ok(Some(RestoreStep::Finish(wanted))) => break wanted,
+                Ok(Some(RestoreStep::Finish(expected_inventory))) => break expected_inventory,
                 _ => return Err(failed("the restore broke off; start again")),
             }
         };
-        restoring.finish(wanted).await.map_err(failed)?;
-        let _turn = self.founding.lock().await;
+        restoring.finish(expected_inventory).await.map_err(failed)?;
+
+        // A newer upload drops this one's sender, which closes the channel.
+        let _founding = self.founding.lock().await;
         if steps.is_closed() {
             return Err(failed("another restore has begun"));
         }
+
         *self.ready.lock() = Some((config.data.clone(), config.groups));
         let founded = self.init.found().await;
         match (self.ready.lock().take(), founded) {
@@ -181,6 +210,7 @@ impl Restores for Uploads {
         self.current.try_lock().map_or(true, |current| current.is_some())
     }
 
+    /// Accepts step `number` of the upload `id`. Returns the new cluster once the restore has finished.
     fn take(
         self: Arc<Self>,
         id: u32,
@@ -189,21 +219,26 @@ impl Restores for Uploads {
     ) -> BoxFuture<'static, Result<Option<Founded>, InitError>> {
         Box::pin(async move {
             // The API accepts requests before the node has inspected its data directory, so wait for that.
-            for _ in (0..START_POLLS_MAX).take_while(|_| self.node.get().is_none()) {
+            for _ in 0..START_POLLS_MAX {
+                if self.node.get().is_some() {
+                    break;
+                }
                 tokio::time::sleep(START_POLL_INTERVAL).await;
             }
+
             let mut current = self.current.lock().await;
             let Some(upload) = current.as_mut().filter(|upload| upload.id == id) else {
-                if self.place.lock().is_none() && self.node.get().is_some() {
-                    return Err(self
-                        .init
-                        .found()
-                        .await
-                        .map_or_else(|error| error, |founded| InitError::Member(founded.cluster)));
+                let has_cluster = self.destination.lock().is_none() && self.node.get().is_some();
+                if has_cluster {
+                    let founded = self.init.found().await?;
+                    return Err(InitError::Member(founded.cluster));
                 }
+
                 *current = Some(self.begin(id, step)?);
                 return Ok(None);
             };
+
+            // A repeated step is not applied again. It only asks for the result.
             if number == upload.next {
                 // Sending fails if the restore has already ended. Its result, returned below, gives the reason.
                 drop(upload.steps.send(step).await);

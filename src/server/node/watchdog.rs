@@ -26,25 +26,35 @@ const REPORT_PAUSE: Duration = Duration::from_secs(10);
 /// Calls `watchdog_url`, if it is set, once a minute while the cluster can start runs. Runs until the future is
 /// dropped.
 pub(super) async fn run(node: &Node, api: &ApiState, verdicts: &Verdicts, client: Option<HttpDeliver>) -> Infallible {
-    let (Some(client), Ok(Some(url))) = (client, node.config.watchdog_url.url()) else {
+    let Some(client) = client else {
         return std::future::pending().await;
     };
-    let obstacle = || async {
-        let can_fire = node.cluster.can_leaders_fire().await;
-        let own = *verdicts.obstacle.lock();
-        if own.is_some() || !can_fire {
-            return own.or(Some("a group has no leader that responds and can start runs"));
-        }
-
-        let report = Box::pin(gather(api, None, true, UrlVisibility::Masked)).await;
-        let directory = api.directory.known().unwrap_or_default();
-        let obstacle = obstacle_in(&report, &directory);
-        if obstacle.is_some() {
-            sleep(REPORT_PAUSE).await;
-        }
-        obstacle
+    let Ok(Some(url)) = node.config.watchdog_url.url() else {
+        return std::future::pending().await;
     };
+
+    let obstacle = || find_obstacle(node, api, verdicts);
     Box::pin(keep_calling(obstacle, || client.ping(url.clone()))).await
+}
+
+/// Returns the reason why `watchdog_url` must not be called now, if there is one.
+async fn find_obstacle(node: &Node, api: &ApiState, verdicts: &Verdicts) -> Option<&'static str> {
+    let can_fire = node.cluster.can_leaders_fire().await;
+    let local_obstacle = *verdicts.obstacle.lock();
+    if local_obstacle.is_some() {
+        return local_obstacle;
+    }
+    if !can_fire {
+        return Some("a group has no leader that responds and can start runs");
+    }
+
+    let report = Box::pin(gather(api, None, true, UrlVisibility::Masked)).await;
+    let directory = api.directory.known().unwrap_or_default();
+    let obstacle = obstacle_in(&report, &directory);
+    if obstacle.is_some() {
+        sleep(REPORT_PAUSE).await;
+    }
+    obstacle
 }
 
 /// Why the health report forbids a call, if it does.
@@ -53,11 +63,11 @@ fn obstacle_in(report: &HealthReport, directory: &Directory) -> Option<&'static 
         return Some("the health report is critical");
     }
 
-    let mut channels = Vec::new();
+    let mut operator_channels = Vec::new();
     for (key, rule) in &directory.rules {
         let (namespace, _) = parts_of(key);
         if rule.covers_cluster(namespace) {
-            channels.extend(rule.channels.iter().map(|channel| (namespace, channel.as_str())));
+            operator_channels.extend(rule.channels.iter().map(|channel| (namespace, channel.as_str())));
         }
     }
 
@@ -70,28 +80,38 @@ fn obstacle_in(report: &HealthReport, directory: &Directory) -> Option<&'static 
                 && finding.name.as_deref() == Some(channel)
         })
     };
-    (!channels.is_empty() && channels.iter().all(is_stuck)).then_some("the operator's alerts cannot be delivered")
+
+    if !operator_channels.is_empty() && operator_channels.iter().all(is_stuck) {
+        return Some("the operator's alerts cannot be delivered");
+    }
+    None
 }
 
+/// Makes `call` once per interval, but holds it back for as long as there is an `obstacle`.
 async fn keep_calling<O, C>(obstacle: impl Fn() -> O, call: impl Fn() -> C) -> Infallible
 where
     O: Future<Output = Option<&'static str>>,
     C: Future<Output = Result<(), String>>,
 {
     loop {
-        let (mut last, mut logged) = (None, None);
+        let mut is_first_check = true;
+        let mut logged_reason = None;
         while let Some(reason) = obstacle().await {
             // Warn only from the second failed check on, because a startup or an election is usually over by then.
-            if last.replace(reason).is_some() && logged.replace(reason) != Some(reason) {
+            if !is_first_check && logged_reason != Some(reason) {
                 tracing::warn!(reason, "not calling watchdog_url");
+                logged_reason = Some(reason);
             }
+            is_first_check = false;
             sleep(RECHECK).await;
         }
-        let next = sleep(INTERVAL);
+
+        // The interval starts before the call, so that a slow call does not delay the next one.
+        let interval = sleep(INTERVAL);
         if let Err(error) = call().await {
             tracing::warn!(error, "the call of watchdog_url failed");
         }
-        next.await;
+        interval.await;
     }
 }
 

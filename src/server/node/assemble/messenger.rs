@@ -6,9 +6,9 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use xcron_cluster::admin::Cluster;
-use xcron_core::features::alerts::channel::{Channel, Sent};
+use xcron_core::features::alerts::channel::{Channel, NotSent, Sent};
 use xcron_core::features::alerts::message::AlertMessage;
-use xcron_outbound::channels::Messenger;
+use xcron_outbound::channels::{Messenger, Receipt};
 
 pub(super) struct ClusterMessenger {
     pub own: Arc<dyn Messenger>,
@@ -23,13 +23,28 @@ impl fmt::Debug for ClusterMessenger {
 
 impl Messenger for ClusterMessenger {
     fn send(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Sent> {
-        let (sending, cluster) = (self.own.send(key, channel, message), self.cluster.clone());
-        let (key, channel, message) = (key.to_owned(), channel.clone(), message.clone());
+        let sending = self.send_with_receipt(key, channel, message);
+        Box::pin(async move { sending.await.map(|receipt| receipt.reply) })
+    }
+
+    fn send_with_receipt(
+        &self,
+        key: &str,
+        channel: &Channel,
+        message: &AlertMessage,
+    ) -> BoxFuture<'static, Result<Receipt, NotSent>> {
+        let sending = self.own.send_with_receipt(key, channel, message);
+
+        let cluster = self.cluster.clone();
+        let key = key.to_owned();
+        let channel = channel.clone();
+        let message = message.clone();
         Box::pin(async move {
             match sending.await {
                 Err(failure) => cluster
                     .send_alert_through_peer(key, channel, message)
                     .await
+                    .map(Receipt::from_untyped_reply)
                     .ok_or(failure),
                 sent => sent,
             }

@@ -40,18 +40,23 @@ impl Queue {
     /// Queues `line`, a JSON object, for `share` (a per-caller partition of the audit log), and returns whether an
     /// entry was dropped. Of the entries that do not fit into a share's part of the queue, only the latest is kept.
     pub(super) fn push(&mut self, share: &str, line: &str) -> Pushed {
-        let (bytes, free) = (line.len() + 1, self.bytes_max - self.lines.len());
+        let bytes = line.len() + 1;
+        let free = self.bytes_max - self.lines.len();
         let held = self.held.get(share).copied().unwrap_or(0);
+
+        // After an overflow, even a short entry stays out of the queue, so that the share's entries remain in order.
         if held + bytes <= free && !self.lost.contains_key(share) {
             self.held.insert(share.to_owned(), held + bytes);
             self.lines.extend([line, "\n"]);
             return Pushed::Kept;
         }
-        let is_apart = self.lost.len() < LOSS_COUNTERS_MAX || self.lost.contains_key(share);
-        let share = if is_apart { share } else { "" };
-        let lost = self.lost.get(share).map_or(0, |(_, lost)| lost + 1);
-        self.lost.insert(share.to_owned(), (line.to_owned(), lost));
-        match lost {
+
+        let has_own_counter = self.lost.len() < LOSS_COUNTERS_MAX || self.lost.contains_key(share);
+        let share = if has_own_counter { share } else { "" };
+        let dropped = self.lost.get(share).map_or(0, |(_, dropped)| dropped + 1);
+        self.lost.insert(share.to_owned(), (line.to_owned(), dropped));
+
+        match dropped {
             0 => Pushed::Kept,
             1 => Pushed::FirstLost,
             _ => Pushed::Lost,
@@ -62,10 +67,10 @@ impl Queue {
     /// `lost_before`.
     pub(super) fn take(&mut self) -> String {
         let Self { mut lines, lost, .. } = std::mem::replace(self, Self::new(self.bytes_max));
-        for (line, lost) in lost.into_values() {
-            match line.strip_suffix('}').filter(|_| lost > 0) {
-                Some(fields) => lines.extend([fields, ",\"lost_before\":", &lost.to_string(), "}\n"]),
-                None => lines.extend([&line, "\n"]),
+        for (line, dropped) in lost.into_values() {
+            match line.strip_suffix('}') {
+                Some(fields) if dropped > 0 => lines.extend([fields, ",\"lost_before\":", &dropped.to_string(), "}\n"]),
+                _ => lines.extend([&line, "\n"]),
             }
         }
         lines

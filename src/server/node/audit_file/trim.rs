@@ -11,45 +11,54 @@ use crate::node::audit_file::share_of;
 /// Rotates the log at `path`: merges its entries into the `.1` file, which is trimmed to `bytes_max`, and removes
 /// `path`.
 pub(super) fn retire(path: &Path, bytes_max: u64) -> io::Result<()> {
-    let (older, joined) = (path.with_extension("log.1"), path.with_extension("log.tmp"));
+    let older = path.with_extension("log.1");
     if !older.exists() {
         return fs::rename(path, older);
     }
-    if let Err(error) = join([&older, path], &joined, bytes_max) {
+
+    let merged = path.with_extension("log.tmp");
+    if let Err(error) = merge([&older, path], &merged, bytes_max) {
         // Fall back on a plain rename, so that a full disk does not stop the audit log.
-        drop(fs::remove_file(&joined));
+        drop(fs::remove_file(&merged));
         tracing::warn!(%error, path = %older.display(), "cannot trim this audit log file; dropping all of it");
         return fs::rename(path, older);
     }
-    fs::rename(joined, older)?;
+
+    fs::rename(merged, older)?;
     fs::remove_file(path)
 }
 
-fn join(files: [&Path; 2], joined: &Path, bytes_max: u64) -> io::Result<()> {
+/// Concatenates `files` into `merged`, without the oldest entries of the shares that exceed their part of `bytes_max`.
+fn merge(files: [&Path; 2], merged: &Path, bytes_max: u64) -> io::Result<()> {
     // The size in bytes of each share (per-caller partition) of the audit log. The second pass counts these down.
-    let mut left = BTreeMap::<String, u64>::new();
+    let mut remaining_bytes = BTreeMap::<String, u64>::new();
     for_each_line(files, |line| {
-        *left.entry(share_of(line).into_owned()).or_default() += line.len() as u64 + 1;
+        *remaining_bytes.entry(share_of(line).into_owned()).or_default() += line.len() as u64 + 1;
         Ok(())
     })?;
-    let kept_max = level(left.values().copied().collect(), bytes_max);
-    let largest = left.iter().max_by_key(|(_, bytes)| **bytes);
+
+    let share_bytes_max = fair_cap(remaining_bytes.values().copied().collect(), bytes_max);
+    let largest = remaining_bytes.iter().max_by_key(|(_, bytes)| **bytes);
     let largest = largest.map(|(share, _)| share.clone());
-    let (mut file, mut dropped) = (BufWriter::new(File::create(joined)?), 0_u64);
+
+    // Entries come oldest first, so a share's entries are dropped until the rest of them fits.
+    let mut file = BufWriter::new(File::create(merged)?);
+    let mut dropped = 0_u64;
     for_each_line(files, |line| {
-        let Some(left) = left.get_mut(&*share_of(line)) else {
+        let Some(remaining_bytes) = remaining_bytes.get_mut(&*share_of(line)) else {
             return Ok(());
         };
-        if *left <= kept_max {
+        if *remaining_bytes <= share_bytes_max {
             file.write_all(line)?;
             file.write_all(b"\n")?;
         } else {
             dropped += 1;
         }
-        *left = left.saturating_sub(line.len() as u64 + 1);
+        *remaining_bytes = remaining_bytes.saturating_sub(line.len() as u64 + 1);
         Ok(())
     })?;
     file.into_inner()?.sync_all()?;
+
     tracing::info!(
         path = %files[0].display(),
         dropped,
@@ -70,7 +79,7 @@ fn for_each_line(files: [&Path; 2], mut visit: impl FnMut(&[u8]) -> io::Result<(
 
 /// Returns the highest cap that, applied to each of `sizes`, makes their sum fit into `room`. So only the largest
 /// shares of the audit log are trimmed. Returns `u64::MAX` if everything fits.
-fn level(mut sizes: Vec<u64>, mut room: u64) -> u64 {
+fn fair_cap(mut sizes: Vec<u64>, mut room: u64) -> u64 {
     sizes.sort_unstable();
     for (size, sharing) in sizes.iter().zip((1..=sizes.len() as u64).rev()) {
         if *size > room / sharing {
@@ -107,7 +116,7 @@ mod tests {
 
     #[test]
     fn small_shares_stay_whole_and_large_ones_divide_the_rest() {
-        assert_eq!(level(vec![500, 10, 80, 20], 130), 50);
-        assert_eq!(level(vec![100, 30], 130), u64::MAX);
+        assert_eq!(fair_cap(vec![500, 10, 80, 20], 130), 50);
+        assert_eq!(fair_cap(vec![100, 30], 130), u64::MAX);
     }
 }

@@ -42,33 +42,38 @@ pub(in crate::node) async fn run(
     failure: Failure,
     interval: Duration,
 ) {
-    let start = |group| -> LeaderLoop { Box::pin(keep(group, space.clone(), view.clone(), interval)) };
+    let start = |group| -> LeaderLoop { Box::pin(trim_when_short(group, space.clone(), view.clone(), interval)) };
     supervise("trimming histories", &groups, &failure, &start).await;
 }
 
-async fn keep(
+/// Halves the histories of one group each time that a replica is short of space at two consecutive checks.
+async fn trim_when_short(
     group: LedGroup,
     space: Space,
     view: watch::Receiver<Arc<ClusterView>>,
     interval: Duration,
 ) -> Result<Infallible, StoreError> {
-    let mut before = BTreeSet::new();
+    let mut short_before = BTreeSet::new();
     loop {
         tokio::time::sleep(interval).await;
         let view = view.borrow().clone();
-        let now = in_reserve(&view, &space);
-        let short = &now & &before;
-        before = now;
+        let short_now = in_reserve(&view, &space);
+        let short_nodes = &short_now & &short_before;
+        short_before = short_now;
+
         let replicas = group.members().members.into_keys().collect();
-        if !must_trim(&replicas, &short, |node| Some(view.members.get(&node)?.facts.commands)) {
+        let release_of = |node: NodeId| view.members.get(&node).map(|member| member.facts.commands);
+        if !must_trim(&replicas, &short_nodes, release_of) {
             continue;
         }
+
         let _turn = group.turn("").await;
-        if let pages @ 1.. = halve(&group).await? {
+        let pages = halve(&group).await?;
+        if pages > 0 {
             tracing::warn!(
                 group = group.id().0,
                 fires = pages * HISTORY_PAGE_OUTCOMES as u64,
-                nodes = ?short.iter().map(|node| format!("{node:016x}")).collect::<Vec<_>>(),
+                nodes = ?short_nodes.iter().map(|node| format!("{node:016x}")).collect::<Vec<_>>(),
                 "a disk is full except for its reserve: removed the older half of each task's history in the group. \
                  This repeats until there is space"
             );
@@ -79,10 +84,10 @@ async fn keep(
 
 /// Returns the nodes whose disks are full except for the reserved space.
 fn in_reserve(view: &ClusterView, space: &Space) -> BTreeSet<NodeId> {
-    let told = view.live().filter(|member| member.facts.health == Health::DiskReserve);
+    let reported = view.live().filter(|member| member.facts.health == Health::DiskReserve);
     // Check the local disk directly, because a node that runs without gossip does not publish its health.
-    let own = (!space.takes_more()).then_some(view.me);
-    told.map(|member| member.facts.node).chain(own).collect()
+    let this_node = (!space.takes_more()).then_some(view.me);
+    reported.map(|member| member.facts.node).chain(this_node).collect()
 }
 
 /// Whether any replica is short of space, and every replica is known to support the trim operation. A replica that
@@ -101,31 +106,37 @@ fn must_trim(
 /// Removes the older half of each task's history pages, and returns the number of pages removed. Stops early if this
 /// node loses the leadership.
 pub(in crate::node) async fn halve(group: &Group) -> Result<u64, StoreError> {
-    let (store, mut next, mut removed) = (group.store(), Some(Vec::new()), 0);
-    while next.is_some() {
-        let (mut trims, mut pages) = (Vec::new(), 0);
+    let store = group.store();
+    let mut cursor = Some(Vec::new());
+    let mut removed = 0;
+
+    while cursor.is_some() {
+        let mut trims = Vec::new();
+        let mut batch_pages = 0;
         while trims.len() < TASKS_AT_ONCE
-            && pages < PAGES_AT_ONCE
-            && let Some(from) = next.take()
+            && batch_pages < PAGES_AT_ONCE
+            && let Some(from) = cursor.take()
         {
-            let task;
-            (task, next) = store.next_with_history(&from)?;
+            let (task, following) = store.next_with_history(&from)?;
+            cursor = following;
+
             if let Some(key) = task
                 && let Some(state) = store.state(key)?
             {
-                let older = state.pages.count().div_ceil(2);
-                let first = state.pages.first + older;
-                trims.push((Op::Trim { key, first }, older));
-                pages += older;
+                let older_half = state.pages.count().div_ceil(2);
+                let first = state.pages.first + older_half;
+                trims.push((Op::Trim { key, first }, older_half));
+                batch_pages += older_half;
             }
             tokio::task::yield_now().await;
         }
+
         let replies = join_all(trims.iter().map(|(op, _)| group.propose_waiting(op))).await;
-        let done = trims
-            .iter()
-            .zip(&replies)
-            .filter(|(_, reply)| matches!(reply, Ok(Reply::Done)));
-        removed += done.map(|((_, pages), _)| u64::from(*pages)).sum::<u64>();
+        for ((_, older_half), reply) in trims.iter().zip(&replies) {
+            if matches!(reply, Ok(Reply::Done)) {
+                removed += u64::from(*older_half);
+            }
+        }
         if replies.iter().any(Result::is_err) {
             break;
         }
