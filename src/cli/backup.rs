@@ -1,21 +1,9 @@
 //! `xcron backup`: saves a running cluster, checks a backup, and makes a new cluster of one.
 
-mod create;
-mod follow;
-mod history;
-mod key;
-mod location;
-mod manifest;
-mod probe;
-mod problems;
+mod key_file;
 mod restore;
-mod rotation;
-mod s3;
-mod series;
 mod source;
 
-pub(super) use follow::expect;
-pub(super) use probe::{check_unused, probe_as_service};
 pub(super) use restore::{Restore, store_config};
 pub(super) use source::Point;
 
@@ -25,12 +13,16 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Subcommand;
+use indicatif::ProgressBar;
 
-use crate::backup::key::{BackupKey, KeyFile, PUBLIC_KEY_WARNING, pem_refusal};
-use crate::backup::location::Location;
+use crate::backup::key_file::KeyFile;
 use crate::exit::{CliError, Exit};
 use crate::online::{Api, Online};
 use crate::{complain, print, process};
+use xcron_backup::key::{BackupKey, PUBLIC_KEY_WARNING, pem_refusal};
+use xcron_backup::location::Location;
+use xcron_backup::output::{BackupOutput, ProgressMeter};
+use xcron_backup::{create, follow, manifest, probe, rotation, series, verify};
 use xcron_runtime::clock::{Clock, SystemClock};
 
 const EXAMPLES: &str = "\
@@ -132,11 +124,11 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                 ..
             } => {
                 let client = whole_cluster(&online)?.with_failover().await?;
-                match follow::run(client, &location, keep, &keys, new_base).await? {}
+                match follow::run(client, &location, keep, keys.source(), new_base).await? {}
             }
             Command::Probe { location } => probe::probe(&location).await.map(|()| String::new()),
             Command::Follow { online, .. } => {
-                expect(whole_cluster(&online)?.sdk(), false).await?;
+                follow::expect(whole_cluster(&online)?.sdk(), false).await?;
                 Ok("the cluster expects no continuous backup until a follower runs again\n".to_owned())
             }
             Command::Verify { location, point } => {
@@ -183,7 +175,10 @@ async fn check_key(location: &str, key: Option<&BackupKey>) -> anyhow::Result<()
 }
 
 async fn save(api: &Api, location: &str, keep: Option<NonZeroUsize>, keys: &KeyFile) -> anyhow::Result<String> {
-    let (now_ms, key) = (SystemClock::default().wall_ms(), keys.read()?.into_iter().next());
+    let (now_ms, key) = (
+        SystemClock::default().wall_ms(),
+        keys.source().read()?.into_iter().next(),
+    );
     let mut written = match keep {
         Some(_) => Location::prepare(location).await?.child(&rotation::name_at(now_ms))?,
         None => Location::create(location).await?,
@@ -204,9 +199,34 @@ async fn save(api: &Api, location: &str, keep: Option<NonZeroUsize>, keys: &KeyF
         return Ok(format!("saved {manifest}\n"));
     };
     // No backup is given up for one that cannot be read back.
-    source::read_parts(&written, &written.manifest().await?, async |_| Ok(())).await?;
+    verify::read_parts(&written, &written.manifest().await?, async |_| Ok(())).await?;
     create::record(api.lookup()).await;
     print(&format!("saved {manifest}\nlocation {}\n", written.text))?;
     let pruned = rotation::prune(location, now_ms, &manifest.cluster, keep).await;
     pruned.context("the backup was saved, but old ones could not be removed")
+}
+
+/// Shows the messages and the progress of backups on standard error.
+pub(super) struct Terminal;
+
+impl BackupOutput for Terminal {
+    fn notify(&self, text: &str) {
+        complain(text);
+    }
+
+    fn start_progress(&self, steps: u64) -> Box<dyn ProgressMeter> {
+        Box::new(TerminalMeter(ProgressBar::new(steps)))
+    }
+}
+
+struct TerminalMeter(ProgressBar);
+
+impl ProgressMeter for TerminalMeter {
+    fn advance(&self) {
+        self.0.inc(1);
+    }
+
+    fn notify(&self, text: &str) {
+        self.0.suspend(|| complain(text));
+    }
 }

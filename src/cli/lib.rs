@@ -182,13 +182,14 @@ Exit codes:
 /// Runs the command in `arguments`. The first argument is the name of the program.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> anyhow::Result<ExitCode> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    if arguments == [worker::guard::NAME] {
-        return worker::guard::run();
+    if arguments == [xcron_worker::guard::NAME] {
+        return xcron_worker::guard::run();
     }
     let command = match parse(&arguments) {
         Ok(command) => command,
         Err(error) => return usage(error, &arguments),
     };
+    xcron_backup::output::install(&backup::Terminal);
     match start(command) {
         // With --curl there is nothing more to do.
         Err(error) if online::is_only_printed(&error) => Ok(ExitCode::SUCCESS),

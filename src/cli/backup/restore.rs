@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-use crate::backup::history::directory_in;
 use crate::backup::source::{Point, Source};
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
 use crate::{complain, print, process};
+use xcron_backup::history::directory_in;
 use xcron_core::apply::digest_of_row;
 use xcron_core::backup::{BackupCheck, BackupPart, BackupRow, Provenance, RestoreStep};
 use xcron_core::directory::{Directory, Edit};
@@ -22,6 +22,7 @@ use xcron_server::node::Restoring;
 use xcron_types::backup::RestoreRequest;
 use xcron_types::cluster::ClusterFounded;
 use xcron_types::id::{GroupCount, GroupId, TaskKey};
+use xcron_types::problem::Code;
 
 const RESTORED: &str = "\
 The directory has the same digest, and is the only node of a new cluster.
@@ -67,23 +68,25 @@ pub(crate) fn store_config() -> anyhow::Result<Config> {
 }
 
 impl Restore {
+    /// Returns the new cluster's number of Raft groups, and the facts that it records about the backup.
     fn plan(&self, source: &Source) -> anyhow::Result<(GroupCount, Provenance)> {
-        let (at_ms, manifest) = (source.at_ms()?, &source.manifest);
+        let at_ms = source.at_ms()?;
         if at_ms > SystemClock::default().wall_ms() {
             complain(
                 "warning: this machine's clock is behind the time of the backup, so receivers may refuse the new generations",
             );
         }
+
+        let groups = match self.groups {
+            Some(groups) => groups,
+            None => parse_groups(&source.manifest.groups.to_string())?,
+        };
         let provenance = Provenance {
             at_ms,
-            secrets: manifest.details.secrets.clone(),
+            secrets: source.manifest.details.secrets.clone(),
             has_run_since: self.ran_since || !self.point.is_latest(),
         };
-        Ok((
-            self.groups
-                .map_or_else(|| parse_groups(&manifest.groups.to_string()), Ok)?,
-            provenance,
-        ))
+        Ok((groups, provenance))
     }
 
     /// Passes each backup part to `take`. On the way, edits the backup's directory (the replicated cluster settings) to
@@ -96,34 +99,46 @@ impl Restore {
         source: &mut Source,
         mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
     ) -> anyhow::Result<BackupCheck> {
-        let (cluster, seen, mut check) = (source.cluster().to_owned(), source.seen.clone(), BackupCheck::default());
-        let (is_rewound, mut digest_change) = (!self.point.is_latest(), 0);
+        let cluster = source.cluster().to_owned();
+        let seen = source.seen.clone();
+        let mut check = BackupCheck::default();
+        let mut digest_change = 0;
+
         let mark = async |mut part: BackupPart| {
-            if part.head.group == GroupId::DIRECTORY {
-                if part.from.is_empty() {
-                    let old = directory_in(&part)?;
-                    let mut lineage = old
-                        .lineage()
-                        .restored_from(&cluster, &seen, SystemClock::default().wall_ms());
-                    lineage.is_rewound = is_rewound;
-                    digest_change = replace_directory(&mut part.rows, &self.marked(old, Edit::lineage(&lineage))?);
-                }
+            let is_directory = part.head.group == GroupId::DIRECTORY;
+            let starts_group = part.from.is_empty();
+            if is_directory && starts_group {
+                let directory = directory_in(&part)?;
+                let now_ms = SystemClock::default().wall_ms();
+                let mut lineage = directory.lineage().restored_from(&cluster, &seen, now_ms);
+                lineage.is_rewound = !self.point.is_latest();
+
+                let directory = self.edit_directory(directory, Edit::lineage(&lineage))?;
+                digest_change = replace_directory(&mut part.rows, &directory);
+            }
+
+            // Every part of a group repeats the group's digest, which must reflect the edit.
+            if is_directory {
                 part.head.state.digest = part.head.state.digest.wrapping_add(digest_change);
             }
+
             check.add(&part)?;
             take(part).await
         };
+
         source.read(mark).await?;
         Ok(check)
     }
 
-    fn marked(&self, mut directory: Directory, lineage: Edit) -> anyhow::Result<Directory> {
+    fn edit_directory(&self, mut directory: Directory, lineage: Edit) -> anyhow::Result<Directory> {
+        // The problems of the old cluster's backup follower do not apply to the new cluster.
         let mut edits = vec![Edit::follower_problem("")];
         if self.rehearsal {
             edits.extend([Edit::followed(None), Edit::rehearsal()]);
         } else {
             edits.push(lineage);
         }
+
         for edit in edits {
             match directory.edited(&edit) {
                 Some(edited) => directory = edited,
@@ -147,20 +162,21 @@ impl Restore {
         format!("restored into {} groups: {}\n{next}", groups.get(), source.manifest)
     }
 
+    /// Restores the backup into the empty directory `data`, and returns the message to print.
     pub(super) async fn fill(&self, location: &str, data: PathBuf, hold_firing: bool) -> anyhow::Result<String> {
         Restoring::check_empty(&data)?;
         let config = store_config()?;
         let mut source = self.point.open(location, &data, &config).await?;
         let (groups, provenance) = self.plan(&source)?;
-        let (config, holds) = (
-            Config { data, groups, ..config },
-            hold_firing || self.rehearsal || self.point.is_given() || source.is_replayed(),
-        );
+
+        let config = Config { data, groups, ..config };
+        let holds_runs = hold_firing || self.rehearsal || self.point.is_given() || source.is_replayed();
         let mut restoring = Restoring::begin(&config)?;
         restoring.set_provenance(provenance);
-        if holds {
+        if holds_runs {
             restoring.hold_firing();
         }
+
         let unusable = || format!("not restored; empty {} before trying again", config.data.display());
         let check = self
             .read_marked(&mut source, async |part| Ok(restoring.add(part)?))
@@ -168,12 +184,14 @@ impl Restore {
             .with_context(unusable)?;
         let is_exact = restoring.is_exact();
         restoring.finish(check.finish()?).await.with_context(unusable)?;
-        if !holds && !is_exact {
+
+        if !holds_runs && !is_exact {
             complain(RISK);
         }
-        Ok(self.report(groups, &source, &[RESTORED, &advice(holds, is_exact)]))
+        Ok(self.report(groups, &source, &[RESTORED, &advice(holds_runs, is_exact)]))
     }
 
+    /// Restores the backup by sending it, part by part, to a node that belongs to no cluster yet.
     pub(crate) async fn upload(
         &self,
         api: &Api,
@@ -190,47 +208,56 @@ impl Restore {
                 .next("'xcron cluster status' shows it. To replace it, see doc/backup.md")
                 .into());
         }
+
         process::make_files_private();
         let mut source = self
             .point
             .open(location, &std::env::temp_dir(), &store_config()?)
             .await?;
         let (groups, provenance) = self.plan(&source)?;
-        let (mut request, has_run_since) = (RestoreRequest::default(), provenance.has_run_since);
-        request.rehearsal = self.rehearsal.then_some(true);
+        let has_run_since = provenance.has_run_since;
+
+        // All steps carry the same random id, by which the node tells this restore from another one.
+        let mut request = RestoreRequest::default();
         request.restore = u32::try_from(SystemEntropy::default().next_u64() >> 32)?;
-        send(
-            api,
-            &mut request,
-            &RestoreStep::Begin {
-                groups,
-                provenance,
-                allows_other_secret,
-            },
-        )
-        .await?;
-        let check = self
-            .read_marked(&mut source, async |part| {
-                request.number += 1;
-                send(api, &mut request, &RestoreStep::Part(part)).await.map(drop)
-            })
-            .await?;
+        if self.rehearsal {
+            request.rehearsal = Some(true);
+        }
+        let begin = RestoreStep::Begin {
+            groups,
+            provenance,
+            allows_other_secret,
+        };
+        send(api, &mut request, &begin).await?;
+
+        let upload_part = async |part| {
+            request.number += 1;
+            send(api, &mut request, &RestoreStep::Part(part)).await.map(drop)
+        };
+        let check = self.read_marked(&mut source, upload_part).await?;
+
+        // Repeat the last step until the node has initialised the cluster.
         request.number += 1;
-        loop {
-            if let Some(founded) = send(api, &mut request, &RestoreStep::Finish(check.finish()?)).await? {
-                let advice = advice(true, check.is_frozen() && !has_run_since);
-                print(&self.report(groups, &source, &[STOP_OLD, &advice]))?;
-                return Ok(founded);
+        let finish = RestoreStep::Finish(check.finish()?);
+        let cluster = loop {
+            if let Some(cluster) = send(api, &mut request, &finish).await? {
+                break cluster;
             }
             tokio::time::sleep(PAUSE).await;
-        }
+        };
+
+        let is_exact = check.is_frozen() && !has_run_since;
+        print(&self.report(groups, &source, &[STOP_OLD, &advice(true, is_exact)]))?;
+        Ok(cluster)
     }
 }
 
 /// Writes the cluster's metadata (`directory`) as the first of these backup rows, replacing any old copy. Returns the
 /// change in the rows' checksum, which the caller must apply with a wrapping add.
 fn replace_directory(rows: &mut Vec<BackupRow>, directory: &Directory) -> u64 {
-    let (key, new) = (TaskKey([0; 16]), encode_directory(directory));
+    let key = TaskKey([0; 16]);
+    let new = encode_directory(directory);
+
     let mut change = digest_of_row(key, &new);
     if let Some(BackupRow::Directory(old)) = rows.first() {
         change = change.wrapping_sub(digest_of_row(key, old));
@@ -240,8 +267,8 @@ fn replace_directory(rows: &mut Vec<BackupRow>, directory: &Directory) -> u64 {
     change
 }
 
-fn advice(holds: bool, is_exact: bool) -> String {
-    match (holds, is_exact) {
+fn advice(holds_runs: bool, is_exact: bool) -> String {
+    match (holds_runs, is_exact) {
         (true, true) => [HELD, EXACT],
         (true, false) => [HELD, REVIEW],
         (false, true) => [EXACT, ""],
@@ -250,20 +277,24 @@ fn advice(holds: bool, is_exact: bool) -> String {
     .concat()
 }
 
+/// Sends one step of a restore, and retries while the node is unavailable. Returns the new cluster once it exists.
 async fn send(api: &Api, request: &mut RestoreRequest, step: &RestoreStep) -> anyhow::Result<Option<ClusterFounded>> {
     request.step = BASE64_STANDARD.encode(step.encode());
-    let mut tries = 0;
+
+    let mut retries = 0;
     loop {
-        let result = api.lookup().restore_cluster(request).await;
-        let has_failed = result.as_ref().is_err_and(|error| {
-            error
-                .problem()
-                .is_some_and(|problem| problem.code == xcron_types::problem::Code::NotFounded)
-        });
-        match result.map_err(anyhow::Error::from) {
-            Err(error) if !has_failed && Exit::of_error(&error) == Exit::Unavailable && tries < TRIES_MAX => tries += 1,
-            result => return Ok(result?.founded),
+        let error = match api.lookup().restore_cluster(request).await {
+            Ok(response) => return Ok(response.founded),
+            Err(error) => error,
+        };
+
+        let has_restore_failed = error.problem().is_some_and(|problem| problem.code == Code::NotFounded);
+        let error = anyhow::Error::from(error);
+        if has_restore_failed || Exit::of_error(&error) != Exit::Unavailable || retries == TRIES_MAX {
+            return Err(error);
         }
+
+        retries += 1;
         tokio::time::sleep(PAUSE).await;
     }
 }

@@ -8,14 +8,17 @@ use futures_util::{StreamExt, stream};
 use indicatif::ProgressBar;
 use tempfile::TempDir;
 
-use crate::backup::history::{self, Tip};
-use crate::backup::key::{KeyFile, Keys, PUBLIC_KEY_WARNING};
-use crate::backup::location::{Location, REQUESTS_AT_ONCE, is_denied, log_name};
-use crate::backup::manifest::{MANIFEST, Manifest};
-use crate::backup::series::{self, Series};
+use crate::backup::key_file::KeyFile;
 use crate::complain;
 use crate::exit::{CliError, Exit, usage};
-use xcron_core::backup::log::{ChainLink, LogRead};
+use xcron_backup::history::{self, Tip};
+use xcron_backup::key::{Keys, PUBLIC_KEY_WARNING};
+use xcron_backup::location::{Location, REQUESTS_AT_ONCE, log_name};
+use xcron_backup::manifest::{MANIFEST, Manifest};
+use xcron_backup::series::{self, BackupSeries, Histories};
+use xcron_backup::verify::read_parts;
+use xcron_backup::{BackupError, FailureKind};
+use xcron_core::backup::log::{ChainLink, LogObject, LogRead};
 use xcron_core::backup::{BackupCheck, BackupPart, Inventory};
 use xcron_server::config::Config;
 use xcron_server::node::{Replaying, Restoring};
@@ -38,9 +41,10 @@ pub(crate) struct Point {
 }
 
 fn parse_until(text: &str) -> Result<u64, &'static str> {
-    instant_ms(text)
-        .or((text == "latest").then_some(LATEST))
-        .ok_or("must be latest, or a time with its offset, such as 2026-12-24T07:59:00Z")
+    if text == "latest" {
+        return Ok(LATEST);
+    }
+    instant_ms(text).ok_or("must be latest, or a time with its offset, such as 2026-12-24T07:59:00Z")
 }
 
 pub(crate) struct Source {
@@ -58,14 +62,27 @@ pub(crate) struct Source {
     later: Vec<(Location, RangeInclusive<u64>)>,
 }
 
-/// Builds an error from `text` that suggests restoring to `at_ms`, the last intact point before the problem.
-fn offer(text: String, at_ms: u64) -> anyhow::Error {
-    CliError::new(Exit::Failed, text)
-        .next(format!(
-            "the last whole point before that is --until {}",
-            rfc3339_ms(at_ms)
-        ))
-        .into()
+/// The command that opens a backup. Errors name that command's flag for the point in time.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Restore,
+    ExportDeleted,
+}
+
+impl Purpose {
+    fn time_flag(self) -> &'static str {
+        match self {
+            Self::Restore => "--until",
+            Self::ExportDeleted => "--deleted-since",
+        }
+    }
+
+    /// Builds an error from `text` that suggests `at_ms`, the last intact point before the problem.
+    fn suggest_point(self, text: String, at_ms: u64) -> anyhow::Error {
+        let flag = self.time_flag();
+        let advice = format!("the last whole point before that is {flag} {}", rfc3339_ms(at_ms));
+        CliError::new(Exit::Failed, text).next(advice).into()
+    }
 }
 
 impl Point {
@@ -80,126 +97,194 @@ impl Point {
     /// Opens the backup at the location `text`, as of this restore point. A continuous backup is replayed in the
     /// directory `scratch`, which needs disk space for all tasks.
     pub(crate) async fn open(&self, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
-        let (root, keys) = (Location::open(text).await?, self.keys.for_reading());
-        let (manifest, names) = tokio::join!(root.manifest(), series::names(&root));
-        match (names, &manifest) {
-            // Prefer a continuous backup over a single backup that a release before 0.3.0 may have put beside it.
-            (Ok(names), _) if !names.is_empty() => {
-                let histories = series::survey(&root, &keys.all).await?;
-                if !histories.is_empty() {
-                    let chosen =
-                        history::choose(&histories, self.history.as_ref(), self.until.unwrap_or(LATEST), &keys);
-                    let history = &histories[&chosen.await.with_context(|| text.to_owned())?];
-                    let mut source = Box::pin(self.replay(text, history, &keys, scratch, config)).await?;
-                    source.seen = histories.values().flat_map(|history| history::tips(history)).collect();
-                    source.seen.sort_by_key(|(_, began_ms, _)| std::cmp::Reverse(*began_ms));
-                    return Ok(source);
-                }
-            }
-            (Ok(_), _) => {}
+        self.open_for(Purpose::Restore, text, scratch, config).await
+    }
+
+    /// Like [`Self::open`], but errors are worded for `xcron export --deleted-since`.
+    pub(crate) async fn open_for_export(&self, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
+        self.open_for(Purpose::ExportDeleted, text, scratch, config).await
+    }
+
+    async fn open_for(&self, purpose: Purpose, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
+        let loader = Loader {
+            root: Location::open(text).await?,
+            keys: self.keys.source().for_reading(),
+            until_ms: self.until.unwrap_or(LATEST),
+            wanted_cluster: self.history.as_ref(),
+            purpose,
+            scratch,
+            config,
+        };
+        Box::pin(loader.load()).await
+    }
+}
+
+/// Finds the backup in the location `root` that contains the restore point, and loads it.
+struct Loader<'a> {
+    root: Location,
+    keys: Keys,
+    until_ms: u64,
+    wanted_cluster: Option<&'a String>,
+    purpose: Purpose,
+    scratch: &'a Path,
+    config: &'a Config,
+}
+
+impl Loader<'_> {
+    async fn load(self) -> anyhow::Result<Source> {
+        let (manifest, listing) = tokio::join!(self.root.manifest(), series::names(&self.root));
+
+        let has_series = match listing {
+            Ok(names) => !names.is_empty(),
             // Tolerate a denied listing, because restoring a single backup must need only `s3:GetObject`.
-            (Err(error), Ok(_)) if is_denied(&error) => {
+            Err(error) if manifest.is_ok() && FailureKind::of(&error) == FailureKind::StoreDenied => {
                 complain(&format!(
-                    "warning: {text} may not be listed, so only its own {MANIFEST} is considered"
+                    "warning: {} may not be listed, so only its own {MANIFEST} is considered",
+                    self.root.text
                 ));
+                false
             }
-            (Err(error), _) => {
-                // The listing has failed. Try a read before returning that error, because a read's error identifies a
-                // missing bucket or permission better than a listing's.
-                root.read(MANIFEST).await?;
+            Err(error) => {
+                // Try a read first, because its error identifies a missing bucket or permission better than a listing's.
+                self.root.read(MANIFEST).await?;
                 return Err(error);
             }
+        };
+
+        // Prefer a continuous backup over a single backup that a release before 0.3.0 may have put beside it.
+        if has_series {
+            let histories = series::survey(&self.root, &self.keys.all).await?;
+            if !histories.is_empty() {
+                return self.load_continuous(&histories).await;
+            }
         }
-        let manifest = manifest?;
-        if let Some(wanted) = self.history.as_ref().filter(|wanted| **wanted != manifest.cluster) {
-            let text = format!("{text} is a backup of cluster {}, not of {wanted:?}", manifest.cluster);
+
+        self.load_root(manifest?).await
+    }
+
+    async fn load_continuous(&self, histories: &Histories) -> anyhow::Result<Source> {
+        let cluster = history::choose(histories, self.wanted_cluster, self.until_ms, &self.keys)
+            .await
+            .with_context(|| self.root.text.clone())?;
+
+        let mut source = Box::pin(self.replay(&histories[&cluster])).await?;
+        source.seen = histories.values().flat_map(|history| history::tips(history)).collect();
+        source.seen.sort_by_key(|(_, began_ms, _)| std::cmp::Reverse(*began_ms));
+        Ok(source)
+    }
+
+    /// Loads a location that has a manifest of its own: a single backup, or one series of a continuous backup.
+    async fn load_root(self, manifest: Manifest) -> anyhow::Result<Source> {
+        let path = &self.root.text;
+        if let Some(wanted) = self.wanted_cluster
+            && *wanted != manifest.cluster
+        {
+            let text = format!("{path} is a backup of cluster {}, not of {wanted:?}", manifest.cluster);
             return Err(CliError::new(Exit::NotFound, text).into());
         }
-        if manifest.details.ended_ms.is_some() {
-            let history = [Series::inspect(root, &keys.all).await?];
-            Box::pin(self.replay(text, &history, &keys, scratch, config)).await
-        } else if self.is_latest() {
-            Source::unlock(root, manifest, &keys)
-        } else {
-            Err(usage(format!(
-                "{text} is not a continuous backup, so --until cannot choose a time"
-            )))
+
+        let is_series = manifest.details.ended_ms.is_some();
+        if is_series {
+            let history = [BackupSeries::inspect(self.root.clone(), &self.keys.all).await?];
+            return Box::pin(self.replay(&history)).await;
         }
+
+        if self.until_ms != LATEST {
+            let flag = self.purpose.time_flag();
+            return Err(usage(format!(
+                "{path} is not a continuous backup, so {flag} cannot choose a time"
+            )));
+        }
+        Source::unlock(self.root, manifest, &self.keys)
     }
 
     /// Loads the latest base snapshot in `history` that ended by the restore point, and replays its log up to that
-    /// point.
-    async fn replay(
-        &self,
-        text: &str,
-        history: &[Series],
-        keys: &Keys,
-        scratch: &Path,
-        config: &Config,
-    ) -> anyhow::Result<Source> {
-        let (until_ms, mut earliest_ms) = (self.until.unwrap_or(LATEST), None);
-        for (index, series) in history.iter().enumerate() {
-            let path = &series.location.text;
-            let older = |error: anyhow::Error| match history[index + 1..].iter().find(|older| older.manifest.is_some())
-            {
-                // Suggest restoring from an older snapshot only if this one is damaged, and not if a request to the
-                // backup store has failed.
-                Some(older) if !error.is::<CliError>() => CliError::new(Exit::Failed, format!("{path}: {error:#}"))
-                    .next(format!(
-                        "the last whole point before it is the end of {}: use that location",
-                        older.location.text
-                    ))
-                    .into(),
-                _ => error.context(path.clone()),
-            };
-            let manifest = match series.manifest.clone() {
-                Some(manifest) => manifest,
-                None if series.finished_ms.is_none() || series.start.began_ms > until_ms => continue,
-                None => series.location.manifest().await.map_err(older)?,
-            };
-            if manifest.details.ended_ms > Some(until_ms) {
-                earliest_ms = manifest.details.ended_ms;
-                continue;
-            }
-            let mut source = Source::unlock(series.location.clone(), manifest, keys)?;
-            std::fs::create_dir_all(scratch).with_context(|| format!("cannot create {}", scratch.display()))?;
-            let directory = TempDir::with_prefix_in(Restoring::SCRATCH_PREFIX, scratch)?;
-            let mut replaying = Replaying::begin(directory.path(), config)?;
-            let add = async |part: BackupPart| {
-                source
-                    .positions
-                    .extend(part.from.is_empty().then_some(part.head.log_index));
-                Ok(replaying.add(part)?)
-            };
-            read_parts(&source.location, &source.manifest, add)
-                .await
-                .map_err(older)?;
-            let end_ms = source.replay(&mut replaying, series.length, until_ms).await?;
-            for newer in history[..index].iter().rev() {
-                if self.is_latest() && goes_further(newer, series, end_ms) {
-                    let text = format!(
-                        "{}/{MANIFEST} is missing: the newest base is unfinished or lost",
-                        newer.location.text
-                    );
-                    return Err(offer(text, end_ms));
-                }
-                source.later.push((newer.location.clone(), 1..=newer.length));
-            }
-            source.replayed = Some((replaying, directory));
-            return Ok(source);
+    /// point. `history` has one cluster's series, latest first.
+    async fn replay(&self, history: &[BackupSeries]) -> anyhow::Result<Source> {
+        let (index, manifest) = self.choose_base(history).await?;
+        let series = &history[index];
+        let mut source = Source::unlock(series.location.clone(), manifest, &self.keys)?;
+
+        std::fs::create_dir_all(self.scratch).with_context(|| format!("cannot create {}", self.scratch.display()))?;
+        let directory = TempDir::with_prefix_in(Restoring::SCRATCH_PREFIX, self.scratch)?;
+        let mut replaying = Replaying::begin(directory.path(), self.config)?;
+
+        if let Err(error) = source.load_base(&mut replaying).await {
+            return Err(explain_base_error(error, series, &history[index + 1..]));
         }
-        let why = earliest_ms.map_or_else(
-            || format!("none of its bases has a {MANIFEST}"),
-            |at_ms| format!("its earliest point is --until {}", rfc3339_ms(at_ms)),
-        );
-        Err(CliError::new(Exit::NotFound, format!("{text} cannot be restored to that time: {why}")).into())
+        let end_ms = source
+            .replay(&mut replaying, series.length, self.until_ms, self.purpose)
+            .await?;
+
+        // The logs of newer series come after the restore point. A restore of the latest state must not lose them.
+        for newer in history[..index].iter().rev() {
+            if self.until_ms == LATEST && goes_further(newer, series, end_ms) {
+                let path = &newer.location.text;
+                let text = format!("{path}/{MANIFEST} is missing: the newest base is unfinished or lost");
+                return Err(self.purpose.suggest_point(text, end_ms));
+            }
+            source.later.push((newer.location.clone(), 1..=newer.length));
+        }
+
+        source.replayed = Some((replaying, directory));
+        Ok(source)
     }
+
+    /// Returns the index and the manifest of the latest series whose base snapshot ended by the restore point.
+    async fn choose_base(&self, history: &[BackupSeries]) -> anyhow::Result<(usize, Manifest)> {
+        let mut earliest_ms = None;
+        for (index, series) in history.iter().enumerate() {
+            let manifest = match &series.manifest {
+                Some(manifest) => manifest.clone(),
+                None if series.finished_ms.is_none() || series.start.began_ms > self.until_ms => continue,
+                // The manifest exists, but could not be decoded. Read it again to learn why.
+                None => series
+                    .location
+                    .manifest()
+                    .await
+                    .map_err(|error| explain_base_error(error, series, &history[index + 1..]))?,
+            };
+
+            match manifest.details.ended_ms {
+                Some(ended_ms) if ended_ms > self.until_ms => earliest_ms = Some(ended_ms),
+                _ => return Ok((index, manifest)),
+            }
+        }
+
+        let reason = match (earliest_ms.map(rfc3339_ms), self.purpose) {
+            (None, _) => format!("cannot be restored to that time: none of its bases has a {MANIFEST}"),
+            (Some(earliest), Purpose::Restore) => {
+                format!("cannot be restored to that time: its earliest point is --until {earliest}")
+            }
+            (Some(earliest), Purpose::ExportDeleted) => {
+                format!("does not go back that far. To read all its deletes, pass --deleted-since {earliest}")
+            }
+        };
+        Err(CliError::new(Exit::NotFound, format!("{} {reason}", self.root.text)).into())
+    }
+}
+
+/// Adds the path of `series` to an error in reading its base. If the base is damaged, suggests one of the `older` series.
+fn explain_base_error(error: anyhow::Error, series: &BackupSeries, older: &[BackupSeries]) -> anyhow::Error {
+    let path = &series.location.text;
+
+    // A failed request to the backup store is no damage, and no reason to restore an older state.
+    let is_damage = !error.is::<BackupError>();
+    if is_damage && let Some(fallback) = older.iter().find(|series| series.manifest.is_some()) {
+        let fallback = &fallback.location.text;
+        let advice = format!("the last whole point before it is the end of {fallback}: use that location");
+        return CliError::new(Exit::Failed, format!("{path}: {error:#}"))
+            .next(advice)
+            .into();
+    }
+
+    error.context(path.clone())
 }
 
 /// Whether restoring `replayed` as the latest state could lose data. Both arguments are series (a full snapshot and its
 /// log). `unfinished` is newer but lacks its snapshot, so it cannot be restored. Returns true if it shows that the
 /// cluster kept running well after the log of `replayed` ended at `end_ms`.
-fn goes_further(unfinished: &Series, replayed: &Series, end_ms: u64) -> bool {
+fn goes_further(unfinished: &BackupSeries, replayed: &BackupSeries, end_ms: u64) -> bool {
     let at_ms = unfinished.end.map_or(unfinished.start.began_ms, |end| end.at_ms);
     let is_ahead = unfinished.reach() > replayed.reach() || unfinished.end.is_none() && at_ms > end_ms;
     // Ignore it if `unfinished` is only slightly ahead, because a running `xcron backup follow` appends to both logs
@@ -213,6 +298,7 @@ impl Source {
         if location.key.as_ref().is_some_and(|key| key.is_public) {
             complain(&format!("warning: {PUBLIC_KEY_WARNING}"));
         }
+
         Ok(Self {
             location,
             manifest,
@@ -237,75 +323,91 @@ impl Source {
         instant_ms(&self.manifest.began_at).context("the backup has no valid time")
     }
 
+    async fn load_base(&mut self, replaying: &mut Replaying) -> anyhow::Result<()> {
+        let add_part = async |part: BackupPart| {
+            let starts_group = part.from.is_empty();
+            if starts_group {
+                self.positions.push(part.head.log_index);
+            }
+            Ok(replaying.add(part)?)
+        };
+
+        read_parts(&self.location, &self.manifest, add_part).await?;
+        Ok(())
+    }
+
     /// Applies the backup's log files in order, and stops before the first one that ends after `until_ms`. Returns the
     /// time reached.
-    async fn replay(&mut self, replaying: &mut Replaying, length: u64, until_ms: u64) -> anyhow::Result<u64> {
-        let Self {
-            location,
-            manifest,
-            positions,
-            later,
-            ..
-        } = self;
-        let (mut link, mut end_ms, mut applied) = (ChainLink::default(), manifest.details.ended_ms.unwrap_or(0), 0);
-        let (mut objects, progress) = (
-            stream::iter(1..=length)
-                .map(|number| location.log_object(number))
-                .buffered(REQUESTS_AT_ONCE),
-            ProgressBar::new(length),
-        );
-        let mut next_ms = None;
+    async fn replay(
+        &mut self,
+        replaying: &mut Replaying,
+        length: u64,
+        until_ms: u64,
+        purpose: Purpose,
+    ) -> anyhow::Result<u64> {
+        let location = &self.location;
+        let mut objects = stream::iter(1..=length)
+            .map(|number| location.log_object(number))
+            .buffered(REQUESTS_AT_ONCE);
+        let progress = ProgressBar::new(length);
+
+        let mut link = ChainLink::default();
+        let mut applied_objects = 0;
+        let mut reached_ms = self.manifest.details.ended_ms.unwrap_or(0);
+        let mut next_point_ms = None;
+
         while let Some(object) = objects.next().await {
             progress.inc(1);
-            let broken = |why: anyhow::Error| {
-                offer(
-                    format!("{}/{}: {why:#}", location.text, log_name(progress.position())),
-                    end_ms,
-                )
+            let damaged = |cause: anyhow::Error| {
+                let text = format!("{}/{}: {cause:#}", location.text, log_name(applied_objects + 1));
+                purpose.suggest_point(text, reached_ms)
             };
-            let object = match object.and_then(|object| {
-                ensure!(
-                    object.previous == link && object.read.cluster == manifest.cluster,
-                    "it does not follow the object before it"
-                );
-                Ok(object)
-            }) {
-                Err(_) if end_ms == until_ms => break,
-                Err(error) if error.is::<CliError>() => {
-                    return Err(error.context(format!("cannot read the log after {}", rfc3339_ms(end_ms))));
+
+            let object = match object.and_then(|object| check_chain(object, &link, &self.manifest.cluster)) {
+                Ok(object) => object,
+                // The restore point has been reached exactly, so this object is not needed.
+                Err(_) if reached_ms == until_ms => break,
+                Err(error) if error.is::<BackupError>() => {
+                    return Err(error.context(format!("cannot read the log after {}", rfc3339_ms(reached_ms))));
                 }
-                object => object.map_err(broken)?,
+                Err(error) => return Err(damaged(error)),
             };
-            if object.read.ended_ms > until_ms {
-                next_ms = Some(object.read.ended_ms);
+
+            let batch = object.read;
+            if batch.ended_ms > until_ms {
+                next_point_ms = Some(batch.ended_ms);
                 break;
             }
             replaying
-                .replay_with(&object.read, None)
-                .map_err(|error| broken(error.into()))?;
-            applied += 1;
-            for (position, slice) in positions.iter_mut().zip(&object.read.slices) {
+                .replay_with(&batch, None)
+                .map_err(|error| damaged(error.into()))?;
+
+            link = object.checksum;
+            applied_objects += 1;
+            reached_ms = reached_ms.max(batch.ended_ms);
+            for (position, slice) in self.positions.iter_mut().zip(&batch.slices) {
                 *position = slice.last().max(*position);
             }
-            if object.read.is_whole() {
-                manifest.began_at = rfc3339_ms(object.read.began_ms);
+            if batch.is_whole() {
+                self.manifest.began_at = rfc3339_ms(batch.began_ms);
             }
-            (link, end_ms, manifest.details.secrets) =
-                (object.checksum, end_ms.max(object.read.ended_ms), object.read.secrets);
+            self.manifest.details.secrets = batch.secrets;
         }
-        later.push((location.clone(), applied + 1..=length));
-        let is_short = next_ms.is_none() || instant_ms(&manifest.began_at).unwrap_or(0) + SHORTFALL_MS_MAX < until_ms;
-        if is_short && until_ms != LATEST && until_ms != end_ms {
-            let next = next_ms.map_or_else(
-                || format!("it ends with {}", log_name(length)),
-                |at_ms| format!("the next one is {}", rfc3339_ms(at_ms)),
-            );
-            return Err(offer(
-                format!("{} has no point at {}: {next}", location.text, rfc3339_ms(until_ms)),
-                end_ms,
-            ));
+
+        self.later.push((location.clone(), applied_objects + 1..=length));
+        if until_ms == LATEST || until_ms == reached_ms {
+            return Ok(reached_ms);
         }
-        Ok(end_ms)
+
+        // The requested time must lie between two points of the log, and soon after the first of them.
+        let complete_until_ms = instant_ms(&self.manifest.began_at).unwrap_or(0);
+        let reason = match next_point_ms {
+            Some(_) if until_ms <= complete_until_ms + SHORTFALL_MS_MAX => return Ok(reached_ms),
+            Some(at_ms) => format!("the next one is {}", rfc3339_ms(at_ms)),
+            None => format!("it ends with {}", log_name(length)),
+        };
+        let text = format!("{} has no point at {}: {reason}", location.text, rfc3339_ms(until_ms));
+        Err(purpose.suggest_point(text, reached_ms))
     }
 
     /// Passes the log entries after the restore point to `take`, in order and without duplicates. A gap is an error.
@@ -315,25 +417,16 @@ impl Source {
     ) -> anyhow::Result<()> {
         let mut positions = self.positions.clone();
         for (location, numbers) in &self.later {
-            let objects = stream::iter(numbers.clone()).map(|number| location.log_object(number));
-            let mut objects = objects.buffered(REQUESTS_AT_ONCE);
+            let path = &location.text;
+            let mut objects = stream::iter(numbers.clone())
+                .map(|number| location.log_object(number))
+                .buffered(REQUESTS_AT_ONCE);
+
             while let Some(object) = objects.next().await {
-                let unreadable = || {
-                    format!(
-                        "cannot read a log object of {}; is its key in --key-file?",
-                        location.text
-                    )
-                };
-                let mut read = object.with_context(unreadable)?.read;
-                for (position, slice) in positions.iter_mut().zip(&mut read.slices) {
-                    let gap = || format!("the backup has a gap before {}", rfc3339_ms(read.began_ms));
-                    let known = usize::try_from(position.checked_sub(slice.after).with_context(gap)?)?;
-                    slice.digest = slice.digest.filter(|_| known <= slice.entries.len());
-                    slice.entries.drain(..known.min(slice.entries.len()));
-                    slice.after = *position;
-                    *position = slice.last();
-                }
-                take(read).await?;
+                let mut object =
+                    object.with_context(|| format!("cannot read a log object of {path}; is its key in --key-file?"))?;
+                skip_known_entries(&mut object.read, &mut positions)?;
+                take(object.read).await?;
             }
         }
         Ok(())
@@ -347,6 +440,7 @@ impl Source {
         let Some((replaying, _)) = &self.replayed else {
             return read_parts(&self.location, &self.manifest, take).await;
         };
+
         let mut check = BackupCheck::default();
         for part in replaying.parts() {
             let part = part?;
@@ -357,30 +451,34 @@ impl Source {
     }
 }
 
-pub(super) async fn read_parts(
-    location: &Location,
-    manifest: &Manifest,
-    mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
-) -> anyhow::Result<Inventory> {
-    const UNUSABLE: &str = "the backup cannot be used";
-    let (mut check, progress) = (BackupCheck::default(), ProgressBar::new(manifest.parts.len() as u64));
-    for name in &manifest.parts {
-        let part = location
-            .part(name)
-            .await
-            .with_context(|| format!("{UNUSABLE}: parts/{name}"))?;
-        check.add(&part).context(UNUSABLE)?;
-        ensure!(
-            part.head.groups.get() == manifest.groups,
-            "{UNUSABLE}: manifest.json has a different number of groups"
-        );
-        take(part).await?;
-        progress.inc(1);
-    }
-    let found = check.finish().context(UNUSABLE)?;
+/// Returns `object` if it is the next one in the log of `cluster`, after the object whose checksum is `link`.
+fn check_chain(object: LogObject, link: &ChainLink, cluster: &str) -> anyhow::Result<LogObject> {
     ensure!(
-        manifest.describes(found),
-        "{UNUSABLE}: its parts do not match manifest.json"
+        object.previous == *link && object.read.cluster == cluster,
+        "it does not follow the object before it"
     );
-    Ok(found)
+    Ok(object)
+}
+
+/// Removes from `batch` the entries that each Raft group has seen already, and advances the groups' `positions`. Entries
+/// repeat because consecutive series overlap.
+fn skip_known_entries(batch: &mut LogRead, positions: &mut [u64]) -> anyhow::Result<()> {
+    for (position, slice) in positions.iter_mut().zip(&mut batch.slices) {
+        let Some(known) = position.checked_sub(slice.after) else {
+            anyhow::bail!("the backup has a gap before {}", rfc3339_ms(batch.began_ms));
+        };
+        let known = usize::try_from(known)?;
+
+        if known > slice.entries.len() {
+            // The digest describes an earlier state than the one that the group has reached.
+            slice.digest = None;
+            slice.entries.clear();
+        } else {
+            slice.entries.drain(..known);
+        }
+
+        slice.after = *position;
+        *position = slice.last();
+    }
+    Ok(())
 }

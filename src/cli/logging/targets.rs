@@ -7,7 +7,8 @@ const TARGETS: &[(&str, &str)] = &[
     ("api::reference::routes", "server::http::routes"),
     ("api::server::door", "server::http::server::admission"),
     ("cli", "cli"),
-    ("cli::worker::ledger", "cli::worker::run_store"),
+    ("cli::worker", "worker"),
+    ("cli::worker::ledger", "worker::run_store"),
     ("cluster", "cluster::admin"),
     ("config", "server::config"),
     ("fire", "fire"),
@@ -39,46 +40,71 @@ const TARGETS: &[(&str, &str)] = &[
 /// Extends the value of the setting `log.filter` so that it matches the actual module paths. Each directive for a
 /// target as users know it, such as `xcron::raft=debug`, is repeated for its code, as `xcron_cluster::raft=debug`.
 pub(super) fn filter(setting: &str) -> String {
-    let named = setting
-        .split(',')
-        .filter_map(|directive| directive.trim().strip_prefix("xcron::"));
-    let mut named: Vec<_> = named
-        .map(|rest| rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len())))
-        .collect();
+    let mut requested: Vec<_> = setting.split(',').filter_map(parse_directive).collect();
     // Put more specific targets last, because the later of two directives for one target wins.
-    named.sort_by_key(|(target, _)| target.len());
+    requested.sort_by_key(|(target, _)| target.len());
+
     let mut directives = vec![setting.to_owned()];
-    for (target, level) in named {
+    for (target, level) in requested {
         // Directives match by prefix, so include every published target that starts with this one.
-        let below = TARGETS.iter().filter(|(published, _)| published.starts_with(target));
-        let within = TARGETS
-            .iter()
-            .rev()
-            .find_map(|(published, code)| Some((code, target.strip_prefix(published)?)));
-        let code = below.map(|(_, code)| (code, "")).chain(within);
-        directives.extend(code.map(|(code, rest)| format!("xcron_{code}{rest}{level}")));
+        for (published, module) in TARGETS {
+            if published.starts_with(target) {
+                directives.push(format!("xcron_{module}{level}"));
+            }
+        }
+
+        // The target may also lie inside a published one. The last match is the most specific.
+        for (published, module) in TARGETS.iter().rev() {
+            if let Some(submodule) = target.strip_prefix(published) {
+                directives.push(format!("xcron_{module}{submodule}{level}"));
+                break;
+            }
+        }
     }
+
     directives.join(",")
+}
+
+/// Splits `xcron::raft=debug` into `raft` and `=debug`. Returns `None` for a directive that needs no translation.
+fn parse_directive(directive: &str) -> Option<(&str, &str)> {
+    let directive = directive.trim();
+    // In release 0.4.0, the worker was a part of `xcron_cli`, so that name still selects it.
+    let prefix = if directive.starts_with("xcron_cli") {
+        "xcron_"
+    } else {
+        "xcron::"
+    };
+
+    let rest = directive.strip_prefix(prefix)?;
+    let target_end = rest.find(['=', '[']).unwrap_or(rest.len());
+    Some(rest.split_at(target_end))
 }
 
 /// Replaces the actual module path in a formatted log line, such as `xcron_cluster::raft`, with the stable target that
 /// users know, such as `xcron::raft`.
 pub(super) fn published(event: &str) -> String {
     const IN_JSON: &str = "\"target\":\"xcron_";
+
     // The target follows the fields in JSON, and precedes them in plain text. So search JSON from the end and plain
     // text from the start, so that a client's text in a field is never mistaken for the target.
-    let at = if event.starts_with('{') {
+    let target_start = if event.starts_with('{') {
         event.rfind(IN_JSON).map(|at| at + IN_JSON.len() - "xcron_".len())
     } else {
         event.find("xcron")
     };
-    let renamed = at.and_then(|at| {
-        let (before, target) = event.split_at(at);
-        let path = target.strip_prefix("xcron_")?;
-        let mut rows = TARGETS.iter().rev();
-        rows.find_map(|(published, code)| Some(format!("{before}xcron::{published}{}", path.strip_prefix(code)?)))
-    });
-    renamed.unwrap_or_else(|| event.to_owned())
+    let Some(target_start) = target_start else {
+        return event.to_owned();
+    };
+
+    let (before, target) = event.split_at(target_start);
+    if let Some(path) = target.strip_prefix("xcron_") {
+        for (published, module) in TARGETS.iter().rev() {
+            if let Some(after) = path.strip_prefix(module) {
+                return format!("{before}xcron::{published}{after}");
+            }
+        }
+    }
+    event.to_owned()
 }
 
 #[cfg(test)]
@@ -100,6 +126,33 @@ mod tests {
             assert!(!tracing::enabled!(target: "xcron_cluster::raft::tombstone", Level::WARN));
             assert!(!tracing::enabled!(target: "xcron_fire::group", Level::INFO));
         });
+    }
+
+    #[test]
+    fn a_filter_for_the_command_line_selects_the_worker() {
+        for target in [
+            "xcron",
+            "xcron::cli",
+            "xcron::cli::worker",
+            "xcron::cli::worker::ledger",
+            "xcron_cli",
+            "xcron_cli::worker::run_store",
+        ] {
+            let filter = EnvFilter::new(filter(&format!("warn,{target}=debug")));
+            tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
+                assert!(
+                    tracing::enabled!(target: "xcron_worker::run_store", Level::DEBUG),
+                    "{target}"
+                );
+            });
+        }
+    }
+
+    #[test]
+    fn the_worker_logs_under_its_released_targets() {
+        assert_eq!(published("xcron_worker: a"), "xcron::cli::worker: a");
+        assert_eq!(published("xcron_worker::runs: a"), "xcron::cli::worker::runs: a");
+        assert_eq!(published("xcron_worker::run_store: a"), "xcron::cli::worker::ledger: a");
     }
 
     #[test]

@@ -1,0 +1,84 @@
+//! Appends to the log of one series, and notices when a second follower writes to it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use crate::error::{BackupError, FailureKind};
+use crate::location::{Location, log_name};
+use crate::manifest::SeriesStart;
+use crate::problems::{Problems, Work};
+use xcron_client::Client;
+use xcron_core::backup::log::{ChainLink, LogObject, LogRead};
+
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// A series (a full snapshot and the log that follows it) to which `xcron backup follow` is still appending log
+/// entries.
+pub(super) struct OpenSeries {
+    pub(super) location: Location,
+    pub(super) start: SeriesStart,
+    pub(super) release: u16,
+    pub(super) length: u64,
+    pub(super) link: ChainLink,
+}
+
+impl OpenSeries {
+    /// Appends a batch of log entries, retrying for as long as the backup store is down. The nodes retain their logs
+    /// meanwhile, so this process buffers nothing. Fails if another `xcron backup follow` process writes to the same
+    /// log.
+    pub(super) async fn append(
+        &mut self,
+        batch: &LogRead,
+        client: &Client,
+        problems: &mut Problems,
+    ) -> anyhow::Result<()> {
+        let (link, plain) = LogObject::encode(&self.link, batch);
+        let name = log_name(self.length + 1);
+        let file = Bytes::from(self.location.encrypt(plain)?);
+
+        while let Err(error) = self.location.put_new(&name, &file).await {
+            if let Ok(Some(existing)) = self.location.read(&name).await
+                && existing != file
+            {
+                return Err(self.conflict());
+            }
+
+            let problem = format!("cannot write {name}; retrying: {}", error.root_cause());
+            problems.set(Work::Write, problem);
+            problems.publish(client, &batch.cluster).await;
+            sleep(WRITE_RETRY_DELAY).await;
+        }
+
+        problems.clear(Work::Write);
+        self.length += 1;
+        self.link = link;
+        Ok(())
+    }
+
+    /// Whether the log file that was written last can be read back intact. Fails if a second `xcron backup follow`
+    /// process has overwritten it, which is possible on stores without conditional writes.
+    pub(super) async fn has_last_object(&self) -> anyhow::Result<bool> {
+        match self.location.intact_log_object(self.length).await? {
+            Some(last) if last.checksum != self.link => Err(self.conflict()),
+            last => Ok(last.is_some()),
+        }
+    }
+
+    fn conflict(&self) -> anyhow::Error {
+        BackupError::new(
+            FailureKind::Conflict,
+            format!("another follower writes to {}", self.location.text),
+        )
+        .next("run only one; the other goes on")
+        .into()
+    }
+
+    /// Deletes this series (an unfinished snapshot and its log) in the background. If that fails, the regular cleanup
+    /// of old backups deletes it once it is a day old.
+    pub(super) fn discard(self) {
+        spawn_local(async move { drop(self.location.remove().await) });
+    }
+}

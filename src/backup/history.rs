@@ -1,0 +1,317 @@
+//! Decides which cluster may write to a backup location, and whose backups a restore reads.
+//!
+//! A *history* is all the series (base snapshots with their logs) that one cluster has written. A restore creates a new
+//! cluster, and records in it where each existing history ended. The new cluster's history *replaces* those that have
+//! not grown since. If exactly one history is not replaced, a restore reads that one; otherwise the operator must
+//! choose.
+
+use anyhow::Context;
+
+use crate::error::{BackupError, FailureKind};
+use crate::key::Keys;
+use crate::location::log_name;
+use crate::manifest::Manifest;
+use crate::output::notify;
+use crate::series::{BackupSeries, Histories};
+use xcron_core::backup::{BackupPart, BackupRow};
+use xcron_core::directory::{Directory, Lineage};
+use xcron_core::stored::decode_directory;
+use xcron_types::instant::rfc3339_ms;
+
+/// How far a backup series (a full snapshot and the log that follows it) had got: its cluster id, start time and number
+/// of log files, as in [`Lineage::seen`].
+pub type Tip = (String, u64, u64);
+
+/// The facts about one cluster's backups that decide whether another cluster's backups supersede them.
+#[derive(Clone, Default)]
+struct Summary {
+    cluster: String,
+    lineage: Lineage,
+    /// Whether the cluster's runs were on hold (`--hold-firing`) when its latest base snapshot was taken.
+    is_held: bool,
+    tips: Vec<Tip>,
+    /// The number of tasks in the cluster's latest base snapshot. `None` if there is no usable snapshot.
+    tasks: Option<u64>,
+    /// When the cluster last wrote to its backup. The time is by the cluster's clock if the last log file can be
+    /// decoded, and otherwise by the backup store's clock.
+    ended_ms: u64,
+    /// When the backup store received the oldest base snapshot, by the store's clock. `last_stored_ms` uses the same
+    /// clock.
+    first_stored_ms: u64,
+    last_stored_ms: u64,
+}
+
+impl Summary {
+    async fn read(cluster: &str, histories: &Histories) -> anyhow::Result<Self> {
+        let history = &histories[cluster];
+        let latest = &history[0];
+        let last_log_stored_ms = latest.location.stored_ms(&log_name(latest.length)).await?;
+        let last_stored_ms = last_log_stored_ms.unwrap_or(latest.start.began_ms);
+        let first_stored_ms = history.iter().filter_map(|series| series.finished_ms).min();
+
+        let mut summary = Self {
+            cluster: cluster.to_owned(),
+            tips: tips(history).collect(),
+            ended_ms: latest.end.map_or(last_stored_ms, |end| end.at_ms),
+            first_stored_ms: first_stored_ms.unwrap_or(0),
+            last_stored_ms,
+            ..Self::default()
+        };
+
+        let Some((series, manifest)) = usable_bases(history).next() else {
+            return Ok(summary);
+        };
+        summary.tasks = Some(manifest.tasks);
+
+        // Find out which clusters this one was restored from. That is recorded in the directory (the replicated
+        // cluster settings), which is in the last part of a snapshot.
+        let last_part = manifest.parts.last().context("a base has no parts")?;
+        match series.location.part(last_part).await {
+            Ok(part) => {
+                let directory = directory_in(&part)?;
+                summary.lineage = lineage_of(&directory, cluster, series.start.began_ms, histories);
+                summary.is_held = directory.firing_held_ms.is_some();
+            }
+            Err(error) if error.is::<BackupError>() => return Err(error),
+            // The base snapshot is damaged or cannot be decrypted, so it is unknown which cluster this one was
+            // restored from. Its backups then supersede no other cluster's.
+            Err(_) => {}
+        }
+
+        Ok(summary)
+    }
+
+    /// Whether this cluster's backups supersede those of `other`, because it was restored after `other` stopped
+    /// writing.
+    fn replaces(&self, other: &Self) -> bool {
+        let Lineage {
+            seen,
+            ancestors,
+            since_ms,
+            ..
+        } = &self.lineage;
+
+        // A cluster that was restored to an earlier point in time, and whose runs are still on hold, may exist only for
+        // inspection. Its backups must not supersede those of the original cluster, which contain later writes.
+        if self.lineage.is_rewound && self.is_held {
+            return false;
+        }
+
+        // If the restore recorded where the backups of `other` ended, they must not have grown since.
+        if seen.iter().any(|(cluster, ..)| *cluster == other.cluster) {
+            return other.tips.iter().all(|tip| seen.contains(tip));
+        }
+
+        // This cluster has no record of where the backups of `other` ended. That happens after a recovery, a restore
+        // from a single backup, or a restore by release 0.3.0. Compare times instead: both the clusters' clocks and the
+        // backup store's clock must show that `other` stopped first.
+        ancestors.contains(&other.cluster)
+            && other.ended_ms <= *since_ms
+            && other.last_stored_ms <= self.first_stored_ms
+    }
+
+    /// Describes this cluster as one line of a list, which starts with a line break.
+    fn line(&self) -> String {
+        let base = match self.tasks {
+            Some(tasks) => format!("{tasks} tasks in its last base"),
+            None => "no usable base".to_owned(),
+        };
+        let origin = match self.lineage.ancestors.first() {
+            Some(parent) => format!(", restored from {parent} at {}", rfc3339_ms(self.lineage.since_ms)),
+            None => String::new(),
+        };
+
+        let last_write = rfc3339_ms(self.ended_ms);
+        format!("\n  {}  last write {last_write}, {base}{origin}", self.cluster)
+    }
+}
+
+/// The current end of each series (a full snapshot and its log) to which `xcron backup follow` may still append: the
+/// latest series with a finished snapshot, and all newer ones. `history` holds one cluster's series, latest first.
+pub fn tips(history: &[BackupSeries]) -> impl Iterator<Item = Tip> {
+    let unfinished = history.iter().take_while(|series| series.finished_ms.is_none()).count();
+    let open = history.iter().take(unfinished + 1);
+    open.map(|series| (series.start.cluster.clone(), series.start.began_ms, series.length))
+}
+
+/// Decodes the `Directory` (the replicated cluster settings) from a backup part of the Raft group that stores it.
+/// Returns the default if the part has no such row, as in a cluster that has never changed these settings.
+pub fn directory_in(part: &BackupPart) -> anyhow::Result<Directory> {
+    match part.rows.first() {
+        Some(BackupRow::Directory(bytes)) => Ok(decode_directory(bytes)?),
+        _ => Ok(Directory::default()),
+    }
+}
+
+/// Determines which clusters `cluster` was restored or recovered from. `directory` is that cluster's replicated
+/// settings as of `at_ms`, which record its origin.
+pub(crate) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histories: &Histories) -> Lineage {
+    let mut lineage = directory.lineage().held_by(cluster, at_ms);
+
+    // A restore by release 0.3.0 recorded only fingerprints of the old cluster's secret, so find ancestors by those.
+    if let Some(restored) = directory.restored()
+        && lineage.ancestors.is_empty()
+    {
+        lineage.since_ms = restored.at_ms;
+        for (other, history) in histories {
+            let mut secrets = usable_bases(history).flat_map(|(_, manifest)| &manifest.details.secrets);
+            if other != cluster && secrets.any(|secret| restored.secrets.contains(secret)) {
+                lineage.ancestors.push(other.clone());
+            }
+        }
+    }
+
+    lineage
+}
+
+/// Returns the clusters whose backups are not superseded by those of another cluster in `all`.
+fn remaining(all: &[Summary]) -> Vec<&Summary> {
+    all.iter()
+        .filter(|own| !all.iter().any(|other| other.replaces(own)))
+        .collect()
+}
+
+/// Chooses the cluster whose backups a restore to `until_ms` reads, and returns its id. `wanted` is the value of
+/// `--history`. If the choice is ambiguous, the error lists the candidates.
+pub async fn choose(
+    histories: &Histories,
+    wanted: Option<&String>,
+    until_ms: u64,
+    keys: &Keys,
+) -> anyhow::Result<String> {
+    if histories.len() == 1
+        && let Some(only_cluster) = histories.keys().next()
+        && wanted.is_none_or(|wanted| wanted == only_cluster)
+    {
+        return Ok(only_cluster.clone());
+    }
+
+    let mut candidates = Vec::new();
+    for cluster in histories.keys() {
+        candidates.push(Summary::read(cluster, histories).await?);
+    }
+    candidates.sort_by_key(|summary| summary.lineage.ancestors.len());
+    let list: String = candidates.iter().map(Summary::line).collect();
+
+    if let Some(wanted) = wanted {
+        check_wanted(wanted, &candidates, &list)?;
+        return Ok(wanted.clone());
+    }
+
+    while let [latest] = remaining(&candidates)[..] {
+        let cluster = latest.cluster.clone();
+        let covers_time = latest.lineage.since_ms <= until_ms
+            || usable_bases(&histories[&cluster]).any(|(_, manifest)| manifest.details.ended_ms <= Some(until_ms));
+        if covers_time || candidates.len() == 1 {
+            return Ok(cluster);
+        }
+
+        // The time to restore to is before this cluster was itself restored, so try the cluster that it replaced.
+        candidates.retain(|summary| summary.cluster != cluster);
+    }
+
+    // The record of which cluster replaced which is encrypted, so a missing key may be the real cause.
+    check_any_key(&candidates, histories, keys)?;
+
+    let text = format!("several clusters have written here, and none of them replaces all others:{list}");
+    let advice = "choose the cluster that served your users with --history ID, or with the Helm value restore.history";
+    Err(BackupError::new(FailureKind::Conflict, text).next(advice).into())
+}
+
+/// Fails if the `wanted` cluster has no backups here, and warns if another cluster has replaced it.
+fn check_wanted(wanted: &str, candidates: &[Summary], list: &str) -> anyhow::Result<()> {
+    let Some(chosen) = candidates.iter().find(|summary| summary.cluster == wanted) else {
+        let text = format!("there is no history of cluster {wanted:?}, only of:{list}");
+        return Err(BackupError::new(FailureKind::NotFound, text).into());
+    };
+
+    if let Some(successor) = candidates.iter().rfind(|other| other.replaces(chosen)) {
+        notify(&format!(
+            "warning: --history names a cluster that was replaced by this one:{}",
+            successor.line()
+        ));
+    }
+    Ok(())
+}
+
+/// Fails if the candidates have base snapshots, but `keys` can decrypt the latest one of none of them.
+fn check_any_key(candidates: &[Summary], histories: &Histories, keys: &Keys) -> anyhow::Result<()> {
+    let mut result = Ok(());
+    for candidate in candidates {
+        let Some((_, manifest)) = usable_bases(&histories[&candidate.cluster]).next() else {
+            continue;
+        };
+
+        match keys.find(manifest.details.key.as_ref()) {
+            Ok(_) => return Ok(()),
+            Err(error) => result = Err(error),
+        }
+    }
+    result
+}
+
+/// The series whose base snapshot has a readable manifest, each with that manifest.
+fn usable_bases(history: &[BackupSeries]) -> impl Iterator<Item = (&BackupSeries, &Manifest)> {
+    history
+        .iter()
+        .filter_map(|series| Some((series, series.manifest.as_ref()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn original(length: u64) -> Summary {
+        Summary {
+            cluster: "a".into(),
+            tips: vec![("a".into(), 1, length)],
+            ended_ms: 100,
+            last_stored_ms: 100,
+            ..Summary::default()
+        }
+    }
+
+    fn restored(cluster: &str, seen: &[Tip], at_ms: u64, first_stored_ms: u64) -> Summary {
+        let lineage = Lineage::default()
+            .restored_from("a", seen, at_ms)
+            .held_by(cluster, at_ms);
+        Summary {
+            cluster: cluster.into(),
+            lineage,
+            first_stored_ms,
+            ..Summary::default()
+        }
+    }
+
+    #[test]
+    fn a_history_is_replaced_unless_it_has_grown_whatever_the_clocks_say() {
+        for clock_ms in [0, 1_000] {
+            let new = restored("b", &original(5).tips, clock_ms, clock_ms);
+            assert!(new.replaces(&original(5)) && !new.replaces(&original(6)) && !original(6).replaces(&new));
+        }
+    }
+
+    #[test]
+    fn without_recorded_ends_both_clocks_must_agree() {
+        let replaces = |(at_ms, stored_ms)| restored("b", &[], at_ms, stored_ms).replaces(&original(5));
+        assert_eq!([(200, 200), (200, 50), (50, 200)].map(replaces), [true, false, false]);
+    }
+
+    #[test]
+    fn two_restores_that_did_not_see_each_other_both_remain() {
+        let [first, second] = ["b", "c"].map(|cluster| restored(cluster, &original(5).tips, 200, 200));
+        assert_eq!(remaining(&[original(5), first, second]).len(), 2);
+    }
+
+    #[test]
+    fn a_recovery_adds_an_ancestor_and_the_stored_text_is_frozen() {
+        let recovered = restored("b", &original(5).tips, 7, 7)
+            .lineage
+            .held_by("c", 9)
+            .held_by("c", 11);
+        assert_eq!(
+            serde_json::to_string(&recovered).expect("JSON"),
+            r#"{"cluster":"c","ancestors":["b","a"],"since_ms":9,"seen":[["a",1,5]]}"#
+        );
+    }
+}

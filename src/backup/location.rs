@@ -1,0 +1,464 @@
+//! The files of a backup, in a directory or in S3: `manifest.json`, and compressed parts that are named by their SHA-256.
+//!
+//! The manifest is written last, and never over another one. Without it there is no backup. A continuous backup adds
+//! `series.json`, and numbered objects in `log/`. Only "not found" means that a file is absent: any other error of the store is returned.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use xcron_core::backup::log::LogObject;
+
+use crate::error::{BackupError, FailureKind, usage};
+use crate::key::BackupKey;
+use crate::manifest::{MANIFEST, Manifest, SERIES};
+use crate::output::notify;
+use crate::s3::{self, Credentials, Variables};
+use xcron_core::backup::BackupPart;
+use xcron_core::backup::file::{checksum, compress, decompress};
+use xcron_storage::identity::DataDirectory;
+
+/// How often the manifest is written while the store says that another write is under way, and the time between two tries.
+const TRIES_MAX: u32 = 5;
+const PAUSE: Duration = Duration::from_secs(1);
+pub const REQUESTS_AT_ONCE: usize = 8;
+
+const CHECK_DIRECTORY: &str = "check the permissions and the free space of the directory";
+
+#[derive(Clone)]
+pub struct Location {
+    pub text: String,
+    pub key: Option<BackupKey>,
+    backend: Arc<Backend>,
+    prefix: Path,
+    /// The second [prefix](s3::prefixes) of a path in S3, if it has no backup itself. Backups of release 0.1.0 may lie inside it.
+    /// Credentials need not cover it, so a denied access there is no error.
+    encoded: Option<Path>,
+}
+
+/// A bucket or a directory, with the ways of writing that it has turned out to need.
+struct Backend {
+    store: Arc<dyn ObjectStore>,
+    /// `None` for a directory.
+    bucket: Option<(String, Credentials)>,
+    /// Replaces `store` once the bucket has asked for checksums.
+    with_checksums: OnceLock<Arc<dyn ObjectStore>>,
+    /// A conditional write has failed where a plain one worked. In a directory, a conditional write is a hard link.
+    lacks_conditions: AtomicBool,
+}
+
+impl Location {
+    pub async fn open(text: &str) -> anyhow::Result<Self> {
+        match text.split_once("://") {
+            None if text.starts_with("s3:") => Err(usage(format!("{text}: write s3://BUCKET/PATH, with two slashes"))),
+            None if std::fs::exists(text).is_ok_and(|exists| !exists) => Err(no_backup(text).into()),
+            None => {
+                let directory =
+                    LocalFileSystem::new_with_prefix(text).map_err(|error| directory_error(text, &error))?;
+                Ok(Self::new(text, Arc::new(directory.with_fsync(true)), None))
+            }
+            Some(("s3", rest)) => Self::in_bucket(text, rest).await,
+            Some(_) => Err(usage(format!("{text}: must be a directory or s3://BUCKET/PATH"))),
+        }
+    }
+
+    fn new(text: &str, store: Arc<dyn ObjectStore>, bucket: Option<(String, Credentials)>) -> Self {
+        let backend = Backend {
+            store,
+            bucket,
+            with_checksums: OnceLock::new(),
+            lacks_conditions: AtomicBool::new(false),
+        };
+        Self {
+            text: text.to_owned(),
+            key: None,
+            backend: Arc::new(backend),
+            prefix: Path::default(),
+            encoded: None,
+        }
+    }
+
+    async fn in_bucket(text: &str, rest: &str) -> anyhow::Result<Self> {
+        s3::install_tls_provider();
+        let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let variables = Variables::new(std::env::vars_os())?;
+        let bucket = (name.to_owned(), variables.credentials());
+        let mut location = Self::new(text, Arc::new(variables.open(name)?), Some(bucket));
+        let mut prefixes = s3::prefixes(path)?.into_iter();
+        location.prefix = prefixes.next().expect("a path has a prefix");
+        if let Some(encoded) = prefixes.next() {
+            if location.shows_manifest(&encoded).await? && !location.shows_manifest(&location.prefix).await? {
+                location.prefix = encoded;
+            } else {
+                location.encoded = Some(encoded);
+            }
+        }
+        Ok(location)
+    }
+
+    /// Whether these credentials see a manifest under `prefix`. S3 denies access to a missing key to those who may not list it.
+    async fn shows_manifest(&self, prefix: &Path) -> anyhow::Result<bool> {
+        match self.store_at(prefix).head(&MANIFEST.into()).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. } | object_store::Error::PermissionDenied { .. }) => Ok(false),
+            Err(error) => Err(self.failed(&error)),
+        }
+    }
+
+    fn store_at(&self, prefix: &Path) -> PrefixStore<Arc<dyn ObjectStore>> {
+        let store = self.backend.with_checksums.get().unwrap_or(&self.backend.store);
+        PrefixStore::new(store.clone(), prefix.clone())
+    }
+
+    fn store(&self) -> PrefixStore<Arc<dyn ObjectStore>> {
+        self.store_at(&self.prefix)
+    }
+
+    /// A directory inside this location. The first write creates it.
+    pub fn child(&self, name: &str) -> anyhow::Result<Self> {
+        Ok(Self {
+            text: inside(&self.text, name),
+            prefix: Path::parse(format!("{}/{name}", self.prefix))?,
+            encoded: None,
+            ..self.clone()
+        })
+    }
+
+    fn refuse_data_directory(text: &str) -> anyhow::Result<()> {
+        if DataDirectory::is_in(text.as_ref()) {
+            return Err(usage(format!(
+                "{text} is the data directory of a node: keep backups elsewhere"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Opens a location for writing, and creates its directory if that is missing.
+    pub async fn prepare(text: &str) -> anyhow::Result<Self> {
+        Self::refuse_data_directory(text)?;
+        if !text.contains("://") && !text.starts_with("s3:") {
+            std::fs::create_dir_all(text).with_context(|| format!("cannot create {text}"))?;
+        }
+        Self::open(text).await
+    }
+
+    /// A location for a new backup.
+    pub async fn create(text: &str) -> anyhow::Result<Self> {
+        let location = Self::prepare(text).await?;
+        match location.store().head(&MANIFEST.into()).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(location),
+            Err(error) => Err(location.failed(&error)),
+            Ok(_) => Err(
+                BackupError::new(FailureKind::Conflict, format!("{text} already contains a backup"))
+                    .next("use a separate location for each backup")
+                    .into(),
+            ),
+        }
+    }
+
+    /// Stores a part, and returns its name.
+    pub(crate) async fn add(&self, part: &[u8]) -> anyhow::Result<String> {
+        let file = self.encrypt(compress(part))?;
+        let name = checksum(&file);
+        self.put(&format!("parts/{name}"), &file.into(), PutMode::Overwrite)
+            .await
+            .map_err(|error| self.failed(&error))?;
+        Ok(name)
+    }
+
+    pub async fn finish(&self, manifest: &Manifest) -> anyhow::Result<()> {
+        self.put_new(MANIFEST, &manifest.encode()?.into()).await
+    }
+
+    pub(crate) fn encrypt(&self, file: Vec<u8>) -> anyhow::Result<Vec<u8>> {
+        match &self.key {
+            Some(key) => key.encrypt(file),
+            None => Ok(file),
+        }
+    }
+
+    fn decrypt(&self, file: Bytes) -> anyhow::Result<Bytes> {
+        match &self.key {
+            Some(key) => Ok(key.decrypt(&file).context("it is damaged")?.into()),
+            None => Ok(file),
+        }
+    }
+
+    /// Writes a file, and switches to checksums if the bucket asks for them.
+    async fn put(&self, name: &str, file: &Bytes, mode: PutMode) -> object_store::Result<()> {
+        let put = async || {
+            self.store()
+                .put_opts(&name.into(), file.clone().into(), mode.clone().into())
+                .await
+                .map(drop)
+        };
+        let result = put().await;
+        if result.as_ref().is_err_and(s3::wants_checksum)
+            && let Some((name, _)) = &self.backend.bucket
+            && let Ok(bucket) = Variables::new(std::env::vars_os()).and_then(|all| all.with_checksums().open(name))
+        {
+            self.backend.with_checksums.get_or_init(|| Arc::new(bucket));
+            return put().await;
+        }
+        result
+    }
+
+    /// Never replaces a file. It can be repeated with the same bytes.
+    pub(crate) async fn put_new(&self, name: &str, file: &Bytes) -> anyhow::Result<()> {
+        // Some stores ignore the condition of the write.
+        if self.has(name, file).await? {
+            return Ok(());
+        }
+        let (mut is_plain, mut tries) = (self.backend.lacks_conditions.load(Ordering::Relaxed), 0);
+        loop {
+            let mode = if is_plain { PutMode::Overwrite } else { PutMode::Create };
+            let Err(error) = self.put(name, file, mode).await else {
+                self.backend.lacks_conditions.store(is_plain, Ordering::Relaxed);
+                return Ok(());
+            };
+            // A write that has failed may have been done, and a repeated one is then refused because of itself.
+            if self.has(name, file).await? {
+                return Ok(());
+            }
+            tries += 1;
+            match error {
+                object_store::Error::AlreadyExists { .. } if tries < TRIES_MAX => tokio::time::sleep(PAUSE).await,
+                object_store::Error::NotImplemented { .. } if !is_plain => is_plain = true,
+                // File systems refuse a hard link in many ways, and so do stores a condition that they do not know.
+                object_store::Error::Generic { .. } if !is_plain && self.backend.bucket.is_none() => is_plain = true,
+                object_store::Error::Generic { .. } if !is_plain => {
+                    notify(&format!(
+                        "warning: a conditional write of {name} failed; trying a plain write; \
+                         if the store does not support them, set AWS_CONDITIONAL_PUT=disabled"
+                    ));
+                    is_plain = true;
+                }
+                _ => return Err(self.failed(&error)),
+            }
+        }
+    }
+
+    /// Whether this file is there. Another one is an error.
+    async fn has(&self, name: &str, file: &Bytes) -> anyhow::Result<bool> {
+        let unknown = "the backup may be incomplete; check it with 'xcron backup verify'";
+        match self.read(name).await.context(unknown)? {
+            Some(there) if there != file => {
+                let text = format!("{}: another backup was written there concurrently", self.text);
+                Err(BackupError::new(FailureKind::Failed, text)
+                    .next("use a separate location for each backup")
+                    .into())
+            }
+            there => Ok(there.is_some()),
+        }
+    }
+
+    pub async fn manifest(&self) -> anyhow::Result<Manifest> {
+        let Some(file) = self.read(MANIFEST).await? else {
+            // `backup create --keep` puts each backup into a directory that is named by its time.
+            let inside = self.children().await.unwrap_or_default().into_iter();
+            let newest = inside
+                .filter(|name| name.starts_with(|first: char| first.is_ascii_digit()))
+                .max();
+            let mut backup_error = no_backup(&self.text);
+            backup_error.next = newest.map(|name| {
+                format!(
+                    "choose one of the backups inside it; the newest is {}",
+                    name.escape_debug()
+                )
+            });
+            return Err(backup_error.into());
+        };
+        Manifest::decode(&file)
+    }
+
+    pub(crate) async fn part(&self, name: &str) -> anyhow::Result<BackupPart> {
+        let file = self.read(&format!("parts/{name}")).await?.context("it is missing")?;
+        ensure!(checksum(&file) == name, "its checksum is wrong");
+        Ok(BackupPart::decode(&decompress(&self.decrypt(file)?)?)?)
+    }
+
+    /// The names of the files in one folder of this location.
+    pub(crate) async fn files(&self, folder: &str) -> anyhow::Result<BTreeSet<String>> {
+        if self.backend.bucket.is_none() {
+            return directory_entries(&inside(&self.text, folder));
+        }
+        let listed = self.store().list_with_delimiter(Some(&folder.into())).await;
+        let files = listed.map_err(|error| self.failed(&error))?.objects;
+        Ok(files
+            .iter()
+            .filter_map(|file| file.location.filename().map(str::to_owned))
+            .collect())
+    }
+
+    async fn log_numbers(&self) -> anyhow::Result<BTreeSet<u64>> {
+        Ok(self
+            .files("log")
+            .await?
+            .iter()
+            .filter_map(|name| name.parse().ok())
+            .collect())
+    }
+
+    /// The highest number in the log, which begins at 1.
+    pub(crate) async fn log_length(&self) -> anyhow::Result<u64> {
+        Ok(self.log_numbers().await?.pop_last().unwrap_or(0))
+    }
+
+    /// Whether the base or the first `length` objects of the log lack a file. The files are only listed, not read.
+    pub(crate) async fn lacks_files(&self, length: u64) -> anyhow::Result<bool> {
+        let (manifest, parts, log) = tokio::try_join!(self.read(MANIFEST), self.files("parts"), self.log_numbers())?;
+        let has_base = manifest
+            .and_then(|file| Manifest::decode(&file).ok())
+            .is_some_and(|base| base.parts.iter().all(|name| parts.contains(name)));
+        Ok(!has_base || (1..=length).any(|number| !log.contains(&number)))
+    }
+
+    /// When a file was written, by the clock of the store. `None` if the file is absent.
+    pub(crate) async fn stored_ms(&self, name: &str) -> anyhow::Result<Option<u64>> {
+        match self.store().head(&name.into()).await {
+            Ok(file) => Ok(Some(file.last_modified.timestamp_millis().try_into().unwrap_or(0))),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(self.failed(&error)),
+        }
+    }
+
+    /// Like [`Self::log_object`], but returns `None` for an object that is missing, damaged or encrypted with another key.
+    pub(crate) async fn intact_log_object(&self, number: u64) -> anyhow::Result<Option<LogObject>> {
+        let file = self.read(&log_name(number)).await?;
+        Ok(file.and_then(|file| LogObject::decode(&self.decrypt(file).ok()?).ok()))
+    }
+
+    pub async fn log_object(&self, number: u64) -> anyhow::Result<LogObject> {
+        let file = self.read(&log_name(number)).await?.context("it is missing")?;
+        Ok(LogObject::decode(&self.decrypt(file)?)?)
+    }
+
+    /// The names of the directories in this location.
+    pub(crate) async fn children(&self) -> anyhow::Result<BTreeSet<String>> {
+        if self.backend.bucket.is_none() {
+            let mut names = directory_entries(&self.text)?;
+            names.retain(|name| !std::path::Path::new(&inside(&self.text, name)).is_file());
+            return Ok(names);
+        }
+        let listed = self.store().list_with_delimiter(None).await;
+        let mut children = listed.map_err(|error| self.failed(&error))?.common_prefixes;
+        if let Some(encoded) = &self.encoded {
+            match self
+                .store_at(encoded)
+                .list_with_delimiter(None)
+                .await
+                .map_err(|error| self.failed(&error))
+            {
+                Err(error) if FailureKind::of(&error) == FailureKind::StoreDenied => {}
+                listed => children.extend(listed?.common_prefixes),
+            }
+        }
+        let names = children.iter().filter_map(|path| path.filename().map(str::to_owned));
+        Ok(names.collect())
+    }
+
+    /// Removes the files of a backup, and no others. The manifest goes first, so that what an interruption leaves is no backup.
+    pub(crate) async fn remove(&self) -> anyhow::Result<()> {
+        remove_from(&self.store()).await.map_err(|error| self.failed(&error))?;
+        if let Some(encoded) = &self.encoded
+            && let Err(object_store::Error::NotFound { .. }) = self.store_at(encoded).head(&MANIFEST.into()).await
+        {
+            // The parts of an unfinished backup.
+            let _ = remove_from(&self.store_at(encoded)).await;
+        }
+        if self.backend.bucket.is_none() {
+            // A directory with somebody else's files stays.
+            let _ = std::fs::remove_dir(format!("{}/parts", self.text));
+            let _ = std::fs::remove_dir(format!("{}/log", self.text));
+            let _ = std::fs::remove_dir(&self.text);
+        }
+        Ok(())
+    }
+
+    pub async fn read(&self, name: &str) -> anyhow::Result<Option<Bytes>> {
+        match async { self.store().get(&name.into()).await?.bytes().await }.await {
+            Ok(file) => Ok(Some(file)),
+            Err(error) if s3::lacks_bucket(&error) => Err(self.backup_error(FailureKind::NotFound, &error).into()),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(self.failed(&error)),
+        }
+    }
+
+    fn failed(&self, error: &object_store::Error) -> anyhow::Error {
+        let kind = if s3::is_denied(error) {
+            FailureKind::StoreDenied
+        } else {
+            FailureKind::Failed
+        };
+        self.backup_error(kind, error).into()
+    }
+
+    /// The library's text has all causes already.
+    fn backup_error(&self, kind: FailureKind, error: &object_store::Error) -> BackupError {
+        let (text, next) = match &self.backend.bucket {
+            Some((bucket, credentials)) => s3::explain(error, bucket, *credentials),
+            None => (error.to_string(), CHECK_DIRECTORY.to_owned()),
+        };
+        BackupError::new(kind, format!("{}: {text}", self.text)).next(next)
+    }
+}
+
+pub fn log_name(number: u64) -> String {
+    format!("log/{number:08}")
+}
+
+async fn remove_from(store: &impl ObjectStore) -> object_store::Result<()> {
+    let mut files = store.list_with_delimiter(Some(&"parts".into())).await?.objects;
+    let log = store.list_with_delimiter(Some(&"log".into())).await?.objects;
+    files.extend(
+        log.into_iter()
+            .filter(|file| file.location.filename().is_some_and(|name| name.parse::<u64>().is_ok())),
+    );
+    let delete = async |path| match store.delete(&path).await {
+        Err(object_store::Error::NotFound { .. }) => Ok(()),
+        other => other,
+    };
+    delete(MANIFEST.into()).await?;
+    let mut deleted = stream::iter(files)
+        .map(|file| delete(file.location))
+        .buffer_unordered(REQUESTS_AT_ONCE);
+    while deleted.next().await.transpose()?.is_some() {}
+    delete(SERIES.into()).await
+}
+
+pub(crate) fn inside(location: &str, name: &str) -> String {
+    format!("{}/{name}", location.strip_suffix('/').unwrap_or(location))
+}
+
+/// Lists a directory. The library's own listing silently omits an entry that it cannot inspect, which could be the newest one.
+fn directory_entries(path: &str) -> anyhow::Result<BTreeSet<String>> {
+    let names: std::io::Result<_> = std::fs::read_dir(path).and_then(|entries| {
+        entries
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+            .collect()
+    });
+    match names {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(BTreeSet::new()),
+        names => Ok(names.map_err(|error| directory_error(path, &error))?),
+    }
+}
+
+fn directory_error(path: &str, error: &dyn std::error::Error) -> BackupError {
+    BackupError::new(FailureKind::Failed, format!("{path}: {error}")).next(CHECK_DIRECTORY)
+}
+
+fn no_backup(text: &str) -> BackupError {
+    BackupError::new(
+        FailureKind::NotFound,
+        format!("{text} has no {MANIFEST}: it is not a backup, or the backup is unfinished"),
+    )
+}

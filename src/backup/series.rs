@@ -1,0 +1,297 @@
+//! Finds the series in a continuous backup's location, and sorts those of each cluster.
+//!
+//! A series is one full snapshot (its base) with the log that follows. Series are ordered by the cluster's Raft log
+//! positions, so neither a renamed directory nor a wrong clock changes which one is the latest.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+
+use crate::key::BackupKey;
+use crate::location::Location;
+use crate::manifest::{MANIFEST, Manifest, SERIES, SeriesStart};
+use crate::output::notify;
+use crate::rotation::{ABANDONED_MS, CONTINUOUS, time_of};
+use xcron_core::backup::log::{LogObject, LogRead};
+use xcron_types::instant::instant_ms;
+
+/// The backup series (each a full snapshot and the log that follows it) of each cluster, by cluster id, latest first.
+/// No list is empty.
+pub type Histories = BTreeMap<String, Vec<BackupSeries>>;
+
+#[derive(Clone)]
+pub struct BackupSeries {
+    /// The directory that holds this snapshot and its log. The location's decryption key is set if that key was among
+    /// those supplied.
+    pub location: Location,
+    pub start: SeriesStart,
+    evidence: Evidence,
+    /// When the backup store received the base snapshot's manifest. `None` while that snapshot is unfinished.
+    pub finished_ms: Option<u64>,
+    /// The manifest of the base snapshot. `None` if the snapshot is unfinished or the manifest is damaged.
+    pub manifest: Option<Manifest>,
+    /// The number of log files that this backup series has, in addition to its base snapshot.
+    pub length: u64,
+    /// The log position (summed over all Raft groups) and the time at which the saved log ends. `None` if the last log
+    /// file cannot be decoded.
+    pub end: Option<SeriesEnd>,
+}
+
+/// The source from which [`BackupSeries::start`] (a backup's cluster, start time and first log position) was read, least
+/// reliable first. The normal source is `series.json`; the others are fallbacks, because release 0.3.0 did not write
+/// that file.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Evidence {
+    /// Only the directory name is available, so both the cluster and the log position are estimated.
+    Name,
+    /// The manifest gives the cluster and the start time, but the log position is estimated.
+    Manifest,
+    FirstLogObject,
+    SeriesFile,
+}
+
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct SeriesEnd {
+    pub position: u64,
+    pub at_ms: u64,
+}
+
+/// The sum of the log positions of all Raft groups at the end of the batch of log entries `read`.
+pub(crate) fn position_of(read: &LogRead) -> u64 {
+    read.positions().into_iter().fold(0, u64::saturating_add)
+}
+
+impl BackupSeries {
+    /// Reads the metadata of the series (a full snapshot and its log) in the directory `location`. A damaged file only
+    /// leaves fields unset, but a failed request to the backup store is an error.
+    pub async fn inspect(mut location: Location, keys: &[BackupKey]) -> anyhow::Result<Self> {
+        // A manifest that appears between these two requests is ignored, so that the two results agree.
+        let finished_ms = location.stored_ms(MANIFEST).await?;
+        let manifest = match location.read(MANIFEST).await? {
+            Some(file) if finished_ms.is_some() => Manifest::decode(&file).ok(),
+            _ => None,
+        };
+
+        let length = location.log_length().await?;
+        let last_object = unlock_log(&mut location, length, manifest.as_ref(), keys).await?;
+        let end = last_object.map(|object| SeriesEnd {
+            position: position_of(&object.read),
+            at_ms: object.read.ended_ms,
+        });
+
+        let (start, evidence) = read_start(&location, manifest.as_ref()).await?;
+        Ok(Self {
+            location,
+            start,
+            evidence,
+            finished_ms,
+            manifest,
+            length,
+            end,
+        })
+    }
+
+    /// Returns how far this backup series extends: its epoch (how often the cluster's log positions have gone
+    /// backwards), and its last known log position.
+    pub fn reach(&self) -> (u64, u64) {
+        (
+            self.start.epoch,
+            self.end.map_or(self.start.position, |end| end.position),
+        )
+    }
+
+    /// Whether `xcron backup follow` may extend or delete this backup, which requires that its directory still has a
+    /// generated name. A directory that a person has renamed is left alone.
+    pub(crate) fn is_managed(&self) -> bool {
+        time_in_name(&self.location).is_some()
+    }
+
+    /// Fills in `start.position` and `start.epoch` (how often the log positions have gone backwards) if this backup's
+    /// own files do not record them. Both are estimated from `previous`, the same cluster's preceding backup.
+    fn estimate_start(&mut self, previous: &Self) {
+        if self.evidence < Evidence::FirstLogObject {
+            self.start.position = previous.start.position;
+        }
+
+        if self.evidence < Evidence::SeriesFile {
+            // If the backup store's timestamps confirm that this series was written after `previous`, a lower position
+            // means that the cluster's logs went backwards in between, which starts a new epoch.
+            let is_later = previous.finished_ms.is_some() && self.finished_ms > previous.finished_ms;
+            let went_backwards = is_later && self.start.position < previous.start.position;
+            self.start.epoch = previous.start.epoch + u64::from(went_backwards);
+        }
+    }
+}
+
+/// Sets the key of `location`, and returns its log object `number` if that can be decoded. The manifest names the key.
+/// Without a manifest, each key is tried, and finally no encryption.
+async fn unlock_log(
+    location: &mut Location,
+    number: u64,
+    manifest: Option<&Manifest>,
+    keys: &[BackupKey],
+) -> anyhow::Result<Option<LogObject>> {
+    for key in keys.iter().map(Some).chain([None]) {
+        let key_id = key.map(|key| &key.id);
+        if let Some(manifest) = manifest
+            && manifest.details.key.as_ref() != key_id
+        {
+            continue;
+        }
+
+        location.key = key.cloned();
+        if let Some(object) = location.intact_log_object(number).await? {
+            return Ok(Some(object));
+        }
+    }
+    Ok(None)
+}
+
+/// Reads where a series began, from the most reliable of its files that is intact.
+async fn read_start(location: &Location, manifest: Option<&Manifest>) -> anyhow::Result<(SeriesStart, Evidence)> {
+    if let Some(file) = location.read(SERIES).await?
+        && let Some(start) = SeriesStart::decode(&file)
+    {
+        return Ok((start, Evidence::SeriesFile));
+    }
+
+    let mut start = SeriesStart::default();
+    if let Some(first) = location.intact_log_object(1).await? {
+        start.position = position_of(&first.read);
+        start.began_ms = first.read.began_ms;
+        start.cluster = first.read.cluster;
+        return Ok((start, Evidence::FirstLogObject));
+    }
+
+    if let Some(manifest) = manifest {
+        start.cluster.clone_from(&manifest.cluster);
+        start.began_ms = instant_ms(&manifest.began_at).unwrap_or(0);
+        return Ok((start, Evidence::Manifest));
+    }
+
+    start.began_ms = time_in_name(location).unwrap_or(u64::MAX);
+    Ok((start, Evidence::Name))
+}
+
+fn time_in_name(location: &Location) -> Option<u64> {
+    let name = location.text.rsplit('/').next()?;
+    time_of(name.strip_suffix(CONTINUOUS)?)
+}
+
+/// Lists the subdirectories of a backup location that are named like a continuous backup's series (a full snapshot and
+/// its log).
+pub async fn names(root: &Location) -> anyhow::Result<Vec<String>> {
+    let children = root.children().await?.into_iter();
+    Ok(children.filter(|name| name.ends_with(CONTINUOUS)).collect())
+}
+
+/// Reads the metadata of all series (each a full snapshot and its log) in a backup location, grouped by cluster and
+/// sorted latest first.
+pub async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Result<Histories> {
+    let mut all_series = Vec::new();
+    for name in names(root).await? {
+        let series = BackupSeries::inspect(root.child(&name)?, keys).await?;
+
+        // Skip a single (non-continuous) backup whose directory happens to be named like a series.
+        let is_single = matches!(&series.manifest, Some(manifest) if manifest.details.ended_ms.is_none());
+        let has_content = series.evidence > Evidence::Name || series.finished_ms.is_some() || series.length > 0;
+        if has_content && !is_single {
+            all_series.push(series);
+        }
+    }
+
+    let mut histories = group_by_cluster(all_series);
+    for history in histories.values_mut() {
+        put_latest_first(history);
+    }
+    Ok(histories)
+}
+
+/// Groups series by cluster, oldest first. A series whose files name no cluster is assigned to the cluster of the series
+/// before it, or else to the first cluster that is known.
+fn group_by_cluster(mut all_series: Vec<BackupSeries>) -> Histories {
+    all_series.sort_by_key(|series| series.start.began_ms);
+    let mut owner = match all_series.iter().find(|series| series.evidence > Evidence::Name) {
+        Some(series) => series.start.cluster.clone(),
+        None => "unknown".to_owned(),
+    };
+
+    let mut histories = Histories::new();
+    for mut series in all_series {
+        if series.evidence > Evidence::Name {
+            owner.clone_from(&series.start.cluster);
+        } else {
+            series.start.cluster.clone_from(&owner);
+        }
+
+        let history = histories.entry(owner.clone()).or_default();
+        if let Some(previous) = history.last() {
+            series.estimate_start(previous);
+        }
+        history.push(series);
+    }
+    histories
+}
+
+fn put_latest_first(history: &mut [BackupSeries]) {
+    history.sort_by_key(|BackupSeries { start, .. }| Reverse((start.epoch, start.position, start.began_ms)));
+
+    let Some(newest) = history.iter().position(|series| series.finished_ms.is_some()) else {
+        return;
+    };
+    if history[newest].end.is_none() {
+        return;
+    }
+
+    // Prefer an older series (a snapshot and its log) if its log extends further than the newest one's. That happens if
+    // a second `xcron backup follow` process started a series and stopped, while the first kept appending to its own.
+    for older in newest + 1..history.len() {
+        if history[older].manifest.is_some() && history[older].reach() > history[newest].reach() {
+            history[newest..=older].rotate_right(1);
+        }
+    }
+}
+
+/// Deletes a cluster's oldest series (each a full snapshot and its log) until `keep` remain. `own` identifies the
+/// cluster and the series that is being written, which is always among those kept. Series of other clusters are never
+/// deleted.
+pub(crate) async fn prune(
+    root: &Location,
+    keys: &[BackupKey],
+    own: &SeriesStart,
+    keep: NonZeroUsize,
+) -> anyhow::Result<()> {
+    let histories = survey(root, keys).await?;
+    let Some(history) = histories.get(&own.cluster) else {
+        return Ok(());
+    };
+
+    let mut kept = 1;
+    for series in history {
+        if series.start == *own || !series.is_managed() {
+            continue;
+        }
+
+        let is_surplus = if series.manifest.is_some() {
+            kept += 1;
+            kept > keep.get()
+        } else if series.finished_ms.is_some() {
+            notify(&format!(
+                "warning: {} is kept, and not counted: its {MANIFEST} cannot be read",
+                series.location.text
+            ));
+            false
+        } else {
+            // The base is unfinished. Delete it only if it is abandoned, and cannot be that of another cluster.
+            let is_own = series.evidence > Evidence::Name || histories.len() == 1;
+            is_own && series.start.began_ms.abs_diff(own.began_ms) > ABANDONED_MS
+        };
+
+        if is_surplus {
+            series.location.remove().await?;
+            notify(&format!("removed {}", series.location.text));
+        }
+    }
+    Ok(())
+}

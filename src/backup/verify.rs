@@ -1,0 +1,42 @@
+//! Reads a full snapshot, and checks it against its manifest.
+
+use anyhow::{Context, ensure};
+
+use crate::location::Location;
+use crate::manifest::Manifest;
+use crate::output::start_progress;
+use xcron_core::backup::{BackupCheck, BackupPart, Inventory};
+
+const UNUSABLE: &str = "the backup cannot be used";
+
+/// Verifies each part of the snapshot and passes it to `take`. Returns the task counts and the digest.
+pub async fn read_parts(
+    location: &Location,
+    manifest: &Manifest,
+    mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
+) -> anyhow::Result<Inventory> {
+    let mut check = BackupCheck::default();
+    let progress = start_progress(manifest.parts.len() as u64);
+
+    for name in &manifest.parts {
+        let part = location
+            .part(name)
+            .await
+            .with_context(|| format!("{UNUSABLE}: parts/{name}"))?;
+        check.add(&part).context(UNUSABLE)?;
+        ensure!(
+            part.head.groups.get() == manifest.groups,
+            "{UNUSABLE}: manifest.json has a different number of groups"
+        );
+
+        take(part).await?;
+        progress.advance();
+    }
+
+    let inventory = check.finish().context(UNUSABLE)?;
+    ensure!(
+        manifest.describes(inventory),
+        "{UNUSABLE}: its parts do not match manifest.json"
+    );
+    Ok(inventory)
+}

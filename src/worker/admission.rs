@@ -1,0 +1,226 @@
+//! Decides whether the worker refuses a request, acknowledges it as a duplicate, starts a run, or handles it as a test
+//! call or a health probe.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use crate::config::{Job, WorkerConfig};
+use crate::output::message;
+use crate::request::{Refusal, RunRequest};
+use crate::run_store::{RunState, RunStore};
+use crate::runs::{ClaimResult, Worker};
+use crate::{command, parameters};
+use xcron_types::jobs::ReportStatus;
+use xcron_types::limits::BODY_BYTES_MAX;
+use xcron_types::{json, webhook};
+
+/// Longest time that the worker delays its HTTP response while it waits for xcron to confirm a claim (the worker's
+/// request for the sole right to execute a run), or for the command of a test call to end.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Body of the 503 response while xcron has not decided the worker's claim (its request for the sole right to execute
+/// the run). The worker keeps retrying the claim, because a node may have granted it. If no node has, the 503 lets
+/// xcron try another worker.
+const UNCONFIRMED: &str = "no node has confirmed the claim yet; check the worker's `origins`";
+
+enum Admission {
+    Repeat(StatusCode, &'static str),
+    New(oneshot::Receiver<ClaimResult>),
+}
+
+impl Worker {
+    pub(crate) async fn respond(self: &Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
+        let (status, text) = self.handle(request).await.unwrap_or_else(|Refusal(status, text)| {
+            warn!(status = status.as_u16(), "request refused: {text}");
+            (status, text)
+        });
+
+        let response = Response::builder()
+            .status(status)
+            .header("content-type", "text/plain; charset=utf-8");
+        response.body(Full::from(text)).expect("the head is a valid constant")
+    }
+
+    /// Responds to a health probe. `None` for any other request, including a callback to a probe's path.
+    fn probe(&self, request: &Request<Incoming>) -> Option<(StatusCode, &'static str)> {
+        let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
+        if !is_read || request.headers().contains_key(webhook::ID) {
+            return None;
+        }
+
+        match request.uri().path() {
+            "/readyz" if self.is_stopping() => Some((StatusCode::SERVICE_UNAVAILABLE, "the worker is stopping")),
+            "/healthz" | "/readyz" => Some((StatusCode::OK, "ok")),
+            _ => None,
+        }
+    }
+
+    async fn handle(self: &Arc<Self>, request: Request<Incoming>) -> Result<(StatusCode, String), Refusal> {
+        if let Some((status, text)) = self.probe(&request) {
+            return Ok((status, text.to_owned()));
+        }
+
+        let (head, body) = request.into_parts();
+        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
+        let body = body.map_err(|_| refusal(StatusCode::PAYLOAD_TOO_LARGE, "the body is truncated or too large"))?;
+
+        let config = self.config();
+        let request = RunRequest::parse(&config.secrets, self.clock.wall_ms(), &head.headers, body.to_bytes())?;
+        if request.is_test {
+            return self.handle_test_call(&config, request).await;
+        }
+
+        // The run executes in its own Tokio task, so a client that disconnects cannot leave it half started.
+        let admission = self.run_store(|run_store| self.admit(run_store, &config, request))?;
+        let pending_claim = match admission {
+            Admission::Repeat(status, text) => return Ok((status, text.to_owned())),
+            Admission::New(pending_claim) => pending_claim,
+        };
+
+        let Ok(Ok(claim)) = timeout(RESPONSE_TIMEOUT, pending_claim).await else {
+            return Err(unavailable(UNCONFIRMED));
+        };
+        let text = match claim {
+            ClaimResult::Won { .. } => "started",
+            // Respond with 202 although the command has not started. xcron has already assigned the run to this worker,
+            // and learns of the failure from the final report.
+            ClaimResult::Unsaved(reason) => &format!("not started: {reason}"),
+            ClaimResult::Lost => "not started: another worker has the run, or it has ended",
+            ClaimResult::Refused(cause) => {
+                return Err(unavailable(&format!(
+                    "the worker's `origins` refuse the claim: {cause}"
+                )));
+            }
+        };
+        Ok((StatusCode::ACCEPTED, text.to_owned()))
+    }
+
+    fn admit(
+        self: &Arc<Self>,
+        run_store: &mut RunStore,
+        config: &WorkerConfig,
+        mut request: RunRequest,
+    ) -> Result<Admission, Refusal> {
+        let run_state = run_store.run_state(&request.id, request.sent_secs);
+        if run_state != RunState::Startable {
+            info!(job = request.job, id = request.id, "request repeated");
+        }
+        if matches!(run_state, RunState::Claiming | RunState::Running) {
+            run_store.repeat(&request.id, request.sent_secs, &request.headers.report_path);
+        }
+
+        match run_state {
+            RunState::Startable => {}
+            RunState::Claiming => return Err(unavailable(UNCONFIRMED)),
+            RunState::Running => return Ok(Admission::Repeat(StatusCode::ACCEPTED, "already started")),
+            RunState::Succeeded => return Ok(Admission::Repeat(StatusCode::OK, "already succeeded")),
+            RunState::Replayed => {
+                let text = "this run has failed, and only a request with a later webhook-timestamp starts it again";
+                return Err(refusal(StatusCode::CONFLICT, text));
+            }
+        }
+
+        let job = job_for(config, &mut request)?;
+        self.check_capacity(run_store, config, &request.job)?;
+        run_store.make_room(self.clock.wall_ms()).map_err(busy)?;
+
+        match self.begin(run_store, job, request) {
+            Ok(pending_claim) => Ok(Admission::New(pending_claim)),
+            Err(cause) => Err(unavailable(&format!("the worker cannot save its state: {cause}"))),
+        }
+    }
+
+    fn check_capacity(&self, run_store: &RunStore, config: &WorkerConfig, name: &str) -> Result<(), Refusal> {
+        if self.is_stopping() {
+            return Err(unavailable("the worker is stopping"));
+        }
+
+        let limit = config.concurrency;
+        if run_store.running(None) >= limit {
+            return Err(busy(format!("the worker has reached its `concurrency` of {limit}")));
+        }
+
+        if let Some(job) = config.jobs.get(name)
+            && let Some(limit) = job.concurrency
+            && run_store.running(Some(name)) >= limit
+        {
+            return Err(busy(format!("the job {name} has reached its `concurrency` of {limit}")));
+        }
+        Ok(())
+    }
+
+    /// Handles a test call (a trial callback that belongs to no run), and returns its result as the response. The
+    /// worker does not claim a test call from xcron, report on it or store it. The command runs only if the job sets
+    /// `test_calls`.
+    async fn handle_test_call(
+        &self,
+        config: &WorkerConfig,
+        mut request: RunRequest,
+    ) -> Result<(StatusCode, String), Refusal> {
+        let job = job_for(config, &mut request)?;
+        if !job.takes_test_calls {
+            return Ok((
+                StatusCode::OK,
+                "the test call is valid; the command was not run".to_owned(),
+            ));
+        }
+
+        self.run_store(|run_store| self.check_capacity(run_store, config, &request.job))?;
+        let lock = config.state.join("test.guard");
+        let log = self.log_path(&request);
+        if command::is_running(&lock) {
+            return Err(busy("the command of another test call is running".to_owned()));
+        }
+
+        request.set("XCRON_TEST", true);
+        request.set("XCRON_PROGRESS_FILE", "/dev/null");
+        let limit = job.timeout.unwrap_or(RESPONSE_TIMEOUT).min(RESPONSE_TIMEOUT);
+        let stop = async {
+            sleep(limit).await;
+            format!("timed out after {}", json::Duration::from(limit))
+        };
+        let report = command::run(job, request, &lock, log, &watch::Sender::default(), stop).await;
+
+        let status = if report.status == ReportStatus::Succeeded {
+            StatusCode::OK
+        } else {
+            StatusCode::INTERNAL_SERVER_ERROR
+        };
+        let message = report.message.unwrap_or_default();
+        let output = report.output.unwrap_or_default();
+        Ok((status, format!("{message}\n{output}")))
+    }
+}
+
+/// Finds the job that the request names, and adds that job's parameters to the request's environment variables.
+fn job_for<'c>(config: &'c WorkerConfig, request: &mut RunRequest) -> Result<&'c Job, Refusal> {
+    let name = &request.job;
+    let Some(job) = config.jobs.get(name) else {
+        let text = format!("the worker's file has no job {name:?}");
+        return Err(refusal(StatusCode::NOT_FOUND, &text));
+    };
+
+    let variables = parameters::variables(&job.parameters, &request.body)
+        .map_err(|reason| refusal(StatusCode::BAD_REQUEST, &reason))?;
+    request.variables.extend(variables);
+    Ok(job)
+}
+
+fn refusal(status: StatusCode, text: &str) -> Refusal {
+    Refusal(status, message(text))
+}
+
+fn unavailable(text: &str) -> Refusal {
+    refusal(StatusCode::SERVICE_UNAVAILABLE, text)
+}
+
+fn busy(text: String) -> Refusal {
+    Refusal(StatusCode::TOO_MANY_REQUESTS, text)
+}

@@ -1,0 +1,237 @@
+//! Runs a command through a guard process (see `guard.rs`): starts the guard, asks it to terminate the command when
+//! necessary, and turns the command's exit into the final report.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::info;
+
+use crate::config::Job;
+use crate::guard::{self, Exit, Launch};
+use crate::processes::{kill_orphans, signal_descendants};
+use crate::relay::NewOutput;
+use crate::request::RunRequest;
+use crate::run_store::private_file;
+use xcron_types::job_output::OutputUpdate;
+use xcron_types::jobs::{ClaimedReport, ReportRequest, ReportStatus};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const SURVIVORS: &str = "some of its processes cannot be killed";
+
+/// Runs a job's command and returns the final report. The command is terminated if this future is dropped, or if `stop`
+/// completes; the output of `stop` is the reason to report.
+///
+/// `lock` is the file that the guard process keeps locked until the command has ended. `live` gets the latest output.
+pub(crate) async fn run(
+    job: &Job,
+    request: RunRequest,
+    lock: &Path,
+    log: PathBuf,
+    live: &watch::Sender<OutputUpdate>,
+    stop: impl Future<Output = String>,
+) -> ClaimedReport {
+    let input = match &job.stdin {
+        Some(text) => text.clone().into_bytes(),
+        None => request.body.to_vec(),
+    };
+    let launch = Launch {
+        argv: job.argv.clone(),
+        environment: job.environment.clone().into_iter().chain(request.variables).collect(),
+        input,
+        kill_after: job.kill_after,
+        harmless_exit_codes: job.harmless_exit_codes.clone(),
+        copies_output: job.copies_output,
+        log: log.into(),
+        followed_log: job.log_file.clone().map(Into::into),
+        identity: lock.with_extension("pid").into(),
+    };
+
+    let mut guard = match spawn_guard(&job.directory, lock) {
+        Ok(guard) => guard,
+        Err(cause) => {
+            return failure(format!(
+                "cannot start the command in {}: {cause}",
+                job.directory.display()
+            ));
+        }
+    };
+    let mut guard_input = guard.stdin.take().expect("it is piped");
+    let messages = guard.stdout.take().expect("it is piped");
+
+    let launch = serde_json::to_string(&launch).expect("its keys are strings") + "\n";
+    // A failed write means that the guard has died, which the read below detects as the end of its output.
+    drop(guard_input.write_all(launch.as_bytes()).await);
+
+    let mut exit = pin!(read_until_exit(messages, &request.job, &request.id, live));
+    let (exit, reason) = tokio::select! {
+        exit = &mut exit => (exit, String::new()),
+        reason = stop => {
+            // Closing this pipe tells the guard to terminate the command.
+            drop(guard_input);
+            (exit.await, reason)
+        }
+    };
+
+    if let Some(exit) = exit {
+        return final_report(exit, &reason);
+    }
+
+    kill_session(&guard);
+    let mut report = end_unguarded(lock, "the command's guard process was killed").await;
+    report.output = non_empty(live.borrow().output.clone());
+    report
+}
+
+/// Kills a dead guard's descendants. The guard is not reaped yet, so its session id cannot have been reused.
+fn kill_session(guard: &Child) {
+    if let Some(id) = guard.id()
+        && let Ok(id) = i32::try_from(id)
+        && let Some(session) = Pid::from_raw(id)
+    {
+        signal_descendants(session, None, &[Signal::KILL]);
+    }
+}
+
+fn non_empty(text: String) -> Option<String> {
+    if text.is_empty() { None } else { Some(text) }
+}
+
+/// Passes on the output that a guard sends, and returns the command's exit. `None` means that the guard has died.
+async fn read_until_exit(
+    messages: ChildStdout,
+    job: &str,
+    id: &str,
+    live: &watch::Sender<OutputUpdate>,
+) -> Option<Exit> {
+    let mut messages = BufReader::new(messages).lines();
+    loop {
+        let message = messages.next_line().await.ok()??;
+        let Ok(output) = serde_json::from_str::<NewOutput>(&message) else {
+            return serde_json::from_str(&message).ok();
+        };
+
+        if let Some(update) = output.live {
+            live.send_replace(update);
+        }
+        for line in output.copied {
+            info!(job, id, "output: {line}");
+            // Heartbeats share this task, and must not wait for thousands of lines.
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Kills what is left of a command whose guard has died, and returns the final report.
+async fn end_unguarded(lock: &Path, reason: &str) -> ClaimedReport {
+    let marker = format!("XCRON_PROGRESS_FILE={}", lock.with_extension("progress").display());
+    if kill_orphans(&lock.with_extension("pid"), &marker).await {
+        in_doubt(failure(reason.to_owned()))
+    } else {
+        in_doubt(failure(format!("{reason}; {SURVIVORS}")))
+    }
+}
+
+fn spawn_guard(directory: &Path, lock: &Path) -> io::Result<Child> {
+    let lock = private_file(lock)?;
+    lock.try_lock()?;
+
+    // `/proc/self/exe` refers to the running binary even after an upgrade has replaced the file on disk.
+    Command::new("/proc/self/exe")
+        .arg0(guard::NAME)
+        .current_dir(directory)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(lock)
+        .spawn()
+}
+
+/// Whether a guard process has this file locked, which means that its command is still running.
+pub(crate) fn is_running(lock: &Path) -> bool {
+    File::open(lock).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+}
+
+/// Recovers a command's result after a worker crash: waits for the surviving guard process (the command's supervisor)
+/// to release `lock`, and reads the exit that the guard wrote there. Without a recorded exit, the returned report says
+/// that the run failed and is in doubt, meaning that its work may have been done.
+pub(crate) async fn recover(lock: &Path) -> ClaimedReport {
+    while is_running(lock) {
+        sleep(POLL_INTERVAL).await;
+    }
+
+    match serde_json::from_slice(&fs::read(lock).unwrap_or_default()) {
+        Ok(exit) => final_report(exit, "terminated because the worker crashed during this run"),
+        Err(_) => end_unguarded(lock, "the worker or its machine crashed during this run").await,
+    }
+}
+
+pub(crate) fn failure(message: String) -> ClaimedReport {
+    let mut report = ClaimedReport::from(ReportRequest::new(ReportStatus::Failed));
+    report.message = Some(message);
+    report
+}
+
+fn in_doubt(mut report: ClaimedReport) -> ClaimedReport {
+    let message = report.message.get_or_insert_default();
+    message.push_str("; the command may have done all, part or none of its work");
+    report.in_doubt = Some(true);
+    report
+}
+
+/// Turns a command's exit into the final report. `stop_reason` is reported if the worker terminated the command.
+fn final_report(exit: Exit, stop_reason: &str) -> ClaimedReport {
+    let mut report = failure(describe_exit(&exit, stop_reason));
+    report.output = non_empty(exit.output);
+
+    let status = exit.status.map(ExitStatus::from_raw);
+    let is_success = exit.is_harmless || status.is_some_and(|status| status.success());
+
+    // After our SIGTERM, exit code 0 can mean "finished the work" or "stopped cleanly", so the result is unknown.
+    if exit.has_survivors || (is_success && exit.was_terminated) {
+        return in_doubt(report);
+    }
+
+    if is_success {
+        report.status = ReportStatus::Succeeded;
+    }
+    report
+}
+
+/// Builds the message of a final report, such as "timed out after 5s; killed by signal 15".
+fn describe_exit(exit: &Exit, stop_reason: &str) -> String {
+    let mut parts = Vec::new();
+    if exit.was_terminated {
+        parts.push(stop_reason.to_owned());
+    }
+
+    let status = exit.status.map(ExitStatus::from_raw);
+    if let Some(code) = status.and_then(|status| status.code()) {
+        parts.push(format!("exit code {code}"));
+    }
+    if exit.is_harmless && !exit.was_terminated {
+        parts.push("listed in `harmless_exit_codes`".to_owned());
+    }
+    if let Some(signal) = status.and_then(|status| status.signal()) {
+        parts.push(format!("killed by signal {signal}"));
+    }
+
+    if exit.has_survivors {
+        parts.push(SURVIVORS.to_owned());
+    } else if status.is_none() {
+        parts.push("cannot start the command".to_owned());
+    }
+    if let Some(cause) = &exit.log_error {
+        parts.push(format!("cannot write the log: {cause}"));
+    }
+
+    parts.join("; ")
+}

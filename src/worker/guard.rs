@@ -1,0 +1,305 @@
+//! The guard: a supervisor process between the worker and one command. If the worker crashes, the guard terminates the
+//! command and records how it ended.
+//!
+//! The guard is a Linux subreaper, so no descendant escapes through a new process group, a new session or a double
+//! fork. It communicates over its standard streams:
+//!
+//! - Standard input carries one line with a [`Launch`]. When the worker closes this pipe or dies, the guard terminates
+//!   the command.
+//! - Standard output carries the output (see `relay.rs`) and then the [`Exit`] back to the worker.
+//! - Standard error is a locked file that gets a copy of the [`Exit`], for a restarted worker to read.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Command, ExitCode, ExitStatus};
+use std::time::Duration;
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, setsid, wait};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::unix::pipe;
+use tokio::signal::unix::{self, SignalKind, signal};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::config::DEFAULT_SHELL;
+use crate::log_follower::LogFollower;
+use crate::logs::LogFile;
+use crate::processes::{KILL_INTERVAL, KILLS_MAX, save_identity, signal_descendants};
+use crate::relay::{Relay, write_line};
+
+/// The `argv[0]` that makes the xcron binary act as a guard process.
+pub const NAME: &str = "xcron-guard";
+/// How long to keep reading output after the command exits, for example from a `tee`. A limit is needed because a
+/// background process may keep the pipe open forever.
+const LATE_OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Launch {
+    pub(crate) argv: Vec<String>,
+    pub(crate) environment: BTreeMap<String, String>,
+    pub(crate) input: Vec<u8>,
+    pub(crate) kill_after: Duration,
+    pub(crate) harmless_exit_codes: Vec<i32>,
+    pub(crate) copies_output: bool,
+    pub(crate) log: OsString,
+    /// The job's `log_file`.
+    pub(crate) followed_log: Option<OsString>,
+    /// The file that identifies the command's process, in case the guard is killed.
+    pub(crate) identity: OsString,
+}
+
+/// How a command ended. A worker of a later release may read this JSON, so a new field needs a serde default.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Exit {
+    /// The raw status from `wait`. `None` if the command never started or could not be killed.
+    pub(crate) status: Option<i32>,
+    /// Whether the exit code is one of the job's `harmless_exit_codes`.
+    #[serde(default)]
+    pub(crate) is_harmless: bool,
+    pub(crate) was_terminated: bool,
+    pub(crate) has_survivors: bool,
+    /// The tail of the command's standard output and standard error, or the reason why it could not start.
+    pub(crate) output: String,
+    pub(crate) log_error: Option<String>,
+}
+
+/// The main function of a guard process.
+pub fn run() -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if let Err(cause) = runtime.block_on(guard()) {
+        let exit = Exit {
+            output: cause.to_string(),
+            ..Exit::default()
+        };
+        save_and_unlock(&exit);
+        write_line(io::stdout(), &exit);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs the command, and sends its `Exit` to the worker and to the lock file. Returns an error only if the command has
+/// not been started.
+async fn guard() -> io::Result<()> {
+    setsid()?;
+    // Other systems have no subreapers, so the worker refuses to start there.
+    #[cfg(target_os = "linux")]
+    rustix::process::set_child_subreaper(Some(getpid()))?;
+
+    // Ignore signals meant for the worker, by installing handlers that do nothing. Tokio keeps a handler installed
+    // after its `Signal` is dropped, and the command does not inherit handlers.
+    for kind in [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::terminate()] {
+        drop(signal(kind)?);
+    }
+
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    let launch: Launch = serde_json::from_str(&line)?;
+
+    // The worker writes nothing more, so the next read returns only when it closes the pipe or dies.
+    let (closed, stop) = oneshot::channel();
+    std::thread::Builder::new().spawn(move || closed.send(io::stdin().read_line(&mut line)))?;
+
+    let relay = Relay::start(io::stdout(), &launch.environment, launch.copies_output)?;
+    let mut log = LogFile::create(launch.log.as_ref());
+    let mut capture = |bytes: &[u8]| {
+        relay.push(bytes);
+        log.push(bytes);
+    };
+
+    let (output, stdout) = io::pipe()?;
+    let mut output = pipe::Receiver::from_owned_fd(output.into())?;
+    let follower = match &launch.followed_log {
+        Some(path) => Some(LogFollower::start(path.into(), stdout.try_clone()?).await?),
+        None => None,
+    };
+    let mut tree = ProcessTree::spawn(launch, stdout)?;
+
+    let running = async {
+        let exit = tree.finish(stop).await;
+        if let Some(follower) = follower {
+            follower.finish().await;
+        }
+        exit
+    };
+    let reading = async {
+        read_all(&mut output, &mut capture).await;
+        std::future::pending().await
+    };
+    let mut exit = tokio::select! {
+        exit = running => exit,
+        never = reading => never,
+    };
+
+    // Read the bytes that are already in the pipe without a timeout, so that a slow machine loses no output.
+    let written = rustix::io::ioctl_fionread(&output).unwrap_or(0);
+    read_all((&mut output).take(written), &mut capture).await;
+    drop(timeout(LATE_OUTPUT_TIMEOUT, read_all(&mut output, &mut capture)).await);
+
+    let was_killed = exit.status.and_then(exit_code).is_none();
+    exit.output = if was_killed || exit.was_terminated {
+        relay.tail.lock().unfinished_text()
+    } else {
+        relay.tail.lock().text()
+    };
+    exit.log_error = log.close().err().map(|cause| cause.to_string());
+    save_and_unlock(&exit);
+
+    relay.finish();
+    write_line(io::stdout(), &exit);
+
+    // Keep draining the pipe. Closing it would kill a background process that still writes to it.
+    tokio::select! {
+        () = read_all(&mut output, |_| {}) => {}
+        () = tree.until(|_| false) => {}
+    }
+    Ok(())
+}
+
+/// Writes the exit to the lock file (standard error), and unlocks that file.
+fn save_and_unlock(exit: &Exit) {
+    write_line(io::stderr(), exit);
+    let _ = flock(io::stderr(), FlockOperation::Unlock);
+}
+
+fn exit_code(status: i32) -> Option<i32> {
+    ExitStatus::from_raw(status).code()
+}
+
+async fn read_all(mut pipe: impl AsyncRead + Unpin, mut capture: impl FnMut(&[u8])) {
+    let mut buffer = vec![0; 16 << 10];
+    while let Ok(length @ 1..) = pipe.read(&mut buffer).await {
+        capture(&buffer[..length]);
+    }
+}
+
+/// The command's process and all its descendants.
+struct ProcessTree {
+    command: Pid,
+    status: Option<i32>,
+    is_gone: bool,
+    kill_after: Duration,
+    harmless_exit_codes: Vec<i32>,
+    child_exits: unix::Signal,
+}
+
+impl ProcessTree {
+    fn spawn(launch: Launch, stdout: io::PipeWriter) -> io::Result<Self> {
+        let (stdin, mut input) = io::pipe()?;
+        let child_exits = signal(SignalKind::child())?;
+
+        // Write the input on a separate thread, because the write can block if the command never reads it.
+        std::thread::Builder::new().spawn(move || input.write_all(&launch.input))?;
+
+        // Going through the shell gives a clear error for a missing program, and runs scripts without `#!`. `"$@"`
+        // passes the arguments on without interpreting them.
+        let child = Command::new(DEFAULT_SHELL)
+            .args(["-c", r#"exec "$@""#, "xcron"])
+            .args(launch.argv)
+            .env_clear()
+            .envs(launch.environment)
+            .process_group(0)
+            .stdin(stdin)
+            .stderr(stdout.try_clone()?)
+            .stdout(stdout)
+            .spawn()?;
+        save_identity(Pid::from_child(&child), launch.identity.as_ref());
+
+        Ok(Self {
+            command: Pid::from_child(&child),
+            status: None,
+            is_gone: false,
+            kill_after: launch.kill_after,
+            harmless_exit_codes: launch.harmless_exit_codes,
+            child_exits,
+        })
+    }
+
+    /// Waits for the command to exit, or terminates it when `stop` completes.
+    ///
+    /// As under cron, the background processes of a successful command keep running. After any other exit they are
+    /// terminated, because the command may be run again.
+    async fn finish(&mut self, stop: impl Future) -> Exit {
+        tokio::select! {
+            () = self.until(|tree| tree.status.is_some()) => {}
+            _ = stop => self.reap(),
+        }
+
+        let was_terminated = self.status.is_none();
+        let has_ended_cleanly = match self.status {
+            Some(status) if status == 0 || self.is_harmless() => true,
+            // Helpers of a failed command, such as `tee`, get a moment to finish first.
+            Some(_) => self.is_gone_within(LATE_OUTPUT_TIMEOUT).await || self.terminate().await,
+            None => self.terminate().await,
+        };
+
+        Exit {
+            status: self.status,
+            is_harmless: self.is_harmless(),
+            was_terminated,
+            has_survivors: !has_ended_cleanly,
+            ..Exit::default()
+        }
+    }
+
+    fn is_harmless(&self) -> bool {
+        let code = self.status.and_then(exit_code);
+        code.is_some_and(|code| self.harmless_exit_codes.contains(&code))
+    }
+
+    /// Sends SIGTERM to all processes, and SIGKILL after the grace period. Returns whether every process has ended.
+    async fn terminate(&mut self) -> bool {
+        // SIGCONT is needed because a stopped process does not handle SIGTERM until it continues.
+        self.signal(&[Signal::TERM, Signal::CONT]);
+
+        let mut grace_period = self.kill_after;
+        for _ in 0..KILLS_MAX {
+            if self.is_gone_within(grace_period).await {
+                return true;
+            }
+            self.signal(&[Signal::KILL]);
+            grace_period = KILL_INTERVAL;
+        }
+        false
+    }
+
+    fn signal(&self, signals: &[Signal]) {
+        // Use the command's process id only until the command is reaped; after that, the id may be reused.
+        let command = if self.status.is_none() {
+            Some(self.command)
+        } else {
+            None
+        };
+        signal_descendants(getpid(), command, signals);
+    }
+
+    async fn is_gone_within(&mut self, limit: Duration) -> bool {
+        timeout(limit, self.until(|tree| tree.is_gone)).await.is_ok()
+    }
+
+    async fn until(&mut self, condition: impl Fn(&Self) -> bool) {
+        self.reap();
+        while !condition(self) {
+            self.child_exits.recv().await;
+            self.reap();
+        }
+    }
+
+    /// Reaps the children that have exited, and sets `is_gone` if none is left. Orphans are reparented to the guard, so
+    /// a guard without children has no descendants.
+    fn reap(&mut self) {
+        self.is_gone = loop {
+            match wait(WaitOptions::NOHANG) {
+                Ok(Some((pid, status))) if pid == self.command && self.status.is_none() => {
+                    self.status = Some(status.as_raw());
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => break false,
+                Err(_) => break true,
+            }
+        };
+    }
+}

@@ -1,0 +1,77 @@
+//! The duties of process 1, for a worker that is a container's entry point.
+//!
+//! Process 1 starts the real worker as its child, forwards signals to it, and reaps orphans. Reaping in the worker
+//! itself would take the exit statuses of the worker's own children. The kernel kills every other process when
+//! process 1 exits, so they first get time to end cleanly.
+
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitCode, ExitStatus};
+use std::time::Duration;
+
+use anyhow::Context;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, wait};
+use tokio::signal::unix::{self, SignalKind, signal};
+use tokio::time::timeout;
+
+/// How long the guards of a crashed worker get to terminate their commands and record the results.
+const GUARDS_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the background processes of finished commands get between SIGTERM and the container's end.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs this program again as a child, and returns its exit code, or 128 plus the number of the signal that killed it.
+pub fn run() -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let status = runtime.block_on(async {
+        let mut child_exits = signal(SignalKind::child())?;
+        let status = supervise_worker(&mut child_exits).await?;
+        if !status.success() {
+            drop(timeout(GUARDS_TIMEOUT, reap_all(&mut child_exits)).await);
+        }
+
+        // This is `kill -1`, which signals every other process of the container.
+        let _ = kill_process_group(Pid::INIT, Signal::TERM);
+        drop(timeout(BACKGROUND_TIMEOUT, reap_all(&mut child_exits)).await);
+        anyhow::Ok(status)
+    })?;
+
+    let code = status.code().unwrap_or(128 + status.signal().unwrap_or(0));
+    Ok(u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+async fn supervise_worker(child_exits: &mut unix::Signal) -> anyhow::Result<ExitStatus> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut quit = signal(SignalKind::quit())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+
+    let program = std::env::current_exe().context("the worker needs /proc to be mounted")?;
+    let child = Command::new(program).args(std::env::args_os().skip(1)).spawn();
+    let worker = Pid::from_child(&child.context("cannot start the worker's process")?);
+
+    loop {
+        while let Some((pid, status)) = wait(WaitOptions::NOHANG)? {
+            if pid == worker {
+                return Ok(ExitStatus::from_raw(status.as_raw()));
+            }
+        }
+
+        let forwarded = tokio::select! {
+            _ = child_exits.recv() => continue,
+            _ = terminate.recv() => Signal::TERM,
+            _ = interrupt.recv() => Signal::INT,
+            // An image can inherit SIGQUIT as its stop signal from a base image such as nginx's.
+            _ = quit.recv() => Signal::TERM,
+            _ = hangup.recv() => Signal::HUP,
+        };
+        let _ = kill_process(worker, forwarded);
+    }
+}
+
+/// Reaps children until none is left.
+async fn reap_all(child_exits: &mut unix::Signal) {
+    while let Ok(reaped) = wait(WaitOptions::NOHANG) {
+        if reaped.is_none() {
+            child_exits.recv().await;
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Writes each attempt's output to a log file, and limits the size of each file and of all files together.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use tracing::warn;
+
+use xcron_types::limits::{WORKER_REMEMBERED_MAX, WORKER_REMEMBERED_MS};
+
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// When a log file reaches its size limit, the middle is cut out, leaving this many bytes at each end.
+const KEPT_BYTES: usize = 1 << 20;
+const TOTAL_BYTES_MAX: u64 = 256 << 20;
+const CUT: &[u8] = b"\n[output omitted]\n";
+const DIRECTORY: &str = "logs";
+
+/// The path of the log file for the request with this `webhook-timestamp` and `webhook-id`.
+pub(crate) fn path(state: &Path, sent_secs: u64, id: &str) -> PathBuf {
+    state.join(DIRECTORY).join(format!("{sent_secs}-{id}.log"))
+}
+
+/// Formats a log file's location as `host:path`, ready to pass to `scp`.
+pub(crate) fn location(path: &Path) -> String {
+    let host = fs::read_to_string("/proc/sys/kernel/hostname");
+    format!("{}:{}", host.as_deref().map_or("unknown", str::trim), path.display())
+}
+
+/// An open log file, or the first I/O error. An error only stops the logging, because a full disk must not stop the
+/// command.
+pub(crate) struct LogFile(io::Result<File>);
+
+impl LogFile {
+    pub(crate) fn create(path: &Path) -> Self {
+        Self(open_for_append(path))
+    }
+
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
+        if let Ok(file) = &mut self.0
+            && let Err(cause) = append(file, bytes)
+        {
+            self.0 = Err(cause);
+        }
+    }
+
+    pub(crate) fn close(self) -> io::Result<()> {
+        self.0.map(drop)
+    }
+}
+
+fn append(file: &mut File, bytes: &[u8]) -> io::Result<()> {
+    let length = file.metadata()?.len();
+    if length + bytes.len() as u64 > FILE_BYTES_MAX {
+        let mut end = vec![0; KEPT_BYTES];
+        file.read_exact_at(&mut end, length.saturating_sub(KEPT_BYTES as u64))?;
+        file.set_len(KEPT_BYTES as u64)?;
+        file.write_all(CUT)?;
+        file.write_all(&end)?;
+    }
+    file.write_all(bytes)
+}
+
+/// Deletes the oldest log files that exceed the limits on age, count or total size. `open` has the ids of the runs that
+/// are unfinished or not reported yet; their logs are always kept.
+pub(crate) fn prune(state: &Path, now_ms: u64, open: &[String]) {
+    let Ok(entries) = fs::read_dir(state.join(DIRECTORY)) else {
+        return;
+    };
+    let mut logs: Vec<_> = entries
+        .flatten()
+        .filter_map(|entry| ClosedLog::from_entry(&entry, open))
+        .collect();
+    logs.sort_unstable();
+
+    // Go from the newest log to the oldest, so that the oldest ones exceed the limits.
+    let cutoff_secs = now_ms.saturating_sub(WORKER_REMEMBERED_MS) / 1_000;
+    let mut total_bytes = 0;
+    for (newer_logs, log) in logs.iter().rev().enumerate() {
+        total_bytes += log.bytes;
+        if log.sent_secs >= cutoff_secs && newer_logs < WORKER_REMEMBERED_MAX && total_bytes <= TOTAL_BYTES_MAX {
+            continue;
+        }
+
+        if let Err(error) = fs::remove_file(&log.path) {
+            warn!(%error, "cannot delete {}", log.path.display());
+        }
+    }
+}
+
+/// The log of a run that has been reported. The order of the fields sorts older logs first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ClosedLog {
+    sent_secs: u64,
+    bytes: u64,
+    path: PathBuf,
+}
+
+impl ClosedLog {
+    /// Returns `None` if the file is not a log, or if its run is among the `open` ones.
+    fn from_entry(entry: &fs::DirEntry, open: &[String]) -> Option<Self> {
+        let name = entry.file_name();
+        let stem = name.to_str()?.strip_suffix(".log")?;
+        let (sent_secs, id) = stem.split_once('-')?;
+        if open.iter().any(|open_id| open_id == id) {
+            return None;
+        }
+
+        Some(Self {
+            sent_secs: sent_secs.parse().ok()?,
+            bytes: entry.metadata().ok()?.len(),
+            path: entry.path(),
+        })
+    }
+}
+
+fn open_for_append(path: &Path) -> io::Result<File> {
+    let directory = path.with_file_name("");
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+
+    OpenOptions::new()
+        .read(true)
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(path)
+}

@@ -1,0 +1,108 @@
+//! Job parameters: fields of the request's JSON body that are checked against a pattern and passed to the command as
+//! environment variables.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+
+use regex_automata::dfa::{Automaton, StartKind, dense};
+use regex_automata::nfa::thompson;
+use regex_automata::util::syntax;
+use regex_automata::{Anchored, Input, MatchKind};
+use serde_json::value::RawValue;
+
+pub(crate) const PARAMETERS_MAX: usize = 32;
+const VALUE_BYTES_MAX: usize = 4 << 10;
+/// Memory limit for each stage of compiling a regular expression.
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+
+/// A regular expression that must match a parameter's whole value. Matching takes linear time.
+#[derive(Clone, Debug)]
+pub(crate) struct Pattern {
+    text: String,
+    automaton: Arc<dense::DFA<Vec<u32>>>,
+}
+
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Pattern {
+    pub(crate) fn new(text: &str) -> Result<Self, String> {
+        let limit = Some(PATTERN_BYTES_MAX);
+        // `MatchKind::All` finds the longest match, which shows whether the whole value matches.
+        let dfa = dense::Config::new()
+            .start_kind(StartKind::Anchored)
+            .match_kind(MatchKind::All)
+            .dfa_size_limit(limit)
+            .determinize_size_limit(limit);
+        let nfa = thompson::Config::new().utf8(false).nfa_size_limit(limit);
+        // Default to ASCII classes, because users do not expect `\d` to match the digits of other scripts.
+        let syntax = syntax::Config::new().unicode(false).utf8(false);
+
+        let automaton = dense::Builder::new()
+            .configure(dfa)
+            .thompson(nfa)
+            .syntax(syntax)
+            .build(text)
+            .map_err(|error| describe_build_error(&error))?;
+
+        Ok(Self {
+            text: text.to_owned(),
+            automaton: Arc::new(automaton),
+        })
+    }
+
+    /// Checks a member of the request's body against the pattern, and returns its value as text.
+    fn check(&self, member: Option<&RawValue>) -> Result<String, String> {
+        let json = member.ok_or("is missing from the body")?.get();
+
+        // Pass numbers and booleans on as written, so that no digit is lost to rounding.
+        let is_number_or_boolean = !json.starts_with(['"', '[', '{', 'n']);
+        let value = if is_number_or_boolean {
+            json.to_owned()
+        } else {
+            serde_json::from_str::<String>(json).map_err(|_| "must be a string, a number or a boolean")?
+        };
+        if value.len() > VALUE_BYTES_MAX || value.contains('\0') {
+            return Err(format!("must have at most {VALUE_BYTES_MAX} bytes, and no zero byte"));
+        }
+
+        let input = Input::new(&value).anchored(Anchored::Yes);
+        match self.automaton.try_search_fwd(&input) {
+            Ok(Some(end)) if end.offset() == value.len() => Ok(value),
+            _ => Err(format!("must match {}", self.text)),
+        }
+    }
+}
+
+/// Extracts the declared parameters from a request body, as names and values of environment variables. Errors never
+/// quote a value, which may be a secret.
+pub(crate) fn variables(parameters: &BTreeMap<String, Pattern>, body: &[u8]) -> Result<Vec<(String, String)>, String> {
+    let members: BTreeMap<String, &RawValue> = serde_json::from_slice(body).unwrap_or_default();
+
+    let mut variables = Vec::new();
+    for (name, pattern) in parameters {
+        match pattern.check(members.get(name).copied()) {
+            Ok(value) => variables.push((name.clone(), value)),
+            Err(reason) => return Err(format!("the parameter `{name}` {reason}")),
+        }
+    }
+    Ok(variables)
+}
+
+/// Shortens the library's error to one line. The lines before the last one only repeat the pattern.
+fn describe_build_error(error: &dyn Error) -> String {
+    let mut root_cause = error;
+    while let Some(source) = root_cause.source() {
+        root_cause = source;
+    }
+
+    let text = root_cause.to_string();
+    let last_line = text.lines().next_back().unwrap_or_default();
+    last_line
+        .replace("error: ", "")
+        .replace("Unicode not allowed here", "start it with (?u) to use Unicode classes")
+}

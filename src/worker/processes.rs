@@ -1,0 +1,178 @@
+//! Finds a command's processes in `/proc`, and signals them.
+//!
+//! While a command's guard lives, these processes are the guard's descendants. If the guard is killed, they become
+//! orphans, which the worker must find by other means before the command can safely run again.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
+use serde::{Deserialize, Serialize};
+use tokio::task::block_in_place;
+use tokio::time::sleep;
+
+/// Interval at which SIGKILL is repeated, to catch newly forked processes. The repeats stop at `KILLS_MAX`, because
+/// processes of another user cannot be killed.
+pub(crate) const KILL_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const KILLS_MAX: usize = 40;
+
+/// Fields of `/proc/PID/stat`.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Process {
+    id: i32,
+    parent: i32,
+    group: i32,
+    session: i32,
+    /// The start time, in clock ticks since the machine booted.
+    started: u64,
+    /// Whether all threads have exited, and the process only waits to be reaped.
+    is_zombie: bool,
+}
+
+impl Process {
+    fn read(id: i32) -> Option<Self> {
+        let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
+        let stat = String::from_utf8_lossy(&stat);
+
+        // The program name in parentheses can contain any bytes, so parse from the last `)`.
+        let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+        let &[state, parent, group, session, .., threads, _, started] = fields.get(..20)? else {
+            return None;
+        };
+
+        Some(Self {
+            id,
+            parent: parent.parse().ok()?,
+            group: group.parse().ok()?,
+            session: session.parse().ok()?,
+            started: started.parse().ok()?,
+            is_zombie: state == "Z" && threads == "1",
+        })
+    }
+
+    fn all() -> Vec<Self> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        entries
+            .filter_map(|entry| Self::read(entry.file_name().to_str()?.parse().ok()?))
+            .collect()
+    }
+
+    /// Whether this is the process `other`. The id alone cannot tell, because ids are reused.
+    fn is(&self, other: &Self) -> bool {
+        self.id == other.id && self.started == other.started
+    }
+
+    fn has_variable(&self, assignment: &str) -> bool {
+        let environment = fs::read(format!("/proc/{}/environ", self.id)).unwrap_or_default();
+        environment
+            .split(|byte| *byte == 0)
+            .any(|entry| entry == assignment.as_bytes())
+    }
+}
+
+/// Moves the processes for which `is_root` holds out of `others`, with their descendants. Parents come first, so that a
+/// script is signalled before it can continue with its next line.
+fn take_trees(others: &mut Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
+    let mut taken: Vec<_> = others.extract_if(.., |process| is_root(process)).collect();
+    let mut next = 0;
+    while let Some(parent) = taken.get(next).copied() {
+        taken.extend(others.extract_if(.., |process| process.parent == parent.id));
+        next += 1;
+    }
+
+    taken.sort_by_key(|process| process.started);
+    taken
+}
+
+/// Signals the process group `first`, and then the group of every process that descends from `guard` or is in its
+/// session. Signalling whole groups also reaches processes that are being forked.
+pub(crate) fn signal_descendants(guard: Pid, first: Option<Pid>, signals: &[Signal]) {
+    let mut groups = Vec::from_iter(first);
+    for process in take_trees(&mut Process::all(), |process| process.session == guard.as_raw_pid()) {
+        // A process that is exiting can show a group of -1.
+        if let Some(group) = Pid::from_raw(process.group.max(0))
+            && group != guard
+            && !groups.contains(&group)
+        {
+            groups.push(group);
+        }
+    }
+
+    for signal in signals {
+        for group in &groups {
+            // Ignore errors: the group may have exited since `/proc` was read.
+            let _ = kill_process_group(*group, *signal);
+        }
+    }
+}
+
+/// Identifies a command's process, even after its id has been reused or the machine has rebooted.
+#[derive(Serialize, Deserialize)]
+struct Identity {
+    boot_id: String,
+    process: Process,
+}
+
+fn boot_id() -> Option<String> {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()
+}
+
+/// Writes the file by which [`kill_orphans`] finds `command`. Errors are ignored, because the command already runs.
+pub(crate) fn save_identity(command: Pid, file: &Path) {
+    if let Some(process) = Process::read(command.as_raw_pid())
+        && let Some(boot_id) = boot_id()
+    {
+        drop(fs::write(
+            file,
+            serde_json::json!(Identity { boot_id, process }).to_string(),
+        ));
+    }
+}
+
+fn load_identity(file: &Path) -> Option<Process> {
+    let identity: Identity = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
+    if identity.boot_id != boot_id()? {
+        return None;
+    }
+    Some(identity.process)
+}
+
+/// Kills the processes of a command whose guard has died, and returns whether all have ended. `marker` is a
+/// `NAME=value` that only this run's processes have inherited.
+pub(crate) async fn kill_orphans(identity: &Path, marker: &str) -> bool {
+    let command = load_identity(identity);
+    let session = command.map(|command| command.session);
+    let mut orphans = Vec::from_iter(command);
+
+    for _ in 0..KILLS_MAX {
+        orphans = block_in_place(|| find_orphans(&orphans, session, marker));
+        if orphans.iter().all(|orphan| orphan.is_zombie) {
+            return true;
+        }
+
+        for id in orphans.iter().filter_map(|orphan| Pid::from_raw(orphan.id)) {
+            let _ = kill_process(id, Signal::KILL);
+        }
+        sleep(KILL_INTERVAL).await;
+    }
+    false
+}
+
+/// Finds the processes that are `known`, have the `marker` or are in the guard's `session`, and their descendants.
+fn find_orphans(known: &[Process], session: Option<i32>, marker: &str) -> Vec<Process> {
+    // Spare this worker and its jobs: the worker has the marker too if the command has restarted it.
+    let mut others = Process::all();
+    take_trees(&mut others, |process| process.id == getpid().as_raw_pid());
+
+    let mut orphans = take_trees(&mut others, |process| {
+        known.iter().any(|known| process.is(known)) || process.has_variable(marker)
+    });
+
+    // An unrelated session may have reused the id, unless one of the command's processes is still in the session.
+    let is_in_session = |process: &Process| Some(process.session) == session;
+    if orphans.iter().any(is_in_session) {
+        orphans.extend(take_trees(&mut others, is_in_session));
+    }
+    orphans
+}

@@ -1,0 +1,63 @@
+//! Interprets the results of sending one report to each of a run's report URLs.
+
+use xcron_client::{Error, Reporter};
+use xcron_types::jobs::{ClaimResponse, REPORTS_PATH};
+
+/// Given one result for each of a run's report URLs, oldest first, picks the one that the worker acts on: the newest
+/// that is not a permanent error. Its URL belongs to the attempt that xcron is waiting for. `None` if all URLs have
+/// failed permanently.
+pub(crate) fn deciding_result(results: &[Result<ClaimResponse, Error>]) -> Option<&Result<ClaimResponse, Error>> {
+    results
+        .iter()
+        .rfind(|result| !result.as_ref().is_err_and(Reporter::is_permanent))
+}
+
+pub(crate) fn is_cancelled(results: &[Result<ClaimResponse, Error>]) -> bool {
+    matches!(deciding_result(results), Some(Ok(response)) if response.cancel)
+}
+
+/// Joins the errors into one log message, with the secret part of each report URL removed.
+pub(crate) fn describe_errors(results: &[Result<ClaimResponse, Error>]) -> String {
+    let mut messages = Vec::new();
+    for error in results.iter().filter_map(|result| result.as_ref().err()) {
+        let causes = anyhow::Chain::new(error);
+        messages.extend(causes.map(ToString::to_string));
+    }
+
+    // The errors of the HTTP library quote URLs too, so cut every word at the path of reports.
+    let text = messages.join(": ");
+    let words: Vec<_> = text
+        .split(' ')
+        .map(|word| word.split(REPORTS_PATH).next().unwrap_or_default())
+        .collect();
+    words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_types::jobs::ReportResponse;
+
+    fn unreachable() -> Result<ClaimResponse, Error> {
+        Err(Error::NotSent {
+            url: "http://a/v1/reports/ab.secret".to_owned(),
+            source: "refused".into(),
+        })
+    }
+
+    #[test]
+    fn a_job_is_cancelled_only_if_its_newest_valid_report_url_says_so() {
+        let says = |cancel| Ok(ClaimResponse::new(ReportResponse { cancel, late: false }, None));
+        let invalid = || Err(Error::Invalid(String::new()));
+        assert!(is_cancelled(&[says(true), invalid()]));
+        assert!(is_cancelled(&[says(false), says(true)]));
+        assert!(!is_cancelled(&[says(true), says(false)]));
+        assert!(!is_cancelled(&[says(true), unreachable()]));
+        assert!(!is_cancelled(&[invalid()]));
+    }
+
+    #[test]
+    fn the_log_gets_no_report_url() {
+        assert_eq!(describe_errors(&[unreachable()]), "cannot reach http://a refused");
+    }
+}

@@ -1,0 +1,541 @@
+//! Drives each run in the worker through three stages:
+//!
+//! 1. Claim: ask xcron for the sole right to execute the run. If the claim is lost or refused, forget the run.
+//! 2. Run: execute the command and send heartbeats and output, until it exits, times out or is cancelled.
+//! 3. Report: send the result until a node accepts it, or until retrying is pointless.
+//!
+//! A restarted worker resumes from the stored state. For example, after a crash in stage 2, it waits for the guard
+//! process to terminate the command, and then reports how the command ended.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::task::block_in_place;
+use tokio::time::sleep;
+use tracing::{debug, error, info, warn};
+
+use crate::capture::Cleaner;
+use crate::command::{self, failure};
+use crate::config::{Job, WorkerConfig};
+use crate::logs;
+use crate::output::{message_with_log, read_progress};
+use crate::report_results::{deciding_result, describe_errors, is_cancelled};
+use crate::request::RunRequest;
+use crate::run_store::{Ending, Record, RunStore};
+use xcron_client::{Error, OutputSender, Reporter};
+use xcron_runtime::clock::Clock;
+use xcron_types::job_output::OutputUpdate;
+use xcron_types::jobs::{ClaimResponse, ClaimedReport, ReportRequest, ReportStatus};
+use xcron_types::json;
+use xcron_types::limits::WORKER_REMEMBERED_MS;
+
+const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(300);
+/// Longest interval between heartbeats. Heartbeats are sent even if the task does not require them, because the worker
+/// learns of a cancellation from their responses.
+const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// Interval for reading the progress file, and for retrying a failed heartbeat.
+const TICK: Duration = Duration::from_secs(1);
+const BACKOFF_INITIAL: Duration = Duration::from_millis(250);
+/// Longest delay between retries of a claim or of a final report. Keep it below five seconds, because a newly elected
+/// leader in the xcron cluster relies on a retry arriving within that time.
+const BACKOFF_MAX: Duration = Duration::from_secs(4);
+/// Minimum time for which the worker retries a claim (its request for the sole right to execute a run), even if the
+/// task's timeout is shorter, so that the retries outlast a leader election in the xcron cluster.
+const CLAIM_TIMEOUT_MIN: Duration = Duration::from_mins(1);
+const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
+/// The worker terminates a command this long after the task's timeout, so that xcron times out first and records
+/// `job_timeout`.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
+/// The resolution of `webhook-timestamp`.
+const TIMESTAMP_STEP: Duration = Duration::from_secs(1);
+
+/// The result of asking xcron for the sole right to execute a run. `Won` is saved to disk first, so that a repeated
+/// request or a restart cannot contradict the response "started".
+#[derive(Clone)]
+pub(crate) enum ClaimResult {
+    Won {
+        fence: Option<u64>,
+    },
+    /// xcron granted the claim, but the worker could not save that, so the run fails without starting. Holds the error.
+    Unsaved(String),
+    Lost,
+    /// Every node rejected the claim with a permanent error. Holds the error messages.
+    Refused(String),
+}
+
+pub(crate) struct Worker {
+    config: Mutex<Arc<WorkerConfig>>,
+    run_store: Mutex<RunStore>,
+    pub(crate) clock: Arc<dyn Clock>,
+    is_stopping: AtomicBool,
+    must_terminate: watch::Sender<bool>,
+}
+
+impl Worker {
+    /// Creates the worker, and resumes the runs that the previous worker process left unfinished or unreported.
+    pub(crate) fn start(config: WorkerConfig, run_store: RunStore, clock: Arc<dyn Clock>) -> Arc<Self> {
+        let unsettled: Vec<String> = run_store.unsettled().map(str::to_owned).collect();
+        let worker = Arc::new(Self {
+            config: Mutex::new(Arc::new(config)),
+            run_store: Mutex::new(run_store),
+            clock,
+            is_stopping: AtomicBool::new(false),
+            must_terminate: watch::Sender::new(false),
+        });
+
+        for id in unsettled {
+            let worker = worker.clone();
+            tokio::spawn(async move { Run { worker, id }.resume().await });
+        }
+
+        tokio::spawn(worker.clone().prune_logs());
+        worker
+    }
+
+    pub(crate) fn config(&self) -> Arc<WorkerConfig> {
+        self.config.lock().clone()
+    }
+
+    /// Uses `config` from now on. Commands that are already running keep their old job definition.
+    pub(crate) fn replace_config(&self, config: WorkerConfig) {
+        *self.config.lock() = Arc::new(config);
+    }
+
+    pub(crate) fn refuse_new_runs(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn terminate_commands(&self) {
+        self.must_terminate.send_replace(true);
+    }
+
+    pub(crate) async fn until(&self, condition: impl Fn(&RunStore) -> bool) {
+        while !self.run_store(|run_store| condition(run_store)) {
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Calls `work` with the run store locked. Uses `block_in_place`, because the lock is held during disk syncs.
+    pub(crate) fn run_store<T>(&self, work: impl FnOnce(&mut RunStore) -> T) -> T {
+        block_in_place(|| work(&mut self.run_store.lock()))
+    }
+
+    /// Saves a new run. Then, in the background, claims it (asks xcron for the sole right to execute it) and executes
+    /// it. The returned channel gets the claim's result.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        run_store: &mut RunStore,
+        job: &Job,
+        request: RunRequest,
+    ) -> io::Result<oneshot::Receiver<ClaimResult>> {
+        // Send three heartbeats within the task's limit, so that a lost one does not fail the run.
+        let heartbeat_interval = match request.headers.heartbeat {
+            Some(limit) => (limit / 3).clamp(HEARTBEAT_INTERVAL_MIN, HEARTBEAT_INTERVAL_MAX),
+            None => HEARTBEAT_INTERVAL_MAX,
+        };
+
+        let record = Record {
+            job: request.job.clone(),
+            sent_secs: request.sent_secs,
+            reports: vec![request.headers.report_path.clone()],
+            heartbeat_ms: json::Duration::from(heartbeat_interval).as_millis(),
+            ended: None,
+            unreported: None,
+            claimant: Some(Reporter::new_claimant()),
+            is_unconfirmed: true,
+            log: Some(logs::location(&self.log_path(&request))),
+        };
+        run_store.begin(&request.id, record)?;
+
+        let run = Run {
+            worker: self.clone(),
+            id: request.id.clone(),
+        };
+        let job = job.clone();
+        let (claim_sender, claim_receiver) = oneshot::channel();
+        tokio::spawn(async move { run.execute(&job, request, claim_sender).await });
+
+        Ok(claim_receiver)
+    }
+
+    pub(crate) fn log_path(&self, request: &RunRequest) -> PathBuf {
+        logs::path(&self.config().state, request.sent_secs, &request.id)
+    }
+
+    async fn prune_logs(self: Arc<Self>) {
+        loop {
+            let open: Vec<_> = self.run_store(|run_store| run_store.unsettled().map(str::to_owned).collect());
+            block_in_place(|| logs::prune(&self.config().state, self.clock.wall_ms(), &open));
+            sleep(PRUNE_INTERVAL).await;
+        }
+    }
+}
+
+/// A time limit of a run. The order of the fields makes the limit that expires first the smaller one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct TimeLimit {
+    enforced: Duration,
+    /// The value that the user has set, which the report quotes.
+    configured: Duration,
+}
+
+impl TimeLimit {
+    fn new(configured: Duration) -> Self {
+        Self::with_margin(configured, Duration::ZERO)
+    }
+
+    fn with_margin(configured: Duration, margin: Duration) -> Self {
+        Self {
+            enforced: configured + margin,
+            configured,
+        }
+    }
+}
+
+/// Drives a run that is unfinished or whose result is not reported yet. Each such run has exactly one `Run`.
+struct Run {
+    worker: Arc<Worker>,
+    id: String,
+}
+
+impl Run {
+    fn record(&self) -> Record {
+        let record = self.worker.run_store(|run_store| run_store.get(&self.id).cloned());
+        record.expect("an unsettled run is never forgotten")
+    }
+
+    fn path(&self, extension: &str) -> PathBuf {
+        self.worker.run_store(|run_store| run_store.path(&self.id, extension))
+    }
+
+    /// Claims the run, executes its command and reports the result. `respond` gets the result of the claim.
+    async fn execute(&self, job: &Job, request: RunRequest, respond: oneshot::Sender<ClaimResult>) {
+        // Wait at least a second before reporting a failure. xcron's retry then has a later `webhook-timestamp`, so the
+        // worker can tell it from a replay of this request.
+        let next_second = sleep(TIMESTAMP_STEP);
+
+        let claim_timeout = request.headers.timeout.unwrap_or_default().max(CLAIM_TIMEOUT_MIN);
+        let never_cancelled = Notify::new();
+        let report = tokio::select! {
+            claimed = self.claim() => {
+                // Ignore errors: the request handler may have stopped waiting for the claim.
+                drop(respond.send(claimed.clone()));
+                match claimed {
+                    ClaimResult::Won { fence } => self.run_command(job, request, fence).await,
+                    ClaimResult::Unsaved(reason) => failure(format!("the command has not started, because {reason}")),
+                    ClaimResult::Lost | ClaimResult::Refused(_) => return,
+                }
+            }
+            // The claim timed out or the worker is stopping. Report a failure, because xcron may have granted the claim
+            // and would then wait for a result.
+            reason = self.reason_to_stop(TimeLimit::new(claim_timeout), &never_cancelled) => {
+                failure(format!("{reason}; the command has not started, because no node confirmed its claim"))
+            }
+        };
+
+        let has_failed = report.status == ReportStatus::Failed;
+        self.end(report);
+        if has_failed {
+            next_second.await;
+        }
+        self.report().await;
+    }
+
+    /// Asks xcron for the sole right to execute this run, retrying until xcron decides. Saves a granted claim, and
+    /// deletes the run's record otherwise.
+    async fn claim(&self) -> ClaimResult {
+        let mut claim = ClaimedReport::from(ReportRequest::new(ReportStatus::Running));
+        claim.message = Some("started".to_owned());
+
+        let mut backoff = BACKOFF_INITIAL;
+        let rejection = loop {
+            let next_try = sleep(backoff);
+            let results = self.send(&self.record(), claim.clone()).await;
+            match deciding_result(&results) {
+                Some(Ok(response)) if response.cancel => break ClaimResult::Lost,
+                Some(Ok(response)) => return self.confirm(response.fence),
+                None => break ClaimResult::Refused(describe_errors(&results)),
+                Some(Err(_temporary)) => {}
+            }
+
+            let is_first_try = backoff == BACKOFF_INITIAL;
+            if is_first_try {
+                warn!(
+                    id = self.id,
+                    "the claim is not confirmed yet; retrying: {}",
+                    describe_errors(&results)
+                );
+            }
+            next_try.await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
+        };
+
+        info!(id = self.id, "job not started: its claim has lost or was refused");
+        self.worker.run_store(|run_store| run_store.forget(&self.id));
+        rejection
+    }
+
+    fn confirm(&self, fence: Option<u64>) -> ClaimResult {
+        match self.worker.run_store(|run_store| run_store.confirm(&self.id)) {
+            Ok(()) => ClaimResult::Won { fence },
+            Err(cause) => ClaimResult::Unsaved(format!("the worker cannot save its state: {cause}")),
+        }
+    }
+
+    async fn run_command(&self, job: &Job, mut request: RunRequest, fence: Option<u64>) -> ClaimedReport {
+        // Both the worker's file and the task can set a timeout. The shorter one applies.
+        let mut limit = TimeLimit::new(job.timeout.unwrap_or(Duration::MAX));
+        if let Some(task_timeout) = request.headers.timeout {
+            limit = limit.min(TimeLimit::with_margin(task_timeout, TIMEOUT_MARGIN));
+        }
+
+        request.set("XCRON_PROGRESS_FILE", self.path("progress").display());
+        if let Some(fence) = fence {
+            request.set("XCRON_FENCE", fence);
+        }
+
+        let cancelled = Notify::new();
+        let stop = self.reason_to_stop(limit, &cancelled);
+        let command = Box::pin(self.run_after_inherited(job, request, stop));
+        let cleaner = Cleaner::new(&job.environment);
+        self.with_heartbeats(command, &cancelled, Some(cleaner)).await
+    }
+
+    /// Runs the command once the job's commands from before a crash have ended. xcron cannot prevent that overlap: it
+    /// gave up on those runs if their heartbeats stopped for long enough.
+    async fn run_after_inherited(
+        &self,
+        job: &Job,
+        request: RunRequest,
+        stop: impl Future<Output = String>,
+    ) -> ClaimedReport {
+        let mut stop = pin!(stop);
+        let is_free = |run_store: &RunStore| !run_store.has_inherited_run(&request.job);
+        if !self.worker.run_store(|run_store| is_free(run_store)) {
+            info!(
+                job = request.job,
+                id = self.id,
+                "job waits for its command from before the restart"
+            );
+            tokio::select! {
+                () = self.worker.until(is_free) => {}
+                reason = &mut stop => {
+                    return failure(format!("{reason}; the command has not started, because an earlier one was stopping"));
+                }
+            }
+        }
+
+        info!(job = request.job, id = self.id, "job started");
+        let lock = self.path("guard");
+        let log = self.worker.log_path(&request);
+        let live = watch::Sender::default();
+        tokio::select! {
+            report = command::run(job, request, &lock, log, &live, stop) => report,
+            never = self.send_output(&live) => match never {},
+        }
+    }
+
+    /// Sends the command's latest output to the run's newest report URL, until the future is dropped.
+    async fn send_output(&self, live: &watch::Sender<OutputUpdate>) -> std::convert::Infallible {
+        drop(live.subscribe().wait_for(|update| !update.output.is_empty()).await);
+
+        let mut sender = OutputSender::default();
+        loop {
+            let record = self.record();
+            let path = record.reports.last().expect("an unsettled run has a report URL");
+            let mut update = live.borrow().clone();
+            update.claimant = record.claimant;
+            sender.send_and_wait(&self.worker.config().reporter, path, update).await;
+        }
+    }
+
+    /// Finishes and reports a run that the previous worker process has left behind.
+    async fn resume(&self) {
+        let record = self.record();
+        if record.ended.is_none() {
+            let report = if record.is_unconfirmed {
+                failure("the worker or its machine crashed before the command started".to_owned())
+            } else {
+                let lock = self.path("guard");
+                self.with_heartbeats(command::recover(&lock), &Notify::new(), None)
+                    .await
+            };
+            self.end(report);
+        }
+
+        self.report().await;
+    }
+
+    /// Waits until the run times out, xcron cancels it or the worker stops, and returns that reason as text.
+    async fn reason_to_stop(&self, limit: TimeLimit, cancelled: &Notify) -> String {
+        let mut must_terminate = self.worker.must_terminate.subscribe();
+        tokio::select! {
+            () = sleep(limit.enforced) => format!("timed out after {}", json::Duration::from(limit.configured)),
+            () = cancelled.notified() => "terminated at xcron's request".to_owned(),
+            _ = must_terminate.wait_for(|must| *must) => "terminated because the worker stopped".to_owned(),
+        }
+    }
+
+    /// Sends heartbeats during `work`. They carry no progress without a `cleaner`: a restarted worker does not know
+    /// which secrets an inherited command was given.
+    async fn with_heartbeats<T>(
+        &self,
+        work: impl Future<Output = T>,
+        cancelled: &Notify,
+        cleaner: Option<Cleaner>,
+    ) -> T {
+        let progress = self.path("progress");
+        tokio::select! {
+            result = work => result,
+            never = self.send_heartbeats(&progress, cancelled, cleaner) => match never {},
+        }
+    }
+
+    /// Sends heartbeats until the future is dropped, and notifies `cancelled` when xcron cancels the run. Heartbeats
+    /// continue after a cancellation, because xcron holds back the task's next run until this one has ended.
+    async fn send_heartbeats(
+        &self,
+        progress: &Path,
+        cancelled: &Notify,
+        mut cleaner: Option<Cleaner>,
+    ) -> std::convert::Infallible {
+        let clock = &self.worker.clock;
+        let interval = Duration::from_millis(self.record().heartbeat_ms);
+        let mut heartbeat = ReportRequest::new(ReportStatus::Running);
+        let mut next_due = Duration::ZERO;
+        let mut claimed_urls = Vec::new();
+        let mut was_failing = false;
+
+        // Delay the first heartbeat, because xcron would not store one that arrives right after the claim.
+        sleep(interval.min(TICK)).await;
+
+        loop {
+            let record = self.record();
+
+            // New progress is sent at once.
+            if let Some(cleaner) = &mut cleaner
+                && let Some(latest) = read_progress(progress, cleaner)
+                && latest != heartbeat
+            {
+                heartbeat = latest;
+                next_due = Duration::ZERO;
+            }
+
+            // When xcron sends this run again, the request has a new report URL, at which the worker must claim the run
+            // again. A heartbeat makes that claim, so send one at once if the URLs have changed.
+            if clock.monotonic() >= next_due || record.reports != claimed_urls {
+                let sent_at = clock.monotonic();
+                let results = self.send(&record, heartbeat.clone().into()).await;
+                claimed_urls = record.reports;
+
+                // A cancellation is out of date if another report URL has arrived meanwhile.
+                if is_cancelled(&results) && claimed_urls == self.record().reports {
+                    cancelled.notify_one();
+                }
+
+                let is_failing = deciding_result(&results).is_none_or(Result::is_err);
+                if is_failing && !was_failing {
+                    let cause = describe_errors(&results);
+                    warn!(
+                        id = self.id,
+                        "heartbeats fail, and the job goes on; check `origins`: {cause}"
+                    );
+                }
+                was_failing = is_failing;
+
+                let delay = if is_failing { interval.min(TICK) } else { interval };
+                next_due = sent_at + delay;
+            }
+
+            let until_due = next_due.saturating_sub(clock.monotonic());
+            sleep(until_due.clamp(HEARTBEAT_INTERVAL_MIN / 3, TICK)).await;
+        }
+    }
+
+    /// Adds the claimant id (which identifies this execution to xcron) and the log's location to a report, and sends it
+    /// to each of the run's report URLs. Returns one result per URL, oldest URL first.
+    async fn send(&self, record: &Record, mut report: ClaimedReport) -> Vec<Result<ClaimResponse, Error>> {
+        let never_started = record.is_unconfirmed && record.ended.is_some();
+        let log = if never_started { None } else { record.log.as_deref() };
+        report.message = report.message.map(|text| message_with_log(&text, log));
+        report.claimant.clone_from(&record.claimant);
+
+        let config = self.worker.config();
+        let requests = record
+            .reports
+            .iter()
+            .map(|path| config.reporter.send_claimed(path, &report));
+        join_all(requests).await
+    }
+
+    /// Logs the run's result, and stores it until it has been reported.
+    fn end(&self, report: ClaimedReport) {
+        let job = self.record().job;
+        let has_succeeded = report.status == ReportStatus::Succeeded;
+        if has_succeeded {
+            info!(job, id = self.id, "job succeeded");
+        } else {
+            let reason = report.message.as_deref().unwrap_or_default();
+            warn!(job, id = self.id, "job failed: {reason}");
+        }
+
+        let ending = Ending {
+            at_ms: self.worker.clock.wall_ms(),
+            has_succeeded,
+        };
+        self.worker
+            .run_store(|run_store| run_store.end(&self.id, ending, report));
+    }
+
+    /// Retries the final report until a node accepts it, all report URLs fail permanently, or the run's record expires.
+    async fn report(&self) {
+        let mut backoff = BACKOFF_INITIAL;
+        loop {
+            let record = self.record();
+            let (Some(ended), Some(report)) = (record.ended, &record.unreported) else {
+                return;
+            };
+
+            let next_try = sleep(backoff);
+            let results = self.send(&record, report.clone()).await;
+
+            let is_expired = self.worker.clock.wall_ms() > ended.at_ms.saturating_add(WORKER_REMEMBERED_MS);
+            let has_failed_temporarily = matches!(deciding_result(&results), Some(Err(_)));
+            if has_failed_temporarily && !is_expired {
+                let cause = describe_errors(&results);
+                if backoff == BACKOFF_INITIAL {
+                    warn!(id = self.id, "the result is not reported yet; retrying: {cause}");
+                } else {
+                    debug!(id = self.id, "the result is not reported yet: {cause}");
+                }
+            } else {
+                if results.iter().all(Result::is_err) {
+                    let cause = describe_errors(&results);
+                    error!(id = self.id, "the result cannot be reported: {cause}");
+                }
+
+                // The run stays unsettled if another report URL has arrived meanwhile, which needs the report too.
+                let is_settled = self
+                    .worker
+                    .run_store(|run_store| run_store.settle(&self.id, &record.reports));
+                if is_settled {
+                    return;
+                }
+            }
+
+            next_try.await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
+        }
+    }
+}
