@@ -18,7 +18,8 @@ use crate::installed::SETTINGS;
 use crate::setup::files::{NewFiles, Readers};
 use crate::setup::join_file::{JoinFile, LOCATION, PEER_PORT_OFFSET, parse_host};
 use crate::setup::node::{Machine, NewNode, renew};
-use crate::{backup, complain, print};
+use crate::{complain, print};
+use xcron_backup::probe;
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_runtime::secret::ClusterSecret;
 
@@ -90,79 +91,115 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
             return renew(&args.machine.directory);
         }
         if args.print_join_file {
-            return Ok(print(
-                &current::join_file(&args.machine.directory).await?.sealed_text()?,
-            )?);
+            let mut file = current::join_file(&args.machine.directory).await?;
+            print(&file.sealed_text()?)?;
+            return Ok(());
         }
-        let (new_secret, authority_key) = (
-            || ClusterSecret::generate(&SystemEntropy::default()).0,
-            certificates::new_key()?,
-        );
-        let mut cluster = JoinFile {
-            hosts: args.hosts.clone(),
-            port: args.port,
-            first_zone: args.machine.zone.clone().unwrap_or_default(),
-            allow_targets: args.allow_targets.clone().unwrap_or_default().to_string(),
-            secret: new_secret(),
-            authority: certificates::authority(&authority_key)?,
-            authority_key,
-            backup_key: args.backup.as_ref().map(|_| new_secret()),
-            ..JoinFile::default()
-        };
-        for host in args.hosts.iter().chain(&args.machine.host) {
-            if args.hosts.iter().filter(|other| *other == host).count() != 1 {
-                return Err(usage(format!("{host} must be among the hosts exactly once")));
-            }
-        }
-        let alerting = args.alerting.read()?;
-        alerting.add_watchdog(&mut cluster);
-        let own = cluster.find_self(args.machine.host.as_ref())?;
-        let files = NewFiles::begin(&args.machine.directory, &args.machine.data)?;
-        let mut node = NewNode::write(&args.machine, &cluster, &own, files)?;
-        if let Some(location) = &args.backup {
-            prepare_backup(location, &node, &mut cluster).await?;
-        }
-        node.initialise_cluster(&mut cluster, &alerting).await?;
-        let file = node
-            .files
-            .write("join.json", Readers::Operator, &cluster.sealed_text()?)?;
-        node.start(&cluster, args.backup.is_some())?;
-        print(&format!(
-            "  next: copy {} to each other machine, and run 'xcron join FILE' there.\n        \
-            It has all the cluster's keys. Keep a copy in a safe place elsewhere: a restore needs it.\n",
-            file.display()
-        ))?;
-        if args.backup.is_none() {
-            complain("warning: this cluster has no backup: see doc/backup.md");
-        }
-        alerting.warn_of_gaps();
-        if args.allow_targets.is_none() {
-            complain(&format!(
-                "warning: callbacks go only to public addresses, until you set fire.allow_targets in each {SETTINGS}"
-            ));
-        }
-        Ok(())
+
+        install_first_node(args).await
     })
+}
+
+async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
+    let mut cluster = new_join_file(args)?;
+    check_hosts(args)?;
+    let alerting = args.alerting.read()?;
+    alerting.add_watchdog(&mut cluster);
+    let own_node = cluster.find_self(args.machine.host.as_ref())?;
+
+    // An error before `start` drops the node, which deletes the files that were written for it.
+    let files = NewFiles::begin(&args.machine.directory, &args.machine.data)?;
+    let mut node = NewNode::write(&args.machine, &cluster, &own_node, files)?;
+    if let Some(location) = &args.backup {
+        prepare_backup(location, &node, &mut cluster).await?;
+    }
+    node.initialise_cluster(&mut cluster, &alerting).await?;
+
+    let join_text = cluster.sealed_text()?;
+    let join_path = node.files.write("join.json", Readers::Operator, &join_text)?;
+    node.start(&cluster, args.backup.is_some())?;
+
+    print(&format!(
+        "  next: copy {} to each other machine, and run 'xcron join FILE' there.\n        \
+        It has all the cluster's keys. Keep a copy in a safe place elsewhere: a restore needs it.\n",
+        join_path.display()
+    ))?;
+
+    if args.backup.is_none() {
+        complain("warning: this cluster has no backup: see doc/backup.md");
+    }
+    alerting.warn_of_gaps();
+    if args.allow_targets.is_none() {
+        complain(&format!(
+            "warning: callbacks go only to public addresses, until you set fire.allow_targets in each {SETTINGS}"
+        ));
+    }
+    Ok(())
+}
+
+/// Generates the keys of a new cluster. Its tokens are added later, because only a running node can create them.
+fn new_join_file(args: &SetupArgs) -> anyhow::Result<JoinFile> {
+    let authority_key = certificates::new_key()?;
+    let mut file = JoinFile {
+        hosts: args.hosts.clone(),
+        port: args.port,
+        first_zone: args.machine.zone.clone().unwrap_or_default(),
+        allow_targets: args.allow_targets.clone().unwrap_or_default().to_string(),
+        secret: new_secret(),
+        authority: certificates::authority(&authority_key)?,
+        authority_key,
+        ..JoinFile::default()
+    };
+
+    if args.backup.is_some() {
+        file.backup_key = Some(new_secret());
+    }
+    Ok(file)
+}
+
+fn new_secret() -> String {
+    ClusterSecret::generate(&SystemEntropy::default()).0
+}
+
+fn check_hosts(args: &SetupArgs) -> anyhow::Result<()> {
+    for host in args.hosts.iter().chain(&args.machine.host) {
+        let occurrences = args.hosts.iter().filter(|other| *other == host).count();
+        if occurrences != 1 {
+            return Err(usage(format!("{host} must be among the hosts exactly once")));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the backup location is unused and writable, and stores the backup service's environment variables in the
 /// join file.
 async fn prepare_backup(location: &str, node: &NewNode, cluster: &mut JoinFile) -> anyhow::Result<()> {
+    // The check creates a missing directory, which must then belong to the service's user.
     let is_new = !Path::new(location).exists();
-    backup::check_unused(location).await?;
-    let directory = Path::new(location).canonicalize().ok();
-    if let Some(directory) = directory.as_ref().filter(|_| is_new) {
-        node.files.give(directory)?;
+    probe::check_unused(location).await?;
+
+    if let Ok(directory) = Path::new(location).canonicalize() {
+        if is_new {
+            node.files.give_to_node(&directory)?;
+        }
+        cluster
+            .backup
+            .insert(LOCATION.to_owned(), directory.display().to_string());
+    } else {
+        // The location is in S3, so the service needs the credentials of this process.
+        for (name, value) in std::env::vars_os() {
+            if let Ok(name) = name.into_string()
+                && let Ok(value) = value.into_string()
+                && (name.starts_with("AWS_") || name == "SSL_CERT_FILE")
+            {
+                cluster.backup.insert(name, value);
+            }
+        }
+        cluster.backup.insert(LOCATION.to_owned(), location.to_owned());
     }
-    let own = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    cluster.backup = own
-        .filter(|(name, _)| directory.is_none() && (name.starts_with("AWS_") || name == "SSL_CERT_FILE"))
-        .collect();
-    cluster.backup.insert(
-        LOCATION.to_owned(),
-        directory.map_or_else(|| location.to_owned(), |path| path.display().to_string()),
-    );
-    backup::probe_as_service(&cluster.backup, node.files.owner, node.uses_systemd)
+
+    let (user, group) = node.files.owner;
+    probe::probe_as_service(&cluster.backup, user, group, node.uses_systemd)
 }
 
 pub(super) fn join(args: &JoinArgs) -> anyhow::Result<ExitCode> {

@@ -31,99 +31,122 @@ const PAID_AFTER_ORDERS: u64 = 20;
 /// Creates the demo's receivers and tasks, and keeps creating orders in the background until the runtime ends.
 pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()> {
     let client = Client::builder().endpoints(apis).build()?;
-    let (services, now_ms) = (Services::start(apis, client.clone())?, clock.wall_ms());
+    let services = Services::start(apis, client.clone())?;
+    let now_ms = clock.wall_ms();
     let now = jiff::Timestamp::from_millisecond(now_ms.try_into()?)?.to_zoned(TimeZone::get(ZONE)?);
-    let days = [
-        "01-01", "05-01", "05-02", "05-03", "10-01", "10-02", "10-03", "10-04", "10-05", "10-06", "10-07",
-    ];
-    let years = now.year()..=now.year() + 1;
-    let holidays: Vec<_> = years.flat_map(|year| days.map(|day| format!("{year}-{day}"))).collect();
-    let calendar = json!({"holidays": holidays, "valid_until": format!("{}-12-31", now.year() + 1)});
-    client.put_calendar("bank", &serde_json::from_value(calendar)?).await?;
-    let channel = json!({"kind": "webhook", "url": format!("{}/alerts", services.shop)});
-    client.put_channel("on-call", &serde_json::from_value(channel)?).await?;
-    let rule = json!({"match": {"labels": {"team": "warehouse"}}, "channels": ["on-call"]});
-    client.put_alert("warehouse", &serde_json::from_value(rule)?).await?;
-    for (id, definition) in schedules(&services) {
-        client
-            .tasks()
-            .put(id, &serde_json::from_str(&definition.to_string())?)
-            .revive()
-            .await?;
-    }
-    let pause = PauseRequest::default().with_note("Waiting for the new template");
-    client.tasks().pause("newsletter", &pause).await?;
-    let (from, to) = (
-        Timestamp::from_millis(now_ms - HISTORY_DAYS * DAY_MS),
-        Timestamp::from_millis(now_ms),
-    );
-    client.backfill("clearing", &BackfillRequest { from, to }).await?;
-    client.tasks().run("stock-sync").await?;
-    pipeline(&client, &services.ledger, now.date()).await?;
 
-    let day = if now.hour() < 7 {
+    create_calendar(&client, now.year()).await?;
+    create_alert(&client, &services.shop).await?;
+    create_recurring_tasks(&client, &services, now_ms).await?;
+    create_pipeline(&client, &services.ledger, now.date()).await?;
+
+    // The prices change at the next 08:00 that is at least an hour away.
+    let sale_day = if now.hour() < 7 {
         now.date()
     } else {
         now.date().tomorrow()?
     };
-    let price = |sku: u32| {
-        json!({
-            "id": format!("price-{day}-{}", 4_700 + sku), "labels": {"team": "catalog"}, "retry": "persistent",
-            "schedule": {"at": format!("{day} 08:00:00"), "timezone": ZONE}, "misfire": {"grace": "1m"},
-            "callback": {"url": format!("{}/price", services.shop), "body": {"sku": 4_700 + sku, "cents": 999}},
-        })
-    };
+    let mut timers = Vec::new();
+    for number in 0..PRICES {
+        let task = price_change(&services.shop, sale_day, number);
+        timers.push(BatchItem::Create(new_task(&task)?));
+    }
+
     // Derive the order numbers from the clock, so that each start of the demo uses different ones.
-    let first = now_ms / 1_000 % 1_000_000 * 10;
-    let waiting = (0..ORDERS).map(|number| order(&services.shop, first + number, 10 + number * 6));
-    let tasks = (0..PRICES)
-        .map(price)
-        .chain(waiting)
-        .map(|task| Ok(BatchItem::Create(new_task(&task)?)));
-    client
-        .tasks()
-        .batch(&tasks.collect::<anyhow::Result<Vec<_>>>()?)
-        .await?;
-    tokio::spawn(take_orders(client, services.shop, first + ORDERS));
+    let first_order = now_ms / 1_000 % 1_000_000 * 10;
+    for number in 0..ORDERS {
+        let after_secs = 10 + number * 6;
+        let task = order(&services.shop, first_order + number, after_secs);
+        timers.push(BatchItem::Create(new_task(&task)?));
+    }
+    client.tasks().batch(&timers).await?;
+
+    tokio::spawn(take_orders(client, services.shop, first_order + ORDERS));
+    Ok(())
+}
+
+/// Creates the calendar `bank`, with the holidays of this year and the next.
+async fn create_calendar(client: &Client, this_year: i16) -> anyhow::Result<()> {
+    const HOLIDAYS: [&str; 11] = [
+        "01-01", "05-01", "05-02", "05-03", "10-01", "10-02", "10-03", "10-04", "10-05", "10-06", "10-07",
+    ];
+
+    let next_year = this_year + 1;
+    let mut holidays = Vec::new();
+    for year in [this_year, next_year] {
+        holidays.extend(HOLIDAYS.map(|day| format!("{year}-{day}")));
+    }
+
+    let calendar = json!({"holidays": holidays, "valid_until": format!("{next_year}-12-31")});
+    client.put_calendar("bank", &serde_json::from_value(calendar)?).await?;
+    Ok(())
+}
+
+async fn create_alert(client: &Client, shop: &str) -> anyhow::Result<()> {
+    let channel = json!({"kind": "webhook", "url": format!("{shop}/alerts")});
+    client.put_channel("on-call", &serde_json::from_value(channel)?).await?;
+
+    let rule = json!({"match": {"labels": {"team": "warehouse"}}, "channels": ["on-call"]});
+    client.put_alert("warehouse", &serde_json::from_value(rule)?).await?;
+    Ok(())
+}
+
+/// Creates the recurring tasks, so that the dashboard shows a paused one, one with a history, and a failing one.
+async fn create_recurring_tasks(client: &Client, services: &Services, now_ms: u64) -> anyhow::Result<()> {
+    for (id, definition) in recurring_tasks(services) {
+        client.tasks().put(id, &new_task(&definition)?).revive().await?;
+    }
+
+    let pause = PauseRequest::default().with_note("Waiting for the new template");
+    client.tasks().pause("newsletter", &pause).await?;
+
+    let past_days = BackfillRequest {
+        from: Timestamp::from_millis(now_ms - HISTORY_DAYS * DAY_MS),
+        to: Timestamp::from_millis(now_ms),
+    };
+    client.backfill("clearing", &past_days).await?;
+
+    client.tasks().run("stock-sync").await?;
     Ok(())
 }
 
 /// Creates four demo tasks that depend on each other: two that process a daily bank file, a daily clearing that needs
 /// both, and a monthly statement that needs the clearing. They process every day or month since the start of last
 /// month. One bank task fails for that month's last day. `ledger` is the base URL of their receiver.
-async fn pipeline(client: &Client, ledger: &str, today: jiff::civil::Date) -> anyhow::Result<()> {
-    let late = today.first_of_month().yesterday()?;
-    let daily = json!({"unit": "day", "first": late.first_of_month().to_string(), "catch_up": 100});
-    let monthly = json!({"unit": "month", "first": late.strftime("%Y-%m").to_string()});
-    let tasks = [
+async fn create_pipeline(client: &Client, ledger: &str, today: jiff::civil::Date) -> anyhow::Result<()> {
+    let late_day = today.first_of_month().yesterday()?;
+    let daily = json!({"unit": "day", "first": late_day.first_of_month().to_string(), "catch_up": 100});
+    let monthly = json!({"unit": "month", "first": late_day.strftime("%Y-%m").to_string()});
+    let banks = json!({"tasks": ["bank-a", "bank-b"]});
+    let clearing = json!({"tasks": ["card-clearing"]});
+
+    for (id, name, cron, period, needs) in [
         ("bank-a", "File of bank A", "30 1 * * *", &daily, None),
         ("bank-b", "File of bank B", "30 1 * * *", &daily, None),
-        (
-            "card-clearing",
-            "Card clearing",
-            "0 2 * * *",
-            &daily,
-            Some(json!({"tasks": ["bank-a", "bank-b"]})),
-        ),
+        ("card-clearing", "Card clearing", "0 2 * * *", &daily, Some(banks)),
         (
             "card-statement",
             "Card statement",
             "0 2 1 * *",
             &monthly,
-            Some(json!({"tasks": ["card-clearing"]})),
+            Some(clearing),
         ),
-    ];
-    for (id, name, cron, period, needs) in tasks {
+    ] {
+        let url = format!("{ledger}/{id}?late={late_day}");
         let task = json!({
-            "name": name, "labels": {"team": "cards"}, "schedule": {"cron": cron, "timezone": ZONE}, "period": period, "needs": needs,
-            "callback": {"url": format!("{ledger}/{id}?late={late}"), "template": true, "body": {"period": "{{period}}"}}, "retry": "none",
+            "name": name,
+            "labels": {"team": "cards"},
+            "schedule": {"cron": cron, "timezone": ZONE},
+            "period": period,
+            "needs": needs,
+            "callback": {"url": url, "template": true, "body": {"period": "{{period}}"}},
+            "retry": "none",
         });
         client.tasks().put(id, &new_task(&task)?).revive().await?;
+
         // Make the task due now, so that it catches up on its past periods at once.
-        client
-            .tasks()
-            .touch(id, &TouchRequest::default().with_after(Duration::ZERO))
-            .await?;
+        let due_now = TouchRequest::default().with_after(Duration::ZERO);
+        client.tasks().touch(id, &due_now).await?;
     }
     Ok(())
 }
@@ -133,82 +156,63 @@ fn new_task(json: &Value) -> serde_json::Result<TaskSpec> {
     serde_json::from_str(&json.to_string())
 }
 
-fn schedules(
-    Services {
+/// The ids and definitions of the shop's recurring tasks.
+fn recurring_tasks(services: &Services) -> [(&'static str, Value); 7] {
+    let Services {
         ledger,
         shop,
         warehouse,
-    }: &Services,
-) -> [(&'static str, Value); 7] {
-    let task = |name: &str, team: &str, schedule: Value, callback: Value| json!({"name": name, "labels": {"team": team}, "schedule": schedule, "callback": callback, "retry": "quick"});
-    let cron = |cron: &str| json!({"cron": cron, "timezone": ZONE});
-    let by_calendar = |cron: &str, calendar: Value| json!({"cron": cron, "timezone": ZONE, "calendar": calendar});
-    let to = |url: String| json!({ "url": url });
-    let clear = json!({
-        "url": format!("{ledger}/clear"), "headers": {"x-api-key": "not-a-real-key"}, "sign_with": "ledger",
-        "body": {"day": "{{due:%Y-%m-%d}}"}, "template": true, "completion": {"timeout": "2h", "heartbeat": "1m"},
-    });
-    let (nightly, monthly) = (json!({"name": "bank"}), json!({"name": "bank", "on_holiday": "next"}));
+    } = services;
+
+    let mut clearing = cron_task("Nightly clearing", "payments", "0 1 * * *", ledger, "/clear");
+    clearing["schedule"]["calendar"] = json!({"name": "bank"});
+    let callback = &mut clearing["callback"];
+    callback["headers"] = json!({"x-api-key": "not-a-real-key"});
+    callback["sign_with"] = json!("ledger");
+    callback["body"] = json!({"day": "{{due:%Y-%m-%d}}"});
+    callback["template"] = json!(true);
+    callback["completion"] = json!({"timeout": "2h", "heartbeat": "1m"});
+
+    let mut statements = cron_task("Monthly statements", "payments", "0 1 1 * *", ledger, "/statements");
+    statements["schedule"]["calendar"] = json!({"name": "bank", "on_holiday": "next"});
+
+    let rates = cron_task("Exchange rates", "payments", "*/20 * * * * *", ledger, "/rates");
+    let stock_sync = cron_task("Stock sync", "warehouse", "* * * * *", warehouse, "/sync");
+    let search_index = cron_task("Search index", "catalog", "30 * * * * *", shop, "/reindex");
+    let sales_report = cron_task("Sales report", "catalog", "0 9 * * MON", shop, "/report");
+    let newsletter = cron_task("Newsletter", "catalog", "0 10 * * FRI", shop, "/newsletter");
+
     [
-        (
-            "clearing",
-            task("Nightly clearing", "payments", by_calendar("0 1 * * *", nightly), clear),
-        ),
-        (
-            "statements",
-            task(
-                "Monthly statements",
-                "payments",
-                by_calendar("0 1 1 * *", monthly),
-                to(format!("{ledger}/statements")),
-            ),
-        ),
-        (
-            "rates",
-            task(
-                "Exchange rates",
-                "payments",
-                cron("*/20 * * * * *"),
-                to(format!("{ledger}/rates")),
-            ),
-        ),
-        (
-            "stock-sync",
-            task(
-                "Stock sync",
-                "warehouse",
-                cron("* * * * *"),
-                to(format!("{warehouse}/sync")),
-            ),
-        ),
-        (
-            "search-index",
-            task(
-                "Search index",
-                "catalog",
-                cron("30 * * * * *"),
-                to(format!("{shop}/reindex")),
-            ),
-        ),
-        (
-            "sales-report",
-            task(
-                "Sales report",
-                "catalog",
-                cron("0 9 * * MON"),
-                to(format!("{shop}/report")),
-            ),
-        ),
-        (
-            "newsletter",
-            task(
-                "Newsletter",
-                "catalog",
-                cron("0 10 * * FRI"),
-                to(format!("{shop}/newsletter")),
-            ),
-        ),
+        ("clearing", clearing),
+        ("statements", statements),
+        ("rates", rates),
+        ("stock-sync", stock_sync),
+        ("search-index", search_index),
+        ("sales-report", sales_report),
+        ("newsletter", newsletter),
     ]
+}
+
+fn cron_task(name: &str, team: &str, cron: &str, origin: &str, path: &str) -> Value {
+    json!({
+        "name": name,
+        "labels": {"team": team},
+        "schedule": {"cron": cron, "timezone": ZONE},
+        "callback": {"url": format!("{origin}{path}")},
+        "retry": "quick",
+    })
+}
+
+fn price_change(shop: &str, day: jiff::civil::Date, number: u32) -> Value {
+    let sku = 4_700 + number;
+    json!({
+        "id": format!("price-{day}-{sku}"),
+        "labels": {"team": "catalog"},
+        "retry": "persistent",
+        "schedule": {"at": format!("{day} 08:00:00"), "timezone": ZONE},
+        "misfire": {"grace": "1m"},
+        "callback": {"url": format!("{shop}/price"), "body": {"sku": sku, "cents": 999}},
+    })
 }
 
 fn order(shop: &str, number: u64, after_secs: u64) -> Value {
@@ -226,14 +230,13 @@ async fn take_orders(client: Client, shop: String, first: u64) {
         if let Ok(task) = new_task(&order(&shop, number, 30 * 60)) {
             drop(client.tasks().create(&task).await);
         }
+
+        // Every tenth order stays unpaid.
         if number >= first + PAID_AFTER_ORDERS && number % 10 != 0 {
-            drop(
-                client
-                    .tasks()
-                    .delete(&format!("order-{}", number - PAID_AFTER_ORDERS))
-                    .await,
-            );
+            let paid_order = format!("order-{}", number - PAID_AFTER_ORDERS);
+            drop(client.tasks().delete(&paid_order).await);
         }
+
         sleep(ORDER_INTERVAL).await;
     }
 }

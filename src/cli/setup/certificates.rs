@@ -22,9 +22,14 @@ pub(super) fn new_key() -> anyhow::Result<String> {
 }
 
 fn params(name: &str, hosts: Vec<String>, days: u32) -> anyhow::Result<CertificateParams> {
-    let (mut params, now_ms) = (CertificateParams::new(hosts)?, SystemClock::default().wall_ms());
+    let mut params = CertificateParams::new(hosts)?;
+
+    // The validity starts a day ago, in case the clock of a client is behind.
+    let now_ms = SystemClock::default().wall_ms();
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(now_ms);
-    (params.not_before, params.not_after) = (now - DAY, now + DAY * days);
+    params.not_before = now - DAY;
+    params.not_after = now + DAY * days;
+
     // Use a random serial number. `rcgen` would derive it from the key, which a renewal keeps, and browsers refuse a
     // reused serial number.
     params.serial_number = Some(SystemEntropy::default().next_u64().into());
@@ -60,18 +65,15 @@ pub(super) fn is_pair(certificate: &str, key: &str) -> bool {
 }
 
 pub(super) fn issue(authority_key: &str, key: &str, hosts: Vec<String>) -> anyhow::Result<String> {
-    let (authority, mut params) = (
-        KeyPair::from_pem(authority_key)?,
-        params("xcron node", hosts, NODE_DAYS)?,
-    );
+    let authority_key = KeyPair::from_pem(authority_key)?;
+
+    let mut params = params("xcron node", hosts, NODE_DAYS)?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    Ok(params
-        .signed_by(
-            &KeyPair::from_pem(key)?,
-            &Issuer::new(authority_params(&authority)?, authority),
-        )?
-        .pem())
+
+    let node_key = KeyPair::from_pem(key)?;
+    let issuer = Issuer::new(authority_params(&authority_key)?, authority_key);
+    Ok(params.signed_by(&node_key, &issuer)?.pem())
 }

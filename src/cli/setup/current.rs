@@ -10,49 +10,23 @@ use crate::exit::{CliError, Exit, usage};
 use crate::installed::{SETTINGS, read_variables};
 use crate::profile::{Profile, Profiles};
 use crate::setup::join_file::JoinFile;
-use crate::setup::node::new_admin_token;
+use crate::setup::node::{new_admin_token, read_text};
 use crate::setup::running::RunningCluster;
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
 use xcron_runtime::secret::read_key_file;
-use xcron_server::config::{AUTHORITY_KEY_FILE, load_file};
+use xcron_server::config::{AUTHORITY_KEY_FILE, Config, load_file};
 use xcron_types::cluster::NodeSettings;
-use xcron_types::text_file::{self, Comments};
 use xcron_types::tokens::Scope;
 
+/// Builds a current join file on a node whose settings and keys are in `directory`.
 pub(super) async fn join_file(directory: &Path) -> anyhow::Result<JoinFile> {
     let config = load_file(&directory.join(SETTINGS)).map_err(|error| {
         usage(format!(
             "{error}; run this as root, on a node that 'xcron setup' or 'xcron join' has made"
         ))
     })?;
-    let unreadable = |path: &Path| format!("cannot read {}", path.display());
-    let keys = |path: &Path| {
-        read_key_file(path)
-            .map(|(text, _)| text)
-            .with_context(|| unreadable(path))
-    };
-    let text = |name: &str| {
-        let path = directory.join(name);
-        text_file::read(&path, Comments::Trailing).with_context(|| unreadable(&path))
-    };
-    let backup_key = directory.join(NodeSettings::BACKUP_KEYS);
-    let mut file = JoinFile {
-        port: config.listen.port(),
-        first_zone: config.zone.clone(),
-        settings: masked_settings(&toml::from_str(&text(SETTINGS)?)?),
-        secret: keys(&config.secret_file)?,
-        header_keys: (config.header_key_file != Path::new(""))
-            .then(|| keys(&config.header_key_file))
-            .transpose()?,
-        authority: text("ca.pem")?,
-        authority_key: text(AUTHORITY_KEY_FILE)?,
-        backup_key: backup_key.try_exists()?.then(|| keys(&backup_key)).transpose()?,
-        backup: read_variables(&directory.join("follow.env"))?,
-        ..JoinFile::default()
-    };
-    // Leave `XCRON_API` and `XCRON_CA_FILE` out of the join file, because each machine sets them for its own node.
-    file.backup
-        .retain(|name, _| name != "XCRON_API" && name != "XCRON_CA_FILE");
+    let mut file = from_local_files(directory, &config)?;
+
     let cluster = RunningCluster::at(&file, &config.host())
         .await
         .context("cannot read the current members and settings from this node")?;
@@ -60,37 +34,83 @@ pub(super) async fn join_file(directory: &Path) -> anyhow::Result<JoinFile> {
         !cluster.nodes.is_empty(),
         "this node still runs an older release: restart it first"
     );
-    for kind in [
-        NodeSettings::SECRET,
-        NodeSettings::HEADER_KEYS,
-        NodeSettings::BACKUP_KEYS,
-    ] {
-        if let Some(key) = cluster.missing_key(&file, kind) {
-            let error = CliError::new(
-                Exit::Conflict,
-                format!("this machine lacks {key}, so a restore could fail"),
-            );
-            return Err(error.next("copy the current key file to every machine").into());
-        }
-    }
-    for node in cluster.members().filter(|node| !cluster.nodes.contains_key(&node.id)) {
-        let name = cluster.name_of(node).unwrap_or(&node.id);
-        complain(&format!(
-            "warning: node {name} has not reported its keys; if it has newer ones, this file lacks them"
-        ));
-    }
+    check_keys(&file, &cluster)?;
+
     cluster.update(&mut file);
     file.token = admin_token(&file, &cluster, directory).await?;
     Ok(file)
 }
 
+/// Fills a join file with the keys and secret settings on this machine, which the API never reveals.
+fn from_local_files(directory: &Path, config: &Config) -> anyhow::Result<JoinFile> {
+    let settings = toml::from_str(&read_text(directory, SETTINGS)?)?;
+    let mut file = JoinFile {
+        port: config.listen.port(),
+        first_zone: config.zone.clone(),
+        settings: masked_settings(&settings),
+        secret: read_keys(&config.secret_file)?,
+        ..JoinFile::default()
+    };
+
+    if config.header_key_file != Path::new("") {
+        file.header_keys = Some(read_keys(&config.header_key_file)?);
+    }
+    file.authority = read_text(directory, "ca.pem")?;
+    file.authority_key = read_text(directory, AUTHORITY_KEY_FILE)?;
+
+    let backup_key_file = directory.join(NodeSettings::BACKUP_KEYS);
+    if backup_key_file.try_exists()? {
+        file.backup_key = Some(read_keys(&backup_key_file)?);
+    }
+
+    file.backup = read_variables(&directory.join("follow.env"))?;
+    // Each machine sets these two for its own node.
+    file.backup.remove("XCRON_API");
+    file.backup.remove("XCRON_CA_FILE");
+
+    Ok(file)
+}
+
+fn read_keys(path: &Path) -> anyhow::Result<String> {
+    let (text, _) = read_key_file(path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(text)
+}
+
+/// Fails if a node uses a key that the join file lacks, and warns of the nodes whose keys are unknown.
+fn check_keys(file: &JoinFile, cluster: &RunningCluster) -> anyhow::Result<()> {
+    for kind in [
+        NodeSettings::SECRET,
+        NodeSettings::HEADER_KEYS,
+        NodeSettings::BACKUP_KEYS,
+    ] {
+        if let Some(key) = cluster.missing_key(file, kind) {
+            let text = format!("this machine lacks {key}, so a restore could fail");
+            let advice = "copy the current key file to every machine";
+            return Err(CliError::new(Exit::Conflict, text).next(advice).into());
+        }
+    }
+
+    for node in cluster.members() {
+        if !cluster.nodes.contains_key(&node.id) {
+            let name = cluster.name_of(node).unwrap_or(&node.id);
+            complain(&format!(
+                "warning: node {name} has not reported its keys; if it has newer ones, this file lacks them"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Reads from the local settings file the secret settings whose values the API masks.
-fn masked_settings(own: &toml::Table) -> BTreeMap<String, String> {
-    let proxy = own.get("fire").and_then(|fire| fire.get("proxy"));
-    let values = [("watchdog_url", own.get("watchdog_url")), ("fire.proxy", proxy)].into_iter();
-    values
-        .filter_map(|(key, value)| Some((key.to_owned(), value?.to_string())))
-        .collect()
+fn masked_settings(settings: &toml::Table) -> BTreeMap<String, String> {
+    let mut masked = BTreeMap::new();
+    if let Some(url) = settings.get("watchdog_url") {
+        masked.insert("watchdog_url".to_owned(), url.to_string());
+    }
+    if let Some(proxy) = settings.get("fire").and_then(|fire| fire.get("proxy")) {
+        masked.insert("fire.proxy".to_owned(), proxy.to_string());
+    }
+    masked
 }
 
 /// Returns the admin token from this machine's CLI profile. If it is missing or revoked, creates a new one and saves it
@@ -98,33 +118,32 @@ fn masked_settings(own: &toml::Table) -> BTreeMap<String, String> {
 async fn admin_token(file: &JoinFile, cluster: &RunningCluster, directory: &Path) -> anyhow::Result<String> {
     let api = file.url(&cluster.host);
     for token in Profiles::read()?.with_api(&api).filter_map(|profile| profile.token) {
-        match file
-            .connect(&cluster.host, token.clone())?
-            .sdk()
-            .whoami()
-            .await
-            .map_err(anyhow::Error::from)
-        {
-            Ok(owner) if owner.name.starts_with("admin") && owner.has(Scope::Admin) && owner.namespace.is_none() => {
-                return Ok(token);
-            }
-            Err(error) if Exit::of_error(&error) != Exit::Unauthorised => return Err(error),
-            _ => {}
+        if is_admin_token(file, &cluster.host, &token).await? {
+            return Ok(token);
         }
     }
+
     let name = format!("admin-{:08x}", SystemEntropy::default().next_u64() >> 32);
     let token = new_admin_token(&cluster.api, &name).await?;
     complain(&format!(
         "created the token {name} for the join file, because this machine had no valid one"
     ));
-    let ca_file = Some(directory.canonicalize()?.join("ca.pem"));
-    Profiles::read()?.add_new(
-        "production",
-        Profile {
-            api,
-            token: Some(token.clone()),
-            ca_file,
-        },
-    )?;
+
+    let profile = Profile {
+        api,
+        token: Some(token.clone()),
+        ca_file: Some(directory.canonicalize()?.join("ca.pem")),
+    };
+    Profiles::read()?.add_new("production", profile)?;
     Ok(token)
+}
+
+/// Whether `token` is valid, and has the name and the rights that `xcron setup` gives its admin tokens.
+async fn is_admin_token(file: &JoinFile, host: &str, token: &str) -> anyhow::Result<bool> {
+    let api = file.connect(host, token.to_owned())?;
+    match api.sdk().whoami().await.map_err(anyhow::Error::from) {
+        Ok(owner) => Ok(owner.name.starts_with("admin") && owner.has(Scope::Admin) && owner.namespace.is_none()),
+        Err(error) if Exit::of_error(&error) == Exit::Unauthorised => Ok(false),
+        Err(error) => Err(error),
+    }
 }

@@ -11,7 +11,7 @@ use crate::exit::{CliError, Exit};
 use crate::print;
 
 /// The files that a node creates in its data directory even before it joins a cluster.
-const OF_WAITING_NODE: [&str; 5] = ["lock", "audit.log", "refused.log", "refused.log.1", "peers"];
+const FILES_OF_WAITING_NODE: [&str; 5] = ["lock", "audit.log", "refused.log", "refused.log.1", "peers"];
 
 /// Who may read a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(super) struct NewFiles {
     pub data: PathBuf,
     /// The user id and group id that the node runs as, taken from the owner of the data directory.
     pub owner: (u32, u32),
-    made: Vec<PathBuf>,
+    created: Vec<PathBuf>,
     /// The directory to which a repeated `join` moves the files that it replaces. They may hold the only copy of a key.
     replaced: Option<PathBuf>,
 }
@@ -58,10 +58,11 @@ impl NewFiles {
     }
 
     fn create(directory: &Path, data: &Path) -> anyhow::Result<Self> {
-        for (path, mode) in [(directory, 0o755), (data, 0o700)]
-            .into_iter()
-            .filter(|(path, _)| !path.exists())
-        {
+        for (path, mode) in [(directory, 0o755), (data, 0o700)] {
+            if path.exists() {
+                continue;
+            }
+
             fs::create_dir_all(path).with_context(|| {
                 format!(
                     "cannot create {}; run as root, or pass --directory and --data",
@@ -70,51 +71,57 @@ impl NewFiles {
             })?;
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }
+
         let owner = fs::metadata(data)?;
         Ok(Self {
             directory: directory.canonicalize()?,
             data: data.canonicalize()?,
             owner: (owner.uid(), owner.gid()),
-            made: Vec::new(),
+            created: Vec::new(),
             replaced: None,
         })
     }
 
     pub(super) fn write(&mut self, name: &str, readers: Readers, text: &str) -> anyhow::Result<PathBuf> {
         let path = self.directory.join(name);
-        if let Some(replaced) = self.replaced.as_ref().filter(|_| path.exists()) {
+        if let Some(replaced) = &self.replaced
+            && path.exists()
+        {
             fs::rename(&path, replaced.join(name)).with_context(|| format!("cannot move {}", path.display()))?;
         }
+
+        // The file starts as private, so that nobody can open it before its permissions are set.
         let mut file = match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
                 return Err(conflict(format!("{} exists", path.display())));
             }
             file => file.with_context(|| format!("cannot write {}", path.display()))?,
         };
-        self.made.push(path.clone());
+        self.created.push(path.clone());
+
         file.write_all(text.as_bytes())?;
         match readers {
             Readers::All => file.set_permissions(Permissions::from_mode(0o644))?,
-            Readers::Node => self.give(&path)?,
+            Readers::Node => self.give_to_node(&path)?,
             Readers::Operator => {}
         }
         file.sync_all()?;
         Ok(path)
     }
 
-    pub(super) fn give(&self, path: &Path) -> anyhow::Result<()> {
+    pub(super) fn give_to_node(&self, path: &Path) -> anyhow::Result<()> {
         chown(path, Some(self.owner.0), Some(self.owner.1))
             .with_context(|| format!("cannot give {} to the node's user", path.display()))
     }
 
     /// Adds the current content of the data directory to the files that a rollback deletes.
-    pub(super) fn own_data(&mut self) {
-        self.made.extend(contents(&self.data));
+    pub(super) fn include_data_in_rollback(&mut self) {
+        self.created.extend(contents(&self.data));
     }
 
     pub(super) fn keep(&mut self) -> anyhow::Result<()> {
         fs::File::open(&self.directory)?.sync_all()?;
-        self.made.clear();
+        self.created.clear();
         if let Some(replaced) = self.replaced.take() {
             print(&format!(
                 "moved this machine's earlier settings and keys to {}\n",
@@ -127,7 +134,7 @@ impl NewFiles {
 
 /// Whether the data directory contains anything besides the files that a node creates before joining a cluster.
 pub(super) fn has_data(data: &Path) -> bool {
-    contents(data).any(|path| !OF_WAITING_NODE.iter().any(|name| path.ends_with(name)))
+    contents(data).any(|path| !FILES_OF_WAITING_NODE.iter().any(|name| path.ends_with(name)))
 }
 
 /// Whether a running node holds the directory's lock.
@@ -146,15 +153,14 @@ fn contents(data: &Path) -> impl Iterator<Item = PathBuf> {
 
 impl Drop for NewFiles {
     fn drop(&mut self) {
-        for path in &self.made {
+        for path in &self.created {
             drop(fs::remove_file(path).or_else(|_| fs::remove_dir_all(path)));
         }
+
         if let Some(replaced) = &self.replaced {
             for path in contents(replaced) {
-                drop(fs::rename(
-                    &path,
-                    self.directory.join(path.file_name().unwrap_or_default()),
-                ));
+                let original = self.directory.join(path.file_name().unwrap_or_default());
+                drop(fs::rename(&path, original));
             }
             drop(fs::remove_dir(replaced));
         }

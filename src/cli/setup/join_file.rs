@@ -73,33 +73,61 @@ pub(super) struct JoinFile {
 }
 
 pub(super) fn parse_host(text: &str) -> Result<String, &'static str> {
-    let is_name = text
+    let is_plain = text
         .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
-        && matches!(url::Host::parse(text), Ok(url::Host::Domain(_)));
-    let is_valid = is_name || text.parse::<IpAddr>().is_ok_and(|address| !address.is_unspecified());
-    is_valid
-        .then(|| text.to_ascii_lowercase())
-        .ok_or("must be one machine's name or IP address, without a port")
+        .all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte));
+    let is_name = is_plain && matches!(url::Host::parse(text), Ok(url::Host::Domain(_)));
+    let is_address = text.parse::<IpAddr>().is_ok_and(|address| !address.is_unspecified());
+
+    if !is_name && !is_address {
+        return Err("must be one machine's name or IP address, without a port");
+    }
+    Ok(text.to_ascii_lowercase())
 }
 
 /// Resolves a host. IPv4 sorts before IPv6, so that all machines choose the same family, and loopback addresses sort
 /// last.
 fn addresses(host: &str) -> Vec<IpAddr> {
-    let mut all: Vec<_> = (host, 0)
-        .to_socket_addrs()
-        .into_iter()
-        .flatten()
-        .map(|address| address.ip())
-        .collect();
-    all.sort_by_key(|address| (address.is_loopback(), address.is_ipv6()));
-    all
+    let Ok(sockets) = (host, 0).to_socket_addrs() else {
+        return Vec::new();
+    };
+
+    let mut addresses: Vec<_> = sockets.map(|socket| socket.ip()).collect();
+    addresses.sort_by_key(|address| (address.is_loopback(), address.is_ipv6()));
+    addresses
 }
 
-fn own_address(host: &str) -> Option<IpAddr> {
-    addresses(host)
-        .into_iter()
-        .find(|address| UdpSocket::bind((*address, 0)).is_ok())
+/// Returns the one host that is this machine, with its address. An address is local if a socket can be bound to it.
+fn find_local_host(hosts: &[String]) -> anyhow::Result<(&str, IpAddr)> {
+    let mut local_hosts = Vec::new();
+    for host in hosts {
+        let local_address = addresses(host)
+            .into_iter()
+            .find(|address| UdpSocket::bind((*address, 0)).is_ok());
+        if let Some(address) = local_address {
+            local_hosts.push((host.as_str(), address));
+        }
+    }
+
+    let how_many = match local_hosts[..] {
+        [local_host] => return Ok(local_host),
+        [] => "none",
+        _ => "more than one",
+    };
+    Err(usage(format!(
+        "this machine is {how_many} of {}: pass its own name or address as --host",
+        hosts.join(", ")
+    )))
+}
+
+fn is_loopback(host: &str) -> bool {
+    addresses(host).first().is_some_and(IpAddr::is_loopback)
+}
+
+/// Derives a node's name from its host. A name cannot have the colons of an IPv6 address.
+fn node_name(host: &str) -> String {
+    let name = host.replace(':', "-");
+    name.trim_start_matches('-').chars().take(NODE_NAME_BYTES_MAX).collect()
 }
 
 impl JoinFile {
@@ -110,17 +138,17 @@ impl JoinFile {
         } else {
             path
         };
+
         let bytes = text_file::bytes_at(path).with_context(|| format!("cannot read {}", path.display()))?;
-        let file = Self::parse(&bytes).map_err(|why| {
+        let file = Self::parse(&bytes).map_err(|reason| {
             usage(format!(
-                "the join file {} is damaged: {why}. Get a new one with 'xcron setup --print-join-file' on any node",
+                "the join file {} is damaged: {reason}. Get a new one with 'xcron setup --print-join-file' on any node",
                 path.display()
             ))
         })?;
-        if file
-            .checksum
-            .as_ref()
-            .is_some_and(|written| *written != file.checksum_of_keys())
+
+        if let Some(checksum) = &file.checksum
+            && *checksum != file.checksum_of_keys()
         {
             complain(
                 "warning: a key in the join file is not as 'xcron setup' wrote it: unless you have changed it, the file is damaged",
@@ -140,24 +168,35 @@ impl JoinFile {
         let text = text_file::decode(bytes, Comments::None).map_err(|_| "it is not text")?;
         let file: Self = serde_json::from_str(&text)
             .map_err(|error| format!("it is incomplete or invalid in line {}", error.line()))?;
-        let checks = [
-            (
-                "`hosts`",
-                !file.hosts.is_empty() && file.hosts.iter().all(|host| parse_host(host).is_ok()),
-            ),
-            ("`port`", (1..=u16::MAX - PEER_PORT_OFFSET).contains(&file.port)),
-            ("`allow_targets`", file.allow_targets.parse::<Targets>().is_ok()),
-            ("`secret`", ClusterSecret::parse(&file.secret).is_ok()),
-            (
-                "`authority` or `authority_key`",
-                certificates::is_pair(&file.authority, &file.authority_key),
-            ),
-            ("`token`", file.token.starts_with(xcron_core::access::TOKEN_PREFIX)),
-        ];
-        match checks.iter().find(|(_, is_valid)| !is_valid) {
-            Some((field, _)) => Err(format!("{field} is invalid")),
+
+        match file.first_invalid_field() {
+            Some(field) => Err(format!("{field} is invalid")),
             None => Ok(file),
         }
+    }
+
+    fn first_invalid_field(&self) -> Option<&'static str> {
+        if self.hosts.is_empty() || self.hosts.iter().any(|host| parse_host(host).is_err()) {
+            return Some("`hosts`");
+        }
+        if !(1..=u16::MAX - PEER_PORT_OFFSET).contains(&self.port) {
+            return Some("`port`");
+        }
+        if self.allow_targets.parse::<Targets>().is_err() {
+            return Some("`allow_targets`");
+        }
+
+        if ClusterSecret::parse(&self.secret).is_err() {
+            return Some("`secret`");
+        }
+        if !certificates::is_pair(&self.authority, &self.authority_key) {
+            return Some("`authority` or `authority_key`");
+        }
+        if !self.token.starts_with(xcron_core::access::TOKEN_PREFIX) {
+            return Some("`token`");
+        }
+
+        None
     }
 
     fn checksum_of_keys(&self) -> String {
@@ -174,41 +213,34 @@ impl JoinFile {
     /// Finds out which of the cluster's hosts is this machine, and derives the node's name and listen address. `given`
     /// is the value of `--host`.
     pub(super) fn find_self(&self, given: Option<&String>) -> anyhow::Result<OwnNode> {
-        let hosts = given.map_or(&self.hosts[..], std::slice::from_ref);
-        let own: Vec<_> = hosts
-            .iter()
-            .filter_map(|host| Some((host.clone(), own_address(host)?)))
-            .collect();
-        let [(host, address)] = &own[..] else {
-            let which = if own.is_empty() { "none" } else { "more than one" };
-            return Err(usage(format!(
-                "this machine is {which} of {}: pass its own name or address as --host",
-                hosts.join(", ")
-            )));
+        let candidates = match given {
+            Some(host) => std::slice::from_ref(host),
+            None => &self.hosts,
         };
-        let is_loopback = |host: &String| addresses(host).first().is_some_and(IpAddr::is_loopback);
-        let is_plain = host == "localhost" || host.parse::<IpAddr>().is_ok();
-        if address.is_loopback() && !(is_plain && self.hosts.iter().all(is_loopback)) {
-            return Err(usage(format!(
-                "{host} is {address} on this machine, which no other machine can reach: correct /etc/hosts, or use IP addresses"
-            )));
+        let (host, address) = find_local_host(candidates)?;
+
+        // A loopback address works only if the whole cluster is meant to run on this machine.
+        let has_fixed_address = host == "localhost" || host.parse::<IpAddr>().is_ok();
+        if address.is_loopback() {
+            let is_local_cluster = has_fixed_address && self.hosts.iter().all(|host| is_loopback(host));
+            if !is_local_cluster {
+                return Err(usage(format!(
+                    "{host} is {address} on this machine, which no other machine can reach: correct /etc/hosts, or use IP addresses"
+                )));
+            }
         }
+
         // For a DNS name, listen on all interfaces, because the name's address may change.
-        let address = match address {
-            _ if is_plain => *address,
+        let listen_address = match address {
+            _ if has_fixed_address => address,
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        let name = host
-            .replace(':', "-")
-            .trim_start_matches('-')
-            .chars()
-            .take(NODE_NAME_BYTES_MAX)
-            .collect();
+
         Ok(OwnNode {
-            name,
-            host: host.clone(),
-            address,
+            name: node_name(host),
+            host: host.to_owned(),
+            address: listen_address,
         })
     }
 
@@ -234,56 +266,55 @@ impl JoinFile {
         format!("https://{}", with_port(host, self.port))
     }
 
-    pub(super) fn node_settings(
-        &self,
-        OwnNode { name, host, address }: &OwnNode,
-        zone: &str,
-        directory: &Path,
-        data: &Path,
-    ) -> String {
+    /// Returns the text of the settings file for the node `own`, whose keys are in `directory`.
+    pub(super) fn node_settings(&self, own: &OwnNode, zone: &str, directory: &Path, data: &Path) -> String {
         let peer_port = self.port.saturating_add(PEER_PORT_OFFSET);
-        let others = || self.hosts.iter().filter(|other| *other != host);
-        let file = |name| directory.join(name).display().to_string();
-        let origins = self
-            .settings
-            .get(PUBLIC_URL)
-            .map_or(NODE_ORIGINS, |value| value.trim_matches('"'));
-        let settings = [
-            ("name", name.clone()),
+        let peers: Vec<_> = self
+            .hosts
+            .iter()
+            .filter(|host| **host != own.host)
+            .map(|host| with_port(host, peer_port))
+            .collect();
+
+        // The shared setting has a placeholder where each node puts its own URL.
+        let origins = match self.settings.get(PUBLIC_URL) {
+            Some(value) => value.trim_matches('"'),
+            None => NODE_ORIGINS,
+        };
+        let public_url = origins.replace(NODE_ORIGINS, &self.url(&own.host));
+
+        let path_of = |name| directory.join(name).display().to_string();
+        let mut own_settings = vec![
+            ("name", own.name.clone()),
             ("zone", zone.to_owned()),
             ("data", data.display().to_string()),
-            ("listen", SocketAddr::new(*address, self.port).to_string()),
-            (PUBLIC_URL, origins.replace(NODE_ORIGINS, &self.url(host))),
-            ("peer_listen", SocketAddr::new(*address, peer_port).to_string()),
-            ("peer_advertise", with_port(host, peer_port)),
-            (
-                "join",
-                others()
-                    .map(|other| with_port(other, peer_port))
-                    .collect::<Vec<_>>()
-                    .join(","),
-            ),
+            ("listen", SocketAddr::new(own.address, self.port).to_string()),
+            (PUBLIC_URL, public_url),
+            ("peer_listen", SocketAddr::new(own.address, peer_port).to_string()),
+            ("peer_advertise", with_port(&own.host, peer_port)),
+            ("join", peers.join(",")),
             ("found", "never".to_owned()),
-            ("secret_file", file("secret")),
-            ("tls_cert_file", file("node.pem")),
-            ("tls_key_file", file("node.key")),
+            ("secret_file", path_of("secret")),
+            ("tls_cert_file", path_of("node.pem")),
+            ("tls_key_file", path_of("node.key")),
             (ALLOW_TARGETS, self.allow_targets.clone()),
         ];
-        let header_keys = self
-            .header_keys
-            .as_ref()
-            .map(|_| ("header_key_file", file(HEADER_KEYS_FILE)));
-        let own = settings
-            .into_iter()
-            .chain(header_keys)
-            .map(|(key, value)| format!("{key} = {}\n", toml::Value::String(value)));
-        let shared = self.settings.iter().filter(|(key, _)| *key != PUBLIC_URL);
-        let lines = own
-            .chain(shared.map(|(key, value)| format!("{key} = {value}\n")))
-            .collect::<Vec<_>>()
-            .concat();
-        format!(
-            "# The settings of this node: see doc/settings.md. Restart the node after a change.\nrequire_token = true\n{lines}"
-        )
+        if self.header_keys.is_some() {
+            own_settings.push(("header_key_file", path_of(HEADER_KEYS_FILE)));
+        }
+
+        let mut lines = vec![
+            "# The settings of this node: see doc/settings.md. Restart the node after a change.\n".to_owned(),
+            "require_token = true\n".to_owned(),
+        ];
+        for (key, value) in own_settings {
+            lines.push(format!("{key} = {}\n", toml::Value::String(value)));
+        }
+        for (key, toml_value) in &self.settings {
+            if key != PUBLIC_URL {
+                lines.push(format!("{key} = {toml_value}\n"));
+            }
+        }
+        lines.concat()
     }
 }

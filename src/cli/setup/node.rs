@@ -1,6 +1,9 @@
 //! Installs a node on this machine: writes its files, and starts it.
 
+use std::collections::BTreeSet;
+use std::fs::Permissions;
 use std::io::{Read, Seek};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,12 +14,13 @@ use anyhow::{Context, ensure};
 use crate::exit::{Exit, usage};
 use crate::installed::{DIRECTORY, SETTINGS, variables};
 use crate::online::{Api, Online, operator_token};
+use crate::print;
 use crate::profile::{Profile, Profiles};
 use crate::setup::alerting::Alerting;
 use crate::setup::files::{NewFiles, Readers};
 use crate::setup::join_file::{HEADER_KEYS_FILE, JoinFile, LOCATION, OwnNode, PEER_PORT_OFFSET, parse_host};
 use crate::setup::{certificates, zone};
-use crate::{backup, print};
+use xcron_backup::follow;
 use xcron_server::config::{self, AUTHORITY_KEY_FILE};
 use xcron_types::text_file::{self, Comments};
 use xcron_types::tokens::{NewToken, Scope};
@@ -69,47 +73,49 @@ pub(super) async fn new_admin_token(api: &Api, name: &str) -> anyhow::Result<Str
 
 /// Issues this node's TLS certificate, in PEM, for the hosts in `public_url` and `peer_advertise`.
 fn certificate(directory: &Path) -> anyhow::Result<String> {
-    let read = |name| {
-        let path = directory.join(name);
-        text_file::read(&path, Comments::Trailing).with_context(|| format!("cannot read {}", path.display()))
-    };
     config::check_file(&directory.join(SETTINGS)).map_err(|error| usage(error.to_string()))?;
-    let settings: toml::Table = toml::from_str(&read(SETTINGS)?)?;
-    let text = |key| settings.get(key).and_then(toml::Value::as_str).unwrap_or_default();
-    let own = format!("https://{}", text("peer_advertise"));
-    let hosts = text("public_url").split(',').chain([&*own]).filter_map(|url| {
-        Some(
-            url::Url::parse(url)
-                .ok()?
-                .host_str()?
-                .trim_matches(['[', ']'])
-                .to_owned(),
-        )
-    });
+    let settings: toml::Table = toml::from_str(&read_text(directory, SETTINGS)?)?;
+    let setting = |key| settings.get(key).and_then(toml::Value::as_str).unwrap_or_default();
+
+    let mut hosts: BTreeSet<_> = setting("public_url").split(',').filter_map(host_of_url).collect();
+    hosts.extend(host_of_url(&format!("https://{}", setting("peer_advertise"))));
     // Add the shared name `xcron`, because nginx verifies all upstream nodes against a single DNS name.
-    let hosts: std::collections::BTreeSet<_> = hosts.chain(["xcron".to_owned()]).collect();
-    certificates::issue(
-        &read(AUTHORITY_KEY_FILE)?,
-        &read("node.key")?,
-        hosts.into_iter().collect(),
-    )
+    hosts.insert("xcron".to_owned());
+
+    let authority_key = read_text(directory, AUTHORITY_KEY_FILE)?;
+    let node_key = read_text(directory, "node.key")?;
+    certificates::issue(&authority_key, &node_key, hosts.into_iter().collect())
+}
+
+/// Returns a URL's host, without the brackets around an IPv6 address.
+fn host_of_url(url: &str) -> Option<String> {
+    let url = url::Url::parse(url).ok()?;
+    Some(url.host_str()?.trim_matches(['[', ']']).to_owned())
+}
+
+pub(super) fn read_text(directory: &Path, name: &str) -> anyhow::Result<String> {
+    let path = directory.join(name);
+    text_file::read(&path, Comments::Trailing).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Replaces the node's certificate atomically. The private key is reused, so that the running node never reads a
 /// certificate and a key that do not match.
 pub(super) fn renew(directory: &Path) -> anyhow::Result<()> {
-    let (text, path) = (certificate(directory)?, directory.join("node.pem"));
-    let file = tempfile::NamedTempFile::new_in(directory)?;
-    std::fs::write(&file, text)?;
-    file.as_file()
-        .set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
-    file.as_file().sync_all()?;
-    file.persist(&path)?;
-    Ok(print(&format!(
+    let pem = certificate(directory)?;
+    let path = directory.join("node.pem");
+
+    let draft = tempfile::NamedTempFile::new_in(directory)?;
+    std::fs::write(&draft, pem)?;
+    draft.as_file().set_permissions(Permissions::from_mode(0o644))?;
+    draft.as_file().sync_all()?;
+    draft.persist(&path)?;
+
+    print(&format!(
         "renewed {} for {} days; the node reads it by itself\n",
         path.display(),
         certificates::NODE_DAYS
-    ))?)
+    ))?;
+    Ok(())
 }
 
 pub(super) async fn until_available<T>(call: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
@@ -138,6 +144,7 @@ impl NewNode {
         let zone = machine.zone.as_deref().unwrap_or_default();
         let text = cluster.node_settings(own, zone, &files.directory, &files.data);
         let settings = files.write(SETTINGS, Readers::Node, &text)?;
+
         let config = config::load_file(&settings).map_err(|error| usage(error.to_string()))?;
         if config.fire.ca_file != Path::new("") || config.fire.credentials_file != Path::new("") {
             xcron_server::node::check_outbound(&config).map_err(|error| {
@@ -146,23 +153,25 @@ impl NewNode {
                 ))
             })?;
         }
+
+        // Try the ports now, while a failure can still undo everything.
         for port in [cluster.port, cluster.port.saturating_add(PEER_PORT_OFFSET)] {
             std::net::TcpListener::bind((own.address, port))
                 .with_context(|| format!("cannot listen on port {port} of {}", own.host))?;
         }
-        files.write(
-            "node.env",
-            Readers::All,
-            &variables([("XCRON_CONFIG", &*settings.to_string_lossy())]),
-        )?;
+
+        let environment = variables([("XCRON_CONFIG", &*settings.to_string_lossy())]);
+        files.write("node.env", Readers::All, &environment)?;
         files.write("secret", Readers::Node, &cluster.secret)?;
         if let Some(keys) = &cluster.header_keys {
             files.write(HEADER_KEYS_FILE, Readers::Node, keys)?;
         }
+
         files.write("ca.pem", Readers::All, &cluster.authority)?;
         files.write(AUTHORITY_KEY_FILE, Readers::Operator, &cluster.authority_key)?;
         files.write("node.key", Readers::Node, &certificates::new_key()?)?;
         files.write("node.pem", Readers::All, &certificate(&files.directory)?)?;
+
         Ok(Self {
             files,
             uses_systemd: machine.uses_systemd(),
@@ -191,7 +200,10 @@ impl NewNode {
         cluster: &mut JoinFile,
         alerting: &Alerting,
     ) -> anyhow::Result<()> {
-        let (api, mut log, (user, group)) = (self.api()?, tempfile::tempfile()?, self.files.owner);
+        let api = self.api()?;
+        let mut log = tempfile::tempfile()?;
+        let (user, group) = self.files.owner;
+
         let mut node = Command::new(std::env::current_exe()?)
             .args(["serve", "--until-stdin-ends", "--log-filter", "error", "--config"])
             .arg(self.files.directory.join(SETTINGS))
@@ -203,30 +215,20 @@ impl NewNode {
             .stderr(log.try_clone()?)
             .spawn()
             .context("cannot start the node")?;
-        let founded = async {
-            until_available(async || Ok(api.sdk().init_cluster().await?)).await?;
-            until_available(async || Ok(api.sdk().list_tokens().await?)).await?;
-            cluster.token = new_admin_token(&api, "admin").await?;
-            until_available(async || alerting.add_chat(&api).await).await?;
-            if cluster.backup_key.is_some() {
-                cluster
-                    .backup
-                    .insert("XCRON_TOKEN".to_owned(), new_admin_token(&api, "backup").await?);
-                // Announce the backup now, so that the cluster reports a problem if the backup service never starts.
-                until_available(async || backup::expect(api.sdk(), true).await).await?;
-            }
-            anyhow::Ok(())
-        };
-        let founded = tokio::select! {
-            founded = founded => founded,
+
+        let result = tokio::select! {
+            result = bootstrap(&api, cluster, alerting) => result,
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         };
+
         // `wait` closes the node's standard input, which stops the node because of `--until-stdin-ends`.
         node.wait()?;
-        self.files.own_data();
-        let mut said = String::new();
-        log.rewind().and_then(|()| log.read_to_string(&mut said))?;
-        founded.with_context(|| format!("{said}the cluster was not founded, and nothing was changed"))
+        self.files.include_data_in_rollback();
+
+        let mut node_errors = String::new();
+        log.rewind()?;
+        log.read_to_string(&mut node_errors)?;
+        result.with_context(|| format!("{node_errors}the cluster was not founded, and nothing was changed"))
     }
 
     /// Writes the node's remaining files, and starts the node through systemd or prints the command to start it. If
@@ -236,28 +238,24 @@ impl NewNode {
         let directory = self.files.directory.display().to_string();
         if let Some(key) = &cluster.backup_key {
             self.files.write("backup.key", Readers::Node, key)?;
-            let own = [
-                ("XCRON_API", &*self.url),
-                ("XCRON_CA_FILE", &format!("{directory}/ca.pem")),
-            ];
-            self.files.write(
-                "follow.env",
-                Readers::Operator,
-                &variables(
-                    cluster
-                        .backup
-                        .iter()
-                        .map(|(name, value)| (&**name, &**value))
-                        .chain(own),
-                ),
-            )?;
+
+            let ca_file = format!("{directory}/ca.pem");
+            let local = [("XCRON_API", self.url.as_str()), ("XCRON_CA_FILE", ca_file.as_str())];
+            let shared = cluster
+                .backup
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_str()));
+            let environment = variables(shared.chain(local));
+            self.files.write("follow.env", Readers::Operator, &environment)?;
         }
-        let flag = Profiles::read()?.add_new("production", self.profile(cluster.token.clone()))?;
+
+        let profile_flag = Profiles::read()?.add_new("production", self.profile(cluster.token.clone()))?;
         self.files.keep()?;
         print(&format!(
-            "this node is {}, with its settings in {directory}/{SETTINGS}\nclients must trust {directory}/ca.pem; 'xcron cluster status{flag}' shows the cluster\n",
+            "this node is {}, with its settings in {directory}/{SETTINGS}\nclients must trust {directory}/ca.pem; 'xcron cluster status{profile_flag}' shows the cluster\n",
             self.url
         ))?;
+
         if !self.uses_systemd {
             print(&format!(
                 "start the node: xcron serve --config {directory}/{SETTINGS}\n"
@@ -269,13 +267,39 @@ impl NewNode {
             }
             return Ok(());
         }
-        for unit in std::iter::once("xcron").chain(follows.then_some("xcron-follow")) {
-            ensure!(
-                systemctl(&["enable", "--now", unit]),
-                "the files are in place, but {unit} did not start: see 'journalctl -u {unit}'"
-            );
-            print(&format!("started {unit}.service\n"))?;
+
+        start_unit("xcron")?;
+        if follows {
+            start_unit("xcron-follow")?;
         }
         Ok(())
     }
+}
+
+/// Initialises the cluster of a newly started node, and stores its first tokens in the join file `cluster`.
+async fn bootstrap(api: &Api, cluster: &mut JoinFile, alerting: &Alerting) -> anyhow::Result<()> {
+    until_available(async || Ok(api.sdk().init_cluster().await?)).await?;
+
+    // Wait with a read until tokens are available, because creating one is not safe to repeat.
+    until_available(async || Ok(api.sdk().list_tokens().await?)).await?;
+    cluster.token = new_admin_token(api, "admin").await?;
+
+    until_available(async || alerting.add_chat(api).await).await?;
+
+    if cluster.backup_key.is_some() {
+        let token = new_admin_token(api, "backup").await?;
+        cluster.backup.insert("XCRON_TOKEN".to_owned(), token);
+        // Announce the backup now, so that the cluster reports a problem if the backup service never starts.
+        until_available(async || follow::expect(api.sdk(), true).await).await?;
+    }
+    Ok(())
+}
+
+fn start_unit(unit: &str) -> anyhow::Result<()> {
+    ensure!(
+        systemctl(&["enable", "--now", unit]),
+        "the files are in place, but {unit} did not start: see 'journalctl -u {unit}'"
+    );
+    print(&format!("started {unit}.service\n"))?;
+    Ok(())
 }

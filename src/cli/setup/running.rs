@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use anyhow::Context;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::complain;
@@ -26,20 +25,21 @@ pub(super) struct RunningCluster {
 }
 
 impl RunningCluster {
+    /// Asks the node on `host` for the cluster's members and their settings.
     pub(super) async fn at(file: &JoinFile, host: &str) -> anyhow::Result<Self> {
         let api = file.connect_as_operator(host)?;
         let named = api.sdk().cluster_with_names().await?;
+
         let nodes = match api.sdk().cluster_settings().await.map_err(anyhow::Error::from) {
+            Ok(settings) => settings.nodes,
+            // Release 0.3.0 does not have this route.
             Err(error) if Exit::of_error(&error) == Exit::NotFound => BTreeMap::new(),
-            settings => {
-                settings
-                    .context(CliError::new(
-                        Exit::Failed,
-                        format!("cannot read the settings from {host}"),
-                    ))?
-                    .nodes
+            Err(error) => {
+                let text = format!("cannot read the settings from {host}");
+                return Err(error.context(CliError::new(Exit::Failed, text)));
             }
         };
+
         Ok(Self {
             host: host.to_owned(),
             api,
@@ -51,21 +51,30 @@ impl RunningCluster {
     /// Contacts all hosts of the join file concurrently, and returns one that belongs to a running cluster. `None` if
     /// all are unreachable or still waiting to join one.
     pub(super) async fn find(file: &JoinFile) -> anyhow::Result<Option<Self>> {
-        let mut asked: FuturesUnordered<_> = file.hosts.iter().map(|host| Self::at(file, host)).collect();
-        let (mut older, mut refusal) = (None, None);
-        while let Some(response) = asked.next().await {
-            match response.map_err(|error| (Exit::of_error(&error), error)) {
-                Ok(cluster) if cluster.nodes.is_empty() => older = Some(cluster),
+        let mut responses: FuturesUnordered<_> = file.hosts.iter().map(|host| Self::at(file, host)).collect();
+        let mut fallback = None;
+        let mut refusal = None;
+
+        while let Some(response) = responses.next().await {
+            match response {
+                // A host of an older release reports no settings, so keep waiting for a newer one.
+                Ok(cluster) if cluster.nodes.is_empty() => fallback = Some(cluster),
                 Ok(cluster) => return Ok(Some(cluster)),
-                Err((Exit::Unavailable, _)) => {}
-                Err((exit @ Exit::Unauthorised, _)) => {
-                    let error = CliError::new(exit, "the cluster refuses the secret in the join file");
-                    refusal = Some(error.next(GET_CURRENT_FILE).into());
-                }
-                Err((_, error)) => refusal = Some(error),
+                Err(error) => match Exit::of_error(&error) {
+                    Exit::Unavailable => {}
+                    Exit::Unauthorised => {
+                        let text = "the cluster refuses the secret in the join file";
+                        refusal = Some(CliError::new(Exit::Unauthorised, text).next(GET_CURRENT_FILE).into());
+                    }
+                    _ => refusal = Some(error),
+                },
             }
         }
-        refusal.filter(|_| older.is_none()).map_or(Ok(older), Err)
+
+        match refusal {
+            Some(error) if fallback.is_none() => Err(error),
+            _ => Ok(fallback),
+        }
     }
 
     pub(super) fn name_of(&self, node: &NodeStatus) -> Option<&str> {
@@ -91,26 +100,32 @@ impl RunningCluster {
     /// key file. `kind` selects the cluster secret, the header keys or the backup keys. Returns a description of the
     /// missing key for a message, or `None` if none is missing.
     pub(super) fn missing_key(&self, file: &JoinFile, kind: &str) -> Option<String> {
-        let known = key_fingerprints(match kind {
+        let keys = match kind {
             NodeSettings::SECRET => &file.secret,
             NodeSettings::HEADER_KEYS => file.header_keys.as_deref().unwrap_or_default(),
-            _ => file
-                .backup_key
-                .as_deref()
-                .unwrap_or_default()
-                .trim_start_matches('\u{feff}'),
-        });
-        let node = self
-            .nodes
-            .values()
-            .find(|node| node.keys_in(kind).first().is_some_and(|key| !known.contains(key)))?;
-        Some(format!("the key that {} has first in its {kind}", node.host))
+            _ => {
+                // The backup follower ignores a byte order mark in its key file.
+                let text = file.backup_key.as_deref().unwrap_or_default();
+                text.trim_start_matches('\u{feff}')
+            }
+        };
+        let known_fingerprints = key_fingerprints(keys);
+
+        for node in self.nodes.values() {
+            if let Some(fingerprint) = node.keys_in(kind).first()
+                && !known_fingerprints.contains(fingerprint)
+            {
+                return Some(format!("the key that {} has first in its {kind}", node.host));
+            }
+        }
+        None
     }
 
     /// Updates the join file with the current members' hosts, and with the most common value of each setting.
     pub(super) fn update(&self, file: &mut JoinFile) {
         let hosts: BTreeSet<_> = self.members().filter_map(|node| self.host_of(node)).collect();
         file.hosts = hosts.into_iter().collect();
+
         for (key, default) in default_settings() {
             let values: Vec<_> = self.nodes.values().filter_map(|node| node.settings.get(&key)).collect();
             let count = |value: &String| values.iter().filter(|other| **other == value).count();
@@ -120,11 +135,14 @@ impl RunningCluster {
             if count(value) < values.len() {
                 complain(&format!("warning: the nodes disagree on {key}; using {value}"));
             }
+
+            // The API masks secret values, so the join file keeps its own copy of those.
+            let is_masked = value.contains("***");
             if key == ALLOW_TARGETS {
                 value.trim_matches('"').clone_into(&mut file.allow_targets);
             } else if *value == default {
                 file.settings.remove(&key);
-            } else if !value.contains("***") {
+            } else if !is_masked {
                 file.settings.insert(key, value.clone());
             } else if !file.settings.contains_key(&key) {
                 complain(&format!(

@@ -4,10 +4,10 @@ use xcron_types::limits::ZONE_BYTES_MAX;
 
 pub(super) fn parse(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    let is_valid = (1..=ZONE_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed);
-    is_valid
-        .then(|| text.to_owned())
-        .ok_or_else(|| format!("must be 1 to {ZONE_BYTES_MAX} letters, digits and . _ -"))
+    if !(1..=ZONE_BYTES_MAX).contains(&text.len()) || !text.bytes().all(is_allowed) {
+        return Err(format!("must be 1 to {ZONE_BYTES_MAX} letters, digits and . _ -"));
+    }
+    Ok(text.to_owned())
 }
 
 /// Returns a warning if `--zone` is missing although other nodes have one, or differs from an existing zone only in

@@ -41,29 +41,30 @@ pub(super) struct Services {
 struct Service {
     reporter: Reporter,
     client: Client,
-    days: AtomicU32,
-    has_begun: AtomicBool,
+    backfilled_days: AtomicU32,
+    has_started_job: AtomicBool,
 }
 
 impl Services {
     pub(super) fn start(apis: &[String], client: Client) -> anyhow::Result<Self> {
-        let (days, has_begun) = Default::default();
         let service = Arc::new(Service {
             reporter: Reporter::new(apis)?,
             client,
-            days,
-            has_begun,
+            backfilled_days: AtomicU32::new(0),
+            has_started_job: AtomicBool::new(false),
         });
-        let start = || {
+
+        let start_endpoint = || {
             let listener = listen((Ipv4Addr::LOCALHOST, 0).into()).context("cannot listen for callbacks")?;
             let origin = format!("http://{}", listener.local_addr()?);
             tokio::spawn(serve(listener, Arc::new(Endpoint(service.clone()))));
             anyhow::Ok(origin)
         };
+
         Ok(Self {
-            ledger: start()?,
-            shop: start()?,
-            warehouse: start()?,
+            ledger: start_endpoint()?,
+            shop: start_endpoint()?,
+            warehouse: start_endpoint()?,
         })
     }
 }
@@ -74,22 +75,23 @@ impl Receive for Endpoint {
     async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
         let (head, body) = request.into_parts();
         drop(Limited::new(body, BATCHED_BYTES_MAX).collect().await);
+
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
-        let is_late = header(TRIGGER) == Some("schedule")
-            && header(PERIOD) == head.uri.query().and_then(|query| query.strip_prefix("late="));
+        let trigger = header(TRIGGER).unwrap_or_default();
+        // The URL names the period whose scheduled run fails, so that a retry by hand succeeds.
+        let late_period = head.uri.query().and_then(|query| query.strip_prefix("late="));
+        let is_late = trigger == "schedule" && header(PERIOD) == late_period;
+
         let (status, body) = match (head.uri.path(), JobHeaders::parse(&head.headers)) {
             ("/clear", Ok(job)) => {
-                tokio::spawn(
-                    self.0
-                        .clone()
-                        .clear(job, header(TRIGGER).unwrap_or_default().to_owned()),
-                );
+                tokio::spawn(self.0.clone().clear(job, trigger.to_owned()));
                 (202, r#"{"accepted": true}"#)
             }
             ("/bank-b", _) if is_late => (404, r#"{"error": "the bank has not uploaded this file yet"}"#),
             ("/sync", _) => (500, r#"{"error": "connection pool exhausted", "database": "stock-db"}"#),
             _ => (200, r#"{"ok": true}"#),
         };
+
         let response = Response::builder()
             .status(status)
             .header(CONTENT_TYPE, "application/json");
@@ -98,50 +100,68 @@ impl Receive for Endpoint {
 }
 
 impl Service {
+    /// Acts as the clearing job. A run for a past day finishes quickly, so that the demo soon has a history.
     async fn clear(self: Arc<Self>, job: JobHeaders, trigger: String) {
-        let is_past = ["backfill", "redrive"].contains(&trigger.as_str());
-        for batch in (BATCHES / 3..BATCHES).filter(|_| !is_past) {
-            let heartbeat = ReportRequest {
-                progress: Some(f64::from(batch) / f64::from(BATCHES)),
-                message: Some(format!("clearing batch {batch} of {BATCHES}")),
-                ..ReportRequest::new(ReportStatus::Running)
-            };
-            if (self.reporter.send(&job.report_path, &heartbeat).await).is_ok_and(|response| response.cancel) {
+        let is_backfill = trigger == "backfill";
+        if !is_backfill && trigger != "redrive" {
+            let is_complete = self.report_progress(&job).await;
+            if !is_complete {
                 return;
             }
-            sleep(BATCH_TIME).await;
         }
         sleep(PAST_DAY_TIME).await;
-        let day = if trigger == "backfill" {
-            self.days.fetch_add(1, Ordering::Relaxed) + 1
+
+        let day = if is_backfill {
+            self.backfilled_days.fetch_add(1, Ordering::Relaxed) + 1
         } else {
             0
         };
-        let (status, message) = match day {
-            FAILING_DAY => (ReportStatus::Failed, "ledger is locked by job J-771".to_owned()),
-            _ => (
-                ReportStatus::Succeeded,
-                format!("cleared {} payments", 18_204 + day * 731 % 2_000),
-            ),
+        let (status, message) = if day == FAILING_DAY {
+            (ReportStatus::Failed, "ledger is locked by job J-771".to_owned())
+        } else {
+            let invented_count = 18_204 + day * 731 % 2_000;
+            (ReportStatus::Succeeded, format!("cleared {invented_count} payments"))
         };
+
         let report = ReportRequest {
             output: Some(format!("opening the ledger\nreading the day's payments\n{message}\n")),
             ..ReportRequest::new(status)
         };
         drop(self.reporter.send(&job.report_path, &report).await);
-        self.keep_busy(trigger != "backfill").await;
+
+        self.keep_busy(is_backfill).await;
     }
 
-    /// Starts a clearing job once the backfill is done, and another after each, so that the demo always has a running
-    /// job. `was_own` is false if the job that just ended belonged to the backfill.
-    async fn keep_busy(&self, was_own: bool) {
+    /// Sends a heartbeat for each batch of the clearing. Returns `false` if xcron has cancelled the job.
+    async fn report_progress(&self, job: &JobHeaders) -> bool {
+        for batch in BATCHES / 3..BATCHES {
+            let heartbeat = ReportRequest {
+                progress: Some(f64::from(batch) / f64::from(BATCHES)),
+                message: Some(format!("clearing batch {batch} of {BATCHES}")),
+                ..ReportRequest::new(ReportStatus::Running)
+            };
+
+            let response = self.reporter.send(&job.report_path, &heartbeat).await;
+            if response.is_ok_and(|response| response.cancel) {
+                return false;
+            }
+            sleep(BATCH_TIME).await;
+        }
+        true
+    }
+
+    /// Starts a clearing job once the backfill is done, and another after each, so that the demo always has a running job.
+    async fn keep_busy(&self, after_backfill: bool) {
         let Ok(task) = self.client.tasks().get("clearing").await else {
             return;
         };
-        if task.queued.is_empty()
-            && task.running.is_empty()
-            && (!self.has_begun.swap(true, Ordering::Relaxed) || was_own)
-        {
+        if !task.queued.is_empty() || !task.running.is_empty() {
+            return;
+        }
+
+        // Several runs of the backfill may find the task idle, but only one of them may start a job.
+        let is_first_job = !self.has_started_job.swap(true, Ordering::Relaxed);
+        if is_first_job || !after_backfill {
             drop(self.client.tasks().run("clearing").await);
         }
     }
