@@ -138,8 +138,20 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             rate,
             concurrency,
         } => {
-            let concurrency = concurrency.map(Into::into);
-            let response = client.put_flow(&name, &FlowLimits { rate, concurrency }).raw().await?;
+            let previous = if api.only_prints() {
+                None
+            } else {
+                api.lookup().get_flow(&name).await.ok()
+            };
+
+            let limits = FlowLimits {
+                rate,
+                concurrency: concurrency.map(Into::into),
+            };
+            let response = client.put_flow(&name, &limits).raw().await?;
+            if let Some(previous) = previous {
+                note_removed_limits(&previous, &limits);
+            }
             show.one(&response.body, "name")
         }
         Command::Pause { name, note } => {
@@ -156,6 +168,20 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.resume_flow(&name).raw().await?;
             show.done(&name, &response.body, &format!("resumed {name}"))
         }
+    }
+}
+
+/// Names the limits that `flow set` has removed, because a user who adds one limit may expect the other to stay.
+fn note_removed_limits(previous: &Flow, limits: &FlowLimits) {
+    if let (Some(rate), None) = (&previous.rate, &limits.rate) {
+        complain(&format!(
+            "note: removed the rate limit; to keep it, repeat the command with --rate {rate}"
+        ));
+    }
+    if let (Some(count), None) = (previous.concurrency, &limits.concurrency) {
+        complain(&format!(
+            "note: removed the concurrency limit; to keep it, repeat the command with --concurrency {count}"
+        ));
     }
 }
 

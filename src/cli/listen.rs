@@ -20,6 +20,7 @@ use xcron_runtime::clock::Clock;
 use xcron_types::instant::{read_duration, rfc3339_ms};
 use xcron_types::limits::BATCHED_BYTES_MAX;
 use xcron_types::signature::SigningSecret;
+use xcron_types::text::JSON_BLANKS;
 use xcron_types::webhook;
 
 /// A due time further ahead than this suggests a test clock rather than clock skew.
@@ -115,6 +116,11 @@ impl<C: Clock> Listener<C> {
         };
         let (late, what) = match head.headers.get(webhook::BATCH) {
             Some(runs) => (String::new(), format!("batch of {}", shown(runs.as_bytes()))),
+            // An alert is not a task's callback. It is printed in full, because it names its tasks near the end.
+            None if callback.task_id.is_none() && callback.due_ms.is_none() => (
+                "no due".to_owned(),
+                String::from_utf8_lossy(body).replace(JSON_BLANKS, " "),
+            ),
             None => (
                 callback
                     .due_ms
@@ -180,6 +186,10 @@ mod tests {
     use xcron_runtime::clock::SystemClock;
 
     fn text(headers: bool, request: Request<()>) -> String {
+        text_with_body(headers, request, b"{\"n\":1}\n")
+    }
+
+    fn text_with_body(headers: bool, request: Request<()>, body: &[u8]) -> String {
         let args = Args {
             address: ([127, 0, 0, 1], 0).into(),
             headers,
@@ -190,7 +200,7 @@ mod tests {
         };
         let clock = SystemClock::default();
         let (head, ()) = request.into_parts();
-        Listener { args, clock }.text(&head, b"{\"n\":1}\n", 1_772_323_200_007)
+        Listener { args, clock }.text(&head, body, 1_772_323_200_007)
     }
 
     #[test]
@@ -221,6 +231,13 @@ mod tests {
             let line = text(false, request.expect("a valid request"));
             assert!(line.contains(expected), "{line}");
         }
+    }
+
+    #[test]
+    fn an_alert_is_printed_in_full() {
+        let alert = format!("{} price-7", "overdue ".repeat(100));
+        let request = Request::post("/chat").body(()).expect("a valid request");
+        assert!(text_with_body(false, request, alert.as_bytes()).contains(&alert));
     }
 
     #[test]

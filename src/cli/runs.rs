@@ -1,6 +1,6 @@
 //! `xcron runs`: lists the runs of all tasks, those in progress first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use crate::complain;
@@ -18,6 +18,7 @@ use xcron_types::instant::Written;
 use xcron_types::json::{Duration, ScheduleTime, Timestamp};
 use xcron_types::runs::{Run, RunFilter, RunPage, RunStatus};
 use xcron_types::task::Verdict;
+use xcron_types::text::escaped;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -101,8 +102,9 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 impl Args {
     /// The queries to send, in display order, each as a filter and a row limit.
     fn lists(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> Vec<(RunFilter, u32)> {
+        // `--status` takes either a status or a verdict.
         let status = self.status.as_deref().unwrap_or_default();
-        let asked = RunFilter {
+        let requested = RunFilter {
             status: status.parse().ok(),
             verdict: api_word(status).ok().or(self.verdict),
             task: self.task.clone(),
@@ -111,68 +113,140 @@ impl Args {
             since,
             until,
         };
-        // Leave `--since` out of the queries for runs in progress. It filters by end time, and these runs have yet to
-        // end, so all of them qualify.
-        let in_progress = |status| RunFilter {
+
+        let mut lists = Vec::new();
+        let includes_in_progress = self.status.is_none() && self.verdict.is_none() && self.until.is_none();
+        if includes_in_progress {
+            for status in [RunStatus::Running, RunStatus::Retrying] {
+                lists.push((self.in_progress_filter(status), self.limit.min(IN_PROGRESS_SHOWN)));
+            }
+        }
+
+        lists.push((requested, self.limit));
+        lists
+    }
+
+    /// Selects runs in progress. `--since` is left out, because it filters by end time, and these runs have yet to end.
+    fn in_progress_filter(&self, status: RunStatus) -> RunFilter {
+        RunFilter {
             status: Some(status),
-            since: None,
-            ..asked.clone()
-        };
-        let has_all = self.status.is_none() && self.verdict.is_none() && self.until.is_none();
-        let first = [RunStatus::Running, RunStatus::Retrying]
-            .into_iter()
-            .filter(|_| has_all);
-        let first = first.map(|status| (in_progress(status), self.limit.min(IN_PROGRESS_SHOWN)));
-        first.chain([(asked.clone(), self.limit)]).collect()
+            task: self.task.clone(),
+            label: self.labels.clone(),
+            target: self.target.clone(),
+            ..RunFilter::default()
+        }
     }
 
     async fn list(&self, api: &Api) -> anyhow::Result<()> {
-        let task = self.task.as_deref();
-        let instant = async |flag: Option<TimeFlag<ScheduleTime>>| match on_node_clock(api, flag).await? {
-            Some(ScheduleTime(Written::Local(ms))) if self.show.utc => Ok(Some(Timestamp::from_millis(ms))),
-            time => in_zone_of(api, task, time).await,
-        };
-        let (since, until) = (instant(self.since).await?, instant(self.until).await?);
+        let since = self.resolve_time(api, self.since).await?;
+        let until = self.resolve_time(api, self.until).await?;
         if self.failed {
-            let mut request = api.sdk().list_open_failures(&FailedFilter {
-                verdict: Some(FailedVerdict::Failed),
-                since,
-                label: self.labels.clone(),
-                target: self.target.clone(),
-            });
-            if let Some(task) = task {
-                request = request.param("task", task);
-            }
-            return failed::list(api, self.show, request, self.limit, self.responses).await;
+            return self.list_open_failures(api, since).await;
         }
-        let (mut rows, mut notes, mut missing_groups) = (Vec::new(), Vec::new(), 0);
+
+        let mut rows = Vec::new();
+        let mut notes = Vec::new();
+        let mut missing_groups = 0;
         for (filter, limit) in self.lists(since, until) {
-            let mut truncated = None;
-            let note = |page: &RunPage| truncated = truncated.max(page.truncated_before);
-            let mut runs = Items::read_with(api.sdk().list_runs(&filter), "runs", limit, note).await?;
-            if runs.has_more {
-                notes.push(match filter.status.filter(|_| self.status.is_none()) {
-                    Some(status) => format!("there may be more {status} runs: use --status {status} to see them"),
-                    None => "there may be more: raise --limit to see them".to_owned(),
-                });
-            }
-            let oldest = runs.rows.last().and_then(|row| row.value.ended_at);
-            if let Some(before) = truncated.filter(|before| !runs.has_more || oldest < Some(*before)) {
-                let before = self.show.times(None).format(before);
-                notes.push(format!("some runs that ended before {before} are no longer kept"));
-            }
-            if filter.status.is_some_and(|status| status != RunStatus::Finished) {
-                runs.rows.sort_by_key(|row| std::cmp::Reverse(row.value.due_at));
-            }
+            let mut runs = self.read_runs(api, &filter, limit, &mut notes).await?;
             missing_groups = missing_groups.max(runs.missing_groups);
             rows.append(&mut runs.rows);
         }
+
         self.add_zones(api, &mut rows).await;
         self.show.table(&rows, &RUNS)?;
         for note in &notes {
             complain(note);
         }
         require_all_groups(missing_groups)
+    }
+
+    /// Converts a flag to a timestamp. A time without an offset is in the task's zone, or in UTC with `--utc`.
+    async fn resolve_time(&self, api: &Api, flag: Option<TimeFlag<ScheduleTime>>) -> anyhow::Result<Option<Timestamp>> {
+        match on_node_clock(api, flag).await? {
+            Some(ScheduleTime(Written::Local(ms))) if self.show.utc => Ok(Some(Timestamp::from_millis(ms))),
+            time => in_zone_of(api, self.task.as_deref(), time).await,
+        }
+    }
+
+    /// Reads up to `limit` runs, newest first, and adds to `notes` why the list may be incomplete.
+    async fn read_runs(
+        &self,
+        api: &Api,
+        filter: &RunFilter,
+        limit: u32,
+        notes: &mut Vec<String>,
+    ) -> anyhow::Result<Items<Run>> {
+        let mut truncated_before = None;
+        let on_page = |page: &RunPage| truncated_before = truncated_before.max(page.truncated_before);
+        let mut runs = Items::read_with(api.sdk().list_runs(filter), "runs", limit, on_page).await?;
+
+        if runs.has_more {
+            notes.push(match filter.status {
+                Some(status) if self.status.is_none() => {
+                    format!("there may be more {status} runs: use --status {status} to see them")
+                }
+                _ => "there may be more: raise --limit to see them".to_owned(),
+            });
+        }
+
+        // Discarded runs matter only if the list reaches back to them.
+        let oldest_end = runs.rows.last().and_then(|row| row.value.ended_at);
+        if let Some(before) = truncated_before
+            && (!runs.has_more || oldest_end < Some(before))
+        {
+            let before = self.show.times(None).format(before);
+            notes.push(format!("some runs that ended before {before} are no longer kept"));
+        }
+
+        let is_in_progress = filter.status.is_some_and(|status| status != RunStatus::Finished);
+        if is_in_progress {
+            runs.rows.sort_by_key(|row| std::cmp::Reverse(row.value.due_at));
+        }
+        Ok(runs)
+    }
+
+    async fn list_open_failures(&self, api: &Api, since: Option<Timestamp>) -> anyhow::Result<()> {
+        let mut request = api.sdk().list_open_failures(&FailedFilter {
+            verdict: Some(FailedVerdict::Failed),
+            since,
+            label: self.labels.clone(),
+            target: self.target.clone(),
+        });
+        if let Some(task) = &self.task {
+            request = request.param("task", task);
+        }
+
+        failed::list(api, self.show, request, self.limit, self.responses).await?;
+        if self.show.is_for_people() {
+            self.note_retrying_runs(api).await;
+        }
+        Ok(())
+    }
+
+    /// Names the tasks with runs that await another attempt. Such a run is not an open failure, although it may have
+    /// been failing all night.
+    async fn note_retrying_runs(&self, api: &Api) {
+        const ADVICE: &str = "see 'xcron runs --status retrying'";
+
+        let request = api.lookup().list_runs(&self.in_progress_filter(RunStatus::Retrying));
+        let runs = match Items::read(request, "runs", IN_PROGRESS_SHOWN).await {
+            Ok(runs) if !runs.rows.is_empty() => runs,
+            Ok(runs) if runs.missing_groups == 0 => return,
+            _ => {
+                complain(&format!(
+                    "note: could not check for runs that are still being retried; {ADVICE}"
+                ));
+                return;
+            }
+        };
+
+        let tasks: BTreeSet<&str> = runs.rows.iter().map(|row| row.value.task.as_str()).collect();
+        let names = Vec::from_iter(tasks).join(", ");
+        let others = if runs.has_more { ", ..." } else { "" };
+        complain(&escaped(&format!(
+            "note: runs of {names}{others} are still being retried; {ADVICE}"
+        )));
     }
 
     async fn add_zones(&self, api: &Api, rows: &mut [Row<Run>]) {

@@ -3,6 +3,7 @@
 mod fixed_delay;
 mod fixture;
 mod logs;
+mod notes;
 mod relative_times;
 mod stories;
 mod tasks;

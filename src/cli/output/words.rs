@@ -12,6 +12,7 @@ pub(crate) fn for_people(word: &str) -> &str {
         "delivered" => "succeeded",
         "redrive" => "retry",
         "verdict" => "status",
+        "connect limit per node" => "adaptive limit per node",
         _ => return word,
     };
     terminal::width().map_or(word, |_| replacement)

@@ -14,49 +14,62 @@ pub(super) fn reason(reason: &str, cause: Option<&str>) -> String {
 /// The start of the last attempt's response, report or error, on one line. The table escapes control characters later.
 pub(super) fn excerpt(log: &[Attempt]) -> String {
     let summary = log.last().map(Attempt::summary).unwrap_or_default();
-    // Drop the location of the worker's log file, which would leave no room for the error.
-    let lines = summary
-        .lines()
-        .map(|line| line.split_once("; log: ").map_or(line, |(start, _)| start));
-    let line = lines.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ");
+    let words = summary.lines().map(without_log_path).flat_map(str::split_whitespace);
+    let line = words.collect::<Vec<_>>().join(" ");
+
     match line.char_indices().nth(EXCERPT_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &line[..end]),
         None => line,
     }
 }
 
+/// Drops the path of the worker's log file, which would leave no room for the error. Released workers report that path
+/// only as a part of their message.
+fn without_log_path(line: &str) -> &str {
+    line.split_once("; log: ").map_or(line, |(message, _)| message)
+}
+
 /// Formats one run: its heading, the details of each attempt, and an empty line.
 pub(super) fn block(heading: &str, log: &[Attempt], times: &Times) -> String {
-    let mut text = Text::default();
-    text.line(0, heading);
+    let mut writer = AttemptWriter::default();
+    writer.line(0, heading);
+
     for attempt in log {
-        let (number, took) = (attempt.attempt, attempt.took_ms);
-        let (at, reason) = (
-            times.format(attempt.started_at),
-            reason(&attempt.reason, attempt.cause.as_deref()),
+        let number = attempt.attempt;
+        let started_at = times.format(attempt.started_at);
+        let reason = reason(&attempt.reason, attempt.cause.as_deref());
+        let took_ms = attempt.took_ms;
+        writer.line(
+            1,
+            &format!("attempt {number} at {started_at}: {reason} after {took_ms} ms"),
         );
-        text.line(1, &format!("attempt {number} at {at}: {reason} after {took} ms"));
+
         if let Some(response) = &attempt.response {
-            text.response(response);
+            writer.response(response);
         }
         if let Some(error) = &attempt.error {
-            let address = error.address.as_ref().map(|address| format!(" from {address}"));
-            text.line(2, &format!("no response{}", address.unwrap_or_default()));
-            text.quote(error.message.as_deref());
-        }
-        for (name, report) in [("report", &attempt.report), ("late report", &attempt.late_report)] {
-            if let Some(report) = report {
-                text.report(name, report, times);
+            match &error.address {
+                Some(address) => writer.line(2, &format!("no response from {address}")),
+                None => writer.line(2, "no response"),
             }
+            writer.quote(error.message.as_deref());
+        }
+
+        if let Some(report) = &attempt.report {
+            writer.report("report", report, times);
+        }
+        if let Some(report) = &attempt.late_report {
+            writer.report("late report", report, times);
         }
     }
-    text.0 + "\n"
+
+    writer.0 + "\n"
 }
 
 #[derive(Default)]
-struct Text(String);
+struct AttemptWriter(String);
 
-impl Text {
+impl AttemptWriter {
     fn line(&mut self, depth: usize, line: &str) {
         self.0.extend([&"  ".repeat(depth), &*escaped(line), "\n"]);
     }
@@ -83,11 +96,13 @@ impl Text {
     }
 
     fn report(&mut self, name: &str, report: &AttemptReport, times: &Times) {
-        let progress = report
-            .progress
-            .map(|progress| format!(", {:.0}%", (progress * 100.0).round()));
-        let (at, status) = (times.format(report.at), report.status);
-        self.line(2, &format!("{name} at {at}: {status}{}", progress.unwrap_or_default()));
+        let reported_at = times.format(report.at);
+        let progress = match report.progress {
+            Some(fraction) => format!(", {:.0}%", (fraction * 100.0).round()),
+            None => String::new(),
+        };
+
+        self.line(2, &format!("{name} at {reported_at}: {}{progress}", report.status));
         self.quote(report.message.as_deref());
         self.quote(report.output.as_deref());
     }

@@ -1,5 +1,6 @@
 //! `xcron task backfill`: runs a task again for the scheduled times of a past range.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::complain;
@@ -8,6 +9,8 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::task::ids::checked;
 use crate::task::schedule::in_zone_of;
+use crate::task::written::report_notes;
+use xcron_types::json::Timestamp;
 use xcron_types::periods::{BackfillRange, DateOrTime};
 
 /// How long to wait when the task's queue of runs is full.
@@ -31,71 +34,92 @@ pub(super) struct Backfill {
 impl Backfill {
     /// Repeats the request until the whole range is queued: the server takes a limited number of runs at a time.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let (id, mut runs) = (checked(&self.id)?, 0);
-        let bound = async |flag: &str, text: &str| {
-            if let Ok(bound) = text.parse() {
-                return anyhow::Ok(bound);
-            }
-            let local = text.parse().map_err(|why| usage(format!("{flag} {text:?} {why}")))?;
-            Ok(DateOrTime::Time(
-                in_zone_of(api, Some(id), Some(local)).await?.unwrap_or_default(),
-            ))
-        };
-        let (mut from, to) = (bound("--from", &self.from).await?, bound("--to", &self.to).await?);
-        if api.refuse_curl().is_ok()
+        let id = checked(&self.id)?;
+        let mut from = parse_bound(api, id, "--from", &self.from).await?;
+        let to = parse_bound(api, id, "--to", &self.to).await?;
+        if !api.only_prints()
             && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to)
-            && let Ok(task) = api.lookup().tasks().get(id).await
-            && task.definition.period.is_none()
         {
-            let open = (task.running.iter().map(|run| run.due_at))
-                .chain(task.retrying.iter().map(|run| run.due_at))
-                .chain(task.queued.iter().map(|run| run.due_at));
-            if let Some(due) = open.filter(|due| (from..to).contains(due)).min() {
-                complain(&format!(
-                    "warning: the run due at {due} is still in progress, and this repeats it; 'xcron task cancel-run' stops either"
-                ));
-            }
+            warn_of_repeated_run(api, id, from..to).await;
         }
-        loop {
-            let request = api.sdk().backfill_range(id, &BackfillRange { from, to });
-            let response = if self.dry_run {
-                request.param("dry_run", true)
-            } else {
-                request
+
+        let mut queued = 0;
+        let last_response = loop {
+            let mut request = api.sdk().backfill_range(id, &BackfillRange { from, to });
+            if self.dry_run {
+                request = request.param("dry_run", true);
             }
-            .send()
-            .await;
-            let response = match response.map_err(anyhow::Error::from) {
+
+            let response = match request.send().await.map_err(anyhow::Error::from) {
                 Ok(response) => response,
                 Err(error) if Exit::of_error(&error) == Exit::Throttled => {
                     tokio::time::sleep(BUSY_DELAY).await;
                     continue;
                 }
-                Err(error) if runs > 0 && !self.dry_run => {
-                    let DateOrTime::Time(from) = from else {
-                        return Err(error);
-                    };
-                    return Err(error.context(format!("queued only the {runs} runs before {from}")));
+                Err(error) => {
+                    if queued > 0
+                        && !self.dry_run
+                        && let DateOrTime::Time(from) = from
+                    {
+                        return Err(error.context(format!("queued only the {queued} runs before {from}")));
+                    }
+                    return Err(error);
                 }
-                Err(error) => return Err(error),
             };
-            runs += response.value.fires;
-            let Some(next) = response.value.next_from else {
-                let periods = response
-                    .value
-                    .fields
-                    .periods
-                    .filter(|labels| !labels.is_empty())
-                    .map_or(String::new(), |labels| format!(" for {}", labels.join(", ")));
-                let message = if self.dry_run {
-                    format!("dry run: {runs} runs would be queued{periods}")
-                } else {
-                    format!("{runs} runs queued{periods}: 'xcron task history {id}' shows their outcomes")
-                };
-                crate::task::written::report_notes(&response.body);
-                return show.done(id, &response.body, &message);
-            };
-            from = DateOrTime::Time(next);
-        }
+
+            queued += response.value.fires;
+            match response.value.next_from {
+                Some(next_from) => from = DateOrTime::Time(next_from),
+                None => break response,
+            }
+        };
+
+        let periods = match &last_response.value.fields.periods {
+            Some(labels) if !labels.is_empty() => format!(" for {}", labels.join(", ")),
+            _ => String::new(),
+        };
+        let message = if self.dry_run {
+            format!("dry run: {queued} runs would be queued{periods}")
+        } else {
+            format!("{queued} runs queued{periods}: 'xcron task history {id}' shows their outcomes")
+        };
+
+        report_notes(&last_response.body);
+        show.done(id, &last_response.body, &message)
+    }
+}
+
+/// Parses one end of the range. A time without an offset is in the zone of task `id`.
+async fn parse_bound(api: &Api, id: &str, flag: &str, text: &str) -> anyhow::Result<DateOrTime> {
+    if let Ok(bound) = text.parse() {
+        return Ok(bound);
+    }
+
+    let local_time = text
+        .parse()
+        .map_err(|reason| usage(format!("{flag} {text:?} {reason}")))?;
+    let time = in_zone_of(api, Some(id), Some(local_time)).await?;
+    Ok(DateOrTime::Time(time.unwrap_or_default()))
+}
+
+/// Warns if the backfill repeats a run that is still in progress.
+async fn warn_of_repeated_run(api: &Api, id: &str, range: Range<Timestamp>) {
+    let Ok(task) = api.lookup().tasks().get(id).await else {
+        return;
+    };
+    // A backfill leaves out a period that is in progress.
+    if task.definition.period.is_some() {
+        return;
+    }
+
+    let running = task.running.iter().map(|run| run.due_at);
+    let retrying = task.retrying.iter().map(|run| run.due_at);
+    let queued = task.queued.iter().map(|run| run.due_at);
+    let due_times = running.chain(retrying).chain(queued);
+
+    if let Some(due) = due_times.filter(|due| range.contains(due)).min() {
+        complain(&format!(
+            "warning: the run due at {due} is still in progress, and this repeats it; 'xcron task cancel-run' stops either"
+        ));
     }
 }

@@ -27,20 +27,31 @@ fn parse(argument: &str) -> anyhow::Result<RawJson> {
             format!("the body {argument:?} is not valid JSON (quote it for the shell: '{{\"n\":1}}')")
         });
     };
-    let name = if path == "-" { "standard input" } else { path };
-    let mut bytes = Vec::new();
-    let mut read = |source: &mut dyn Read| source.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
-    match path {
+    let name = match path {
         "" => bail!("@ must be followed by a file name, or by - for standard input"),
-        "-" => read(&mut io::stdin()),
-        path => File::open(path).and_then(|mut file| read(&mut file)),
-    }
-    .with_context(|| format!("cannot read {name}"))?;
+        "-" => "standard input",
+        path => path,
+    };
+
+    let bytes = read_bounded(path).with_context(|| format!("cannot read {name}"))?;
     if bytes.len() > FILE_BYTES_MAX {
         bail!("{name} is too large: a body can have at most {BODY_BYTES_MAX} bytes");
     }
+
     let text = text_file::decode_exact(&bytes).with_context(|| format!("cannot read {name}"))?;
     text.parse().with_context(|| format!("{name} is not valid JSON"))
+}
+
+/// Reads a file, or standard input for `-`. Stops one byte past the limit, which is enough to detect an oversized file.
+fn read_bounded(path: &str) -> io::Result<Vec<u8>> {
+    let limit = FILE_BYTES_MAX as u64 + 1;
+    let mut bytes = Vec::new();
+    if path == "-" {
+        io::stdin().take(limit).read_to_end(&mut bytes)?;
+    } else {
+        File::open(path)?.take(limit).read_to_end(&mut bytes)?;
+    }
+    Ok(bytes)
 }
 
 /// The members of an object. `None` for any other JSON value.
@@ -81,24 +92,30 @@ pub(crate) fn replacing(stored: Option<&RawJson>, new: &RawJson) -> anyhow::Resu
             "--replace-body cannot set a field to null: leave it out, or replace the task with PUT /v1/tasks/ID",
         ));
     }
+    // A patch that is not an object replaces the stored value.
     let Some(new) = members(new) else {
         return Ok(new.to_owned());
     };
     let stored = stored.and_then(members).unwrap_or_default();
+
     let mut changes = Vec::new();
     for (name, value) in &new.0 {
-        let (old, value) = (member(&stored, name), RawJson::from(*value));
-        if old.as_ref() != Some(&value) {
-            changes.push(format!(
-                "{}:{}",
-                serde_json::to_string(name)?,
-                replacing(old.as_ref(), &value)?
-            ));
+        let old_value = member(&stored, name);
+        let new_value = RawJson::from(*value);
+        if old_value.as_ref() != Some(&new_value) {
+            let key = serde_json::to_string(name)?;
+            let patch = replacing(old_value.as_ref(), &new_value)?;
+            changes.push(format!("{key}:{patch}"));
         }
     }
-    for (name, _) in stored.0.iter().filter(|(name, _)| member(&new, name).is_none()) {
-        changes.push(format!("{}:null", serde_json::to_string(name)?));
+
+    // A null removes a stored field.
+    for (name, _) in &stored.0 {
+        if member(&new, name).is_none() {
+            changes.push(format!("{}:null", serde_json::to_string(name)?));
+        }
     }
+
     Ok(format!("{{{}}}", changes.join(",")).parse()?)
 }
 

@@ -20,20 +20,25 @@ impl Ids {
         show: Show,
         command: impl AsyncFn(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let mut is_separated = true;
         let separator = match show.form() {
             _ if api.only_prints() => "",
             Form::Table | Form::Wide => "\n",
             Form::Yaml => "---\n",
             Form::Json | Form::Id => "",
         };
-        let separated = async |id: &str| {
-            if !std::mem::replace(&mut is_separated, true) {
+
+        // A task that fails prints nothing, so no separator follows it.
+        let mut needs_separator = false;
+        let print_task = async |id: &str| {
+            if needs_separator {
+                needs_separator = false;
                 print(separator)?;
             }
-            command(id).await.inspect(|()| is_separated = false)
+            command(id).await?;
+            needs_separator = true;
+            Ok(())
         };
-        for_each(&self.ids, separated).await
+        for_each(&self.ids, print_task).await
     }
 }
 
@@ -42,29 +47,32 @@ pub(super) async fn for_each(
     ids: &[String],
     mut command: impl AsyncFnMut(&str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut command = async |id: &str| command(checked(id)?).await;
+    let mut run_checked = async |id: &str| command(checked(id)?).await;
     if let [id] = ids {
-        return command(id).await;
+        return run_checked(id).await;
     }
+
     let mut exits = Vec::new();
     for id in ids {
-        if let Err(error) = command(id).await
+        if let Err(error) = run_checked(id).await
             && !is_only_printed(&error)
         {
             exits.push(Exit::of_error(&error));
             report(&error.context(id.clone()));
         }
     }
+
     let Some(worst) = exits.iter().copied().max_by_key(|exit| severity(*exit)) else {
         return Ok(());
     };
-    let error = CliError::new(worst, format!("{} of {} tasks failed", exits.len(), ids.len()));
-    Err(match worst {
+
+    let mut error = CliError::new(worst, format!("{} of {} tasks failed", exits.len(), ids.len()));
+    if worst == Exit::Unavailable {
         // Advise against repeating the whole command: it would use new idempotency keys, and so run the tasks that
         // succeeded a second time.
-        Exit::Unavailable => error.next("repeat the command for each failed id separately").into(),
-        _ => error.into(),
-    })
+        error = error.next("repeat the command for each failed id separately");
+    }
+    Err(error.into())
 }
 
 /// Ranks exit codes; a higher number is worse. `Unavailable` ranks highest, because the request's result may be

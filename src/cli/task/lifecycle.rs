@@ -44,18 +44,21 @@ impl ArmingFlags {
         if let Some(max_wait) = self.max_wait {
             request = request.max_wait(max_wait);
         }
+
         let response = request.raw().await?;
-        let is_new = response.status == StatusCode::CREATED;
-        if !is_new && !self.restart {
+        let existed = response.status != StatusCode::CREATED;
+        if existed && !self.restart {
             if show.is_interactive() {
                 return show.done(id, &response.body, &format!("{id} already exists"));
             }
+            // Scripts still get `created ID` on standard output.
             complain(&format!("{id} already exists"));
         }
-        let verb = if is_new || !self.restart {
-            "created"
-        } else {
+
+        let verb = if existed && self.restart {
             "restarted"
+        } else {
+            "created"
         };
         show.done(id, &response.body, &format!("{verb} {id}"))?;
         written::report_notes(&response.body);
@@ -66,27 +69,30 @@ impl ArmingFlags {
 /// Deletes each task, and says whether its callback had been sent. If the output is piped, the remark about the
 /// callback goes to standard error, because scripts expect exactly `deleted ID` on standard output.
 pub(super) async fn delete(api: &Api, show: Show, ids: &[String], if_unsent: bool) -> anyhow::Result<()> {
-    let delete = async |id: &str| {
-        let request = if if_unsent {
-            api.sdk().tasks().delete_if_unsent(id)
-        } else {
-            api.sdk().tasks().delete(id)
-        };
-        let response = request.send().await?;
-        note_unfinished(api, id).await;
-        let verdict = match response.value.fired {
-            Some(Fired::No) => "its callback was not sent, and never will be",
-            Some(Fired::Yes) => "its callback had already been sent",
-            Some(Fired::Maybe) | None => "its callback may have been sent",
-        };
-        if show.is_interactive() {
-            return show.done(id, &response.body, &format!("deleted {id}: {verdict}"));
-        }
-        show.done(id, &response.body, &format!("deleted {id}"))?;
-        if show.is_for_people() {
-            complain(&format!("{id}: {verdict}"));
-        }
-        Ok(())
+    for_each(ids, async |id: &str| delete_task(api, show, id, if_unsent).await).await
+}
+
+async fn delete_task(api: &Api, show: Show, id: &str, if_unsent: bool) -> anyhow::Result<()> {
+    let request = if if_unsent {
+        api.sdk().tasks().delete_if_unsent(id)
+    } else {
+        api.sdk().tasks().delete(id)
     };
-    for_each(ids, delete).await
+    let response = request.send().await?;
+    note_unfinished(api, id).await;
+
+    let remark = match response.value.fired {
+        Some(Fired::No) => "its callback was not sent, and never will be",
+        Some(Fired::Yes) => "its callback had already been sent",
+        Some(Fired::Maybe) | None => "its callback may have been sent",
+    };
+    if show.is_interactive() {
+        return show.done(id, &response.body, &format!("deleted {id}: {remark}"));
+    }
+
+    show.done(id, &response.body, &format!("deleted {id}"))?;
+    if show.is_for_people() {
+        complain(&format!("{id}: {remark}"));
+    }
+    Ok(())
 }

@@ -23,38 +23,45 @@ pub(crate) struct Items<T> {
 impl<T: DeserializeOwned + Send> Items<T> {
     /// Fetches pages until `limit` items are read or the list ends. `field` is the name of the JSON array that holds
     /// the items in each page.
-    pub(super) async fn read<P>(request: Request<P>, field: &str, limit: u32) -> anyhow::Result<Self>
+    pub(crate) async fn read<P>(request: Request<P>, field: &str, limit: u32) -> anyhow::Result<Self>
     where
         P: Page<Item = T> + Send + 'static,
     {
         Self::read_with(request, field, limit, |_| ()).await
     }
 
-    /// Like `read`, but also calls `look` with each page.
+    /// Like `read`, but also calls `on_page` with each page.
     pub(crate) async fn read_with<P>(
         request: Request<P>,
         field: &str,
         limit: u32,
-        mut look: impl FnMut(&P),
+        mut on_page: impl FnMut(&P),
     ) -> anyhow::Result<Self>
     where
         P: Page<Item = T> + Send + 'static,
     {
         let limit = limit as usize;
-        let (mut all, mut missing_groups, mut first_page) = (Vec::new(), 0, None);
-        let mut next = Some(request.page_size(limit.min(LIST_TASKS_MAX)));
-        while let Some(request) = next.take_if(|_| all.len() < limit) {
+        let mut items = Vec::new();
+        let mut missing_groups = 0;
+        let mut first_page = None;
+
+        let mut next_request = Some(request.page_size(limit.min(LIST_TASKS_MAX)));
+        while items.len() < limit
+            && let Some(request) = next_request.take()
+        {
             let response = request.send().await?;
-            all.extend(rows(&response.body, field)?);
+            items.extend(rows(&response.body, field)?);
             missing_groups += response.value.incomplete().len();
-            look(&response.value);
+            on_page(&response.value);
+
             first_page.get_or_insert(response.body);
-            next = response.next;
+            next_request = response.next;
         }
-        let has_more = next.is_some() || all.len() > limit;
-        all.truncate(limit);
+
+        let has_more = next_request.is_some() || items.len() > limit;
+        items.truncate(limit);
         Ok(Self {
-            rows: all,
+            rows: items,
             has_more,
             missing_groups,
             first_page: first_page.unwrap_or_default(),
@@ -65,9 +72,10 @@ impl<T: DeserializeOwned + Send> Items<T> {
     /// has no such field.
     pub(super) fn beside<U: DeserializeOwned>(&self, field: &str) -> anyhow::Result<Vec<Row<U>>> {
         let members: JsonMembers<'_> = serde_json::from_slice(&self.first_page)?;
-        members
-            .get(field)
-            .map_or(Ok(Vec::new()), |_| rows(&self.first_page, field))
+        if members.get(field).is_none() {
+            return Ok(Vec::new());
+        }
+        rows(&self.first_page, field)
     }
 
     pub(super) fn print(&self, show: Show, table: &Table<T>) -> anyhow::Result<()> {

@@ -4,8 +4,10 @@
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional};
+use crate::output::times::Times;
 use crate::task::ids::checked;
 use crate::task::paging::Items;
+use crate::task::schedule::look_up_zone;
 use crate::values::period_label;
 use xcron_types::json::{Duration, Patch};
 use xcron_types::language::Language;
@@ -80,8 +82,11 @@ impl RunFlags {
     /// The request to run a specific period. `None` without `--period`.
     pub(super) fn request(self) -> Option<RunPeriod> {
         let mut run = RunPeriod::default();
-        (run.period, run.note) = (Some(self.period?), self.note);
-        [run.again, run.early, run.ignore_needs] = [self.again, self.early, self.ignore_needs].map(Some);
+        run.period = Some(self.period?);
+        run.note = self.note;
+        run.again = Some(self.again);
+        run.early = Some(self.early);
+        run.ignore_needs = Some(self.ignore_needs);
         Some(run)
     }
 }
@@ -103,44 +108,56 @@ pub(super) struct Periods {
 
 const PERIODS: Table<PeriodStatus> = Table {
     columns: &[
-        Column::id("period", |one| one.period.clone()),
-        Column::text("state", |one| one.state.to_string()),
-        Column::text("details", details),
-        Column::time("ended", |one: &PeriodStatus| optional(one.ended_at)).wide(),
-        Column::id("webhook-id", |one: &PeriodStatus| optional(one.fire_id.as_ref())).wide(),
+        Column::id("period", |period| period.period.clone()),
+        Column::text("state", |period| period.state.to_string()),
+        Column::lines("details", |period, times| vec![details(period, times)]),
+        Column::time("ended", |period: &PeriodStatus| optional(period.ended_at)).wide(),
+        Column::id("webhook-id", |period: &PeriodStatus| optional(period.fire_id.as_ref())).wide(),
     ],
-    id: |one| one.period.clone(),
+    id: |period| period.period.clone(),
     if_empty: "no periods: 'xcron task explain' shows the next run",
 };
 
-pub(super) fn details(period: &PeriodStatus) -> String {
-    let wait = period
-        .waits_for
-        .as_ref()
-        .map(|wait| format!("for {}", wait.phrase(Language::English)));
-    let parts = [
-        wait,
-        period.reason.clone(),
-        period.retry_at.map(|at| format!("next attempt at {at}")),
-        period.in_doubt.then(|| "may have done its work".to_owned()),
-        (!period.note.is_empty()).then(|| format!("note: {}", period.note)),
-    ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+/// Explains a period's state on one line.
+pub(super) fn details(period: &PeriodStatus, times: &Times) -> String {
+    let mut parts = Vec::new();
+    if let Some(wait) = &period.waits_for {
+        parts.push(format!("for {}", wait.phrase(Language::English)));
+    }
+    parts.extend(period.reason.clone());
+    if let Some(retry_at) = period.retry_at {
+        parts.push(format!("next attempt at {}", times.format(retry_at)));
+    }
+    if period.in_doubt {
+        parts.push("may have done its work".to_owned());
+    }
+    if !period.note.is_empty() {
+        parts.push(format!("note: {}", period.note));
+    }
+
+    parts.join("; ")
 }
 
 impl Periods {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let (mut query, mut open) = (PeriodQuery::default(), 0);
-        (query.state, query.page_token) = (self.state, self.until);
-        let periods = Items::read_with(
-            api.sdk().list_periods(checked(&self.id)?, &query),
-            "periods",
-            self.limit,
-            |page| open = page.open,
-        )
-        .await?;
-        let unlisted = open.saturating_sub(periods.rows.iter().filter(|row| row.value.is_open()).count() as u64);
+        let id = checked(&self.id)?;
+        let mut query = PeriodQuery::default();
+        query.state = self.state;
+        // The page token of this list is the label at which the page starts.
+        query.page_token = self.until;
+
+        let mut open_total = 0;
+        let request = api.sdk().list_periods(id, &query);
+        let mut periods = Items::read_with(request, "periods", self.limit, |page| open_total = page.open).await?;
+
+        let zone = look_up_zone(api, show, id).await;
+        for row in &mut periods.rows {
+            row.zone.clone_from(&zone);
+        }
         periods.print(show, &PERIODS)?;
+
+        let open_listed = periods.rows.iter().filter(|row| row.value.is_open()).count();
+        let unlisted = open_total.saturating_sub(open_listed as u64);
         if unlisted > 0 && query.state.is_empty() {
             crate::complain(&format!(
                 "note: further open periods: {unlisted}; --state failed,missed lists them"
@@ -152,13 +169,13 @@ impl Periods {
 
 const LEDGERS: Table<RetiredLedger> = Table {
     columns: &[
-        Column::id("task", |one| one.id.clone()),
-        Column::text("namespace", |one| one.namespace.clone()),
-        Column::text("first", |one| one.content.ledger.first.clone()),
-        Column::text("next", |one| one.content.ledger.next.clone()),
-        Column::text("unfinished", |one| one.unfinished.to_string()),
+        Column::id("task", |retired| retired.id.clone()),
+        Column::text("namespace", |retired| retired.namespace.clone()),
+        Column::text("first", |retired| retired.content.ledger.first.clone()),
+        Column::text("next", |retired| retired.content.ledger.next.clone()),
+        Column::text("unfinished", |retired| retired.unfinished.to_string()),
     ],
-    id: |one| one.id.clone(),
+    id: |retired| retired.id.clone(),
     if_empty: "no retired ledgers",
 };
 
@@ -173,18 +190,15 @@ pub(super) async fn list_ledgers(api: &Api, show: Show, limit: u32) -> anyhow::R
 pub(super) async fn note_unfinished(api: &Api, id: &str) {
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Waiting, PeriodState::Failed, PeriodState::Missed];
-    let page = api
-        .lookup()
-        .list_periods(id, &query)
-        .page_size(8)
-        .await
-        .unwrap_or_default();
-    let labels: Vec<_> = page
-        .periods
-        .into_iter()
-        .map(|period| period.period)
-        .chain(page.next_page_token.map(|_| "...".to_owned()))
-        .collect();
+    let Ok(page) = api.lookup().list_periods(id, &query).page_size(8).await else {
+        return;
+    };
+
+    let mut labels: Vec<_> = page.periods.into_iter().map(|period| period.period).collect();
+    if page.next_page_token.is_some() {
+        labels.push("...".to_owned());
+    }
+
     if !labels.is_empty() {
         crate::complain(&format!(
             "note: these periods stay unfinished until 'xcron task resolve {id} --period LABEL' closes them: {}",

@@ -32,7 +32,7 @@ pub(super) struct Retry {
 
 /// A run that can be retried: one that has failed and that no user has marked as resolved, or one that is waiting for
 /// its next attempt.
-pub(super) struct Unfinished {
+pub(super) struct UnfinishedRun {
     pub(super) fire_id: String,
     period: Option<String>,
     due_at: Timestamp,
@@ -47,66 +47,43 @@ pub(super) struct Unfinished {
 impl Retry {
     /// Selects the run to retry. Returns its details, if it is among the task's unfinished runs, and its `webhook-id`.
     /// A run that may already have done its work must be named explicitly.
-    async fn choose(&self, api: &Api, id: &str) -> anyhow::Result<(Option<Unfinished>, String)> {
+    async fn choose(&self, api: &Api, id: &str) -> anyhow::Result<(Option<UnfinishedRun>, String)> {
         let Some(name) = &self.fire_id else {
-            let only = only_unfinished(api, id, "retry").await?;
-            let fire_id = only.fire_id.clone();
-            if !only.in_doubt {
-                return Ok((Some(only), fire_id));
+            let run = only_unfinished(api, id, "retry").await?;
+            if run.in_doubt {
+                return Err(in_doubt_error(id, &run).into());
             }
-            let why = only.period.map_or(
-                format!("the job due at {} may have done its work", only.due_at),
-                |label| format!("the work of period {label} may have been done"),
-            );
-            let next =
-                format!("check that; then 'xcron task retry {id} {fire_id}' or 'xcron task resolve {id} --note TEXT'");
-            return Err(CliError::new(Exit::Conflict, why).next(next).into());
+            let fire_id = run.fire_id.clone();
+            return Ok((Some(run), fire_id));
         };
-        let named = unfinished(api, id)
-            .await?
-            .into_iter()
-            .find(|run| run.fire_id == *name || run.period == self.fire_id);
-        if named.is_none() && name.contains('-') && !name.starts_with(|first: char| first.is_ascii_digit()) {
-            let error = CliError::new(
-                Exit::Conflict,
-                format!("{name} is neither a webhook-id nor a period of {id}"),
-            );
-            return Err(error
-                .next("to retry several tasks, select them with --label, --target or --all")
-                .into());
+
+        for run in unfinished_runs(api, id).await? {
+            if run.fire_id == *name || run.period.as_ref() == Some(name) {
+                let fire_id = run.fire_id.clone();
+                return Ok((Some(run), fire_id));
+            }
         }
-        if named.is_none() && name.contains('-') {
-            let error = CliError::new(
-                Exit::Conflict,
-                format!("period {name} of {id} does not wait for a retry"),
-            );
-            return Err(error
-                .next(format!(
-                    "see 'xcron task periods {id}', and use 'xcron task run {id} --period {name}'"
-                ))
-                .into());
+
+        // A webhook-id has no dash. The node may know one that is not listed here.
+        if name.contains('-') {
+            return Err(unknown_period_error(id, name).into());
         }
-        let fire_id = named.as_ref().map_or(name, |run| &run.fire_id).clone();
-        Ok((named, fire_id))
+        Ok((None, name.clone()))
     }
 
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
-        let (failure, fire_id) = self.choose(api, id).await?;
-        let trigger = failure.as_ref().map_or(Trigger::Redrive, |failure| failure.trigger);
-        let fires = Some(vec![FireRef {
-            task: id.to_owned(),
-            fire_id: fire_id.clone(),
-        }]);
-        let response = api
-            .sdk()
-            .redrive(&RedriveRequest {
-                fires,
-                dry_run: self.dry_run.then_some(true),
-                ..RedriveRequest::default()
-            })
-            .send()
-            .await?;
+        let (run, fire_id) = self.choose(api, id).await?;
+
+        let request = RedriveRequest {
+            fires: Some(vec![FireRef {
+                task: id.to_owned(),
+                fire_id: fire_id.clone(),
+            }]),
+            dry_run: self.dry_run.then_some(true),
+            ..RedriveRequest::default()
+        };
+        let response = api.sdk().redrive(&request).send().await?;
         if let Some(refused) = response.value.refused.first() {
             let exit = match refused.code.status() {
                 404 => Exit::NotFound,
@@ -115,28 +92,27 @@ impl Retry {
             };
             return Err(CliError::new(exit, refused.detail.clone()).into());
         }
-        let period = failure.as_ref().and_then(|failure| failure.period.clone());
-        let due_at = failure.map(|failure| failure.due_at).unwrap_or_default();
+
+        let due_at = run.as_ref().map(|run| run.due_at).unwrap_or_default();
         let verb = if self.dry_run {
             "dry run: would retry"
         } else {
             "retrying"
         };
-        let message = period.map_or(format!("{verb} the run of {id} due at {due_at}"), |label| {
-            format!("{verb} period {label} of {id}")
-        });
+        let message = match run.as_ref().and_then(|run| run.period.as_ref()) {
+            Some(label) => format!("{verb} period {label} of {id}"),
+            None => format!("{verb} the run of {id} due at {due_at}"),
+        };
+
         warn_of_paused_flows(api).await;
         if !self.wait {
             return show.done(id, &response.body, &message);
         }
+
         complain(&message);
-        wait::follow(
-            &api.with_failover().await?,
-            show,
-            id,
-            (&StartedRun { fire_id, due_at }, trigger),
-        )
-        .await
+        let client = api.with_failover().await?;
+        let trigger = run.map_or(Trigger::Redrive, |run| run.trigger);
+        wait::follow(&client, show, id, &StartedRun { fire_id, due_at }, trigger).await
     }
 }
 
@@ -157,100 +133,127 @@ async fn warn_of_paused_flows(api: &Api) {
     }
 }
 
-async fn open(api: &Api, id: &str) -> anyhow::Result<Vec<TrackedOutcome>> {
-    let page = api
-        .lookup()
-        .list_open_failures(&FailedFilter::default())
-        .param("task", id)
-        .await?;
-    Ok(page
-        .fires
-        .into_iter()
-        .map(|fire| fire.outcome)
-        .filter(|failure| !failure.redriving)
-        .collect())
+fn in_doubt_error(id: &str, run: &UnfinishedRun) -> CliError {
+    let message = match &run.period {
+        Some(label) => format!("the work of period {label} may have been done"),
+        None => format!("the job due at {} may have done its work", run.due_at),
+    };
+
+    let fire_id = &run.fire_id;
+    let advice = format!("check that; then 'xcron task retry {id} {fire_id}' or 'xcron task resolve {id} --note TEXT'");
+    CliError::new(Exit::Conflict, message).next(advice)
 }
 
-async fn unfinished(api: &Api, id: &str) -> anyhow::Result<Vec<Unfinished>> {
-    let failed = open(api, id).await?.into_iter().map(|failure| Unfinished {
-        fire_id: failure.outcome.fire_id.unwrap_or_default(),
-        period: failure.period,
-        due_at: failure.outcome.due_at,
-        reason: failure.outcome.reason,
-        in_doubt: failure.in_doubt,
-        is_final: true,
-        trigger: Trigger::Redrive,
-    });
-    let mut retrying = api.lookup().list_fires(id).page_size(1).await?.in_progress;
+/// The error for a `name` that matches no unfinished period. Unless it looks like a date, it may be a second task id.
+fn unknown_period_error(id: &str, name: &str) -> CliError {
+    if name.starts_with(|first: char| first.is_ascii_digit()) {
+        let message = format!("period {name} of {id} does not wait for a retry");
+        let advice = format!("see 'xcron task periods {id}', and use 'xcron task run {id} --period {name}'");
+        return CliError::new(Exit::Conflict, message).next(advice);
+    }
+
+    let message = format!("{name} is neither a webhook-id nor a period of {id}");
+    CliError::new(Exit::Conflict, message).next("to retry several tasks, select them with --label, --target or --all")
+}
+
+/// The task's open failures, except those that are already being retried.
+async fn open_failures(api: &Api, id: &str) -> anyhow::Result<Vec<TrackedOutcome>> {
+    let request = api.lookup().list_open_failures(&FailedFilter::default());
+    let page = request.param("task", id).await?;
+
+    let failures = page.fires.into_iter().map(|fire| fire.outcome);
+    Ok(failures.filter(|failure| !failure.redriving).collect())
+}
+
+/// The task's open failures, followed by its runs that await another attempt.
+async fn unfinished_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>> {
+    let mut runs = Vec::new();
+    for failure in open_failures(api, id).await? {
+        runs.push(UnfinishedRun {
+            fire_id: failure.outcome.fire_id.unwrap_or_default(),
+            period: failure.period,
+            due_at: failure.outcome.due_at,
+            reason: failure.outcome.reason,
+            in_doubt: failure.in_doubt,
+            is_final: true,
+            trigger: Trigger::Redrive,
+        });
+    }
+
+    runs.extend(retrying_runs(api, id).await?);
+    Ok(runs)
+}
+
+/// The task's runs that await another attempt.
+async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>> {
+    let client = api.lookup();
+    let mut retrying = client.list_fires(id).page_size(1).await?.in_progress;
     retrying.retain(|run| run.retry_at.is_some() && run.trigger != Trigger::Result);
     if retrying.is_empty() {
-        return Ok(failed.collect());
+        return Ok(Vec::new());
     }
+
     // The response of `list_fires` has neither a run's failure reason nor the period (day, week or month) that it
     // processes. Read the reason from the task, and the period from the task's list of periods.
-    let reasons = api.lookup().tasks().get(id).await?.retrying;
+    let retries = client.tasks().get(id).await?.retrying;
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Running];
-    let periods = match api
-        .lookup()
-        .list_periods(id, &query)
-        .page_size(PERIODS_UNFINISHED_MAX)
-        .await
-    {
+    let periods = match client.list_periods(id, &query).page_size(PERIODS_UNFINISHED_MAX).await {
+        // The task has no `period`.
         Err(error) if error.code() == Some(&Code::PeriodConflict) => Vec::new(),
         page => page?.periods,
     };
-    let retrying = retrying.into_iter().filter_map(|run| {
-        let reason = &reasons
+
+    let mut runs = Vec::new();
+    for run in retrying {
+        let retry = retries
             .iter()
-            .find(|own| (own.due_at, Some(own.retry_at)) == (run.due_at, run.retry_at))?
-            .reason;
+            .find(|retry| retry.due_at == run.due_at && Some(retry.retry_at) == run.retry_at);
+        let Some(retry) = retry else {
+            // The run has moved on between the two requests.
+            continue;
+        };
+
         let period = periods
             .iter()
             .find(|period| period.fire_id.as_ref() == Some(&run.fire_id));
-        Some(Unfinished {
+        runs.push(UnfinishedRun {
             period: period.map(|period| period.period.clone()),
             fire_id: run.fire_id,
             due_at: run.due_at,
-            reason: reason.clone(),
-            in_doubt: reason == "heartbeat_lost",
+            reason: retry.reason.clone(),
+            in_doubt: retry.reason == "heartbeat_lost",
             is_final: false,
             trigger: run.trigger,
-        })
-    });
-    Ok(failed.chain(retrying).collect())
+        });
+    }
+    Ok(runs)
 }
 
 /// Returns the task's only open failure (a failed run that still needs attention) or, if it has none, its only run that
 /// is waiting for another attempt. Fails if there is not exactly one. `verb` is the subcommand to suggest in the error.
-pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::Result<Unfinished> {
-    let mut all = unfinished(api, id).await?;
-    if all.iter().any(|run| run.is_final) {
-        all.retain(|run| run.is_final);
+pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::Result<UnfinishedRun> {
+    let mut runs = unfinished_runs(api, id).await?;
+    if runs.iter().any(|run| run.is_final) {
+        runs.retain(|run| run.is_final);
     }
-    let all = match <[_; 1]>::try_from(all) {
-        Ok([only]) => return Ok(only),
-        Err(all) => all,
-    };
-    if all.is_empty() {
-        return Err(CliError::new(
-            Exit::Conflict,
-            format!("{id} has no open failure that waits for a retry"),
-        )
-        .into());
+
+    if runs.is_empty() {
+        let message = format!("{id} has no open failure that waits for a retry");
+        return Err(CliError::new(Exit::Conflict, message).into());
     }
-    for failure in &all {
-        complain(&format!(
-            "{}  {}  {}",
-            failure.fire_id,
-            failure.period.clone().unwrap_or(failure.due_at.to_string()),
-            failure.reason
-        ));
+    if runs.len() == 1 {
+        return Ok(runs.remove(0));
     }
-    let error = CliError::new(Exit::Conflict, format!("{id} has {} unfinished runs", all.len()));
-    Err(error
-        .next(format!("name one: xcron task {verb} {id} WEBHOOK-ID"))
-        .into())
+
+    for run in &runs {
+        let period_or_due = run.period.clone().unwrap_or(run.due_at.to_string());
+        complain(&format!("{}  {period_or_due}  {}", run.fire_id, run.reason));
+    }
+
+    let message = format!("{id} has {} unfinished runs", runs.len());
+    let advice = format!("name one: xcron task {verb} {id} WEBHOOK-ID");
+    Err(CliError::new(Exit::Conflict, message).next(advice).into())
 }
 
 /// Warns that a manual run does not close the task's open failure (an earlier failed run that still needs attention),
@@ -258,7 +261,7 @@ pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::
 pub(super) async fn warn_of_open(api: &Api, ids: &[String]) {
     if let [id] = ids
         && api.refuse_curl().is_ok()
-        && let Some(last) = open(api, id).await.unwrap_or_default().last()
+        && let Some(last) = open_failures(api, id).await.unwrap_or_default().last()
         && last.period.is_none()
     {
         complain(&format!(

@@ -73,35 +73,44 @@ impl ScheduleFlags {
     /// Builds a schedule from the flags, or returns `None` if no schedule flag is given. For an update, the result may
     /// be partial; `update/schedule.rs` fills in the rest from the stored schedule.
     pub(super) fn schedule(self) -> Option<Schedule> {
-        let entry = |cron: &String| {
-            let mut entry = ScheduleEntry::default().with_cron(cron);
-            entry.timezone.clone_from(&self.timezone);
-            entry
-        };
-        let is_list = self.cron.len() > 1;
+        let mut schedule = Schedule::default();
+        if self.cron.len() > 1 {
+            let entries = self.cron.iter().map(|cron| {
+                let mut entry = ScheduleEntry::default().with_cron(cron);
+                entry.timezone.clone_from(&self.timezone);
+                entry
+            });
+            schedule.any = Some(entries.collect());
+        } else {
+            schedule.cron = self.cron.first().cloned();
+            schedule.timezone = self.timezone;
+        }
+
+        schedule.at = self.at;
+        schedule.after = self.after;
+        schedule.every = self.every.or(self.fixed_delay);
+        if self.fixed_delay.is_some() {
+            schedule.fixed_delay = Some(true);
+        }
+        schedule.manual = self.manual;
+        schedule.dialect = self.dialect;
 
         let mut calendar = CalendarRule::default();
         calendar.name = self.calendar;
         calendar.on_holiday = self.on_holiday;
         calendar.business_day = self.business_day;
+        if calendar != CalendarRule::default() {
+            schedule.calendar = Some(calendar);
+        }
 
-        let mut schedule = Schedule::default();
-        schedule.any = is_list.then(|| self.cron.iter().map(entry).collect());
-        schedule.cron = self.cron.first().filter(|_| !is_list).cloned();
-        schedule.timezone = self.timezone.filter(|_| !is_list);
-        schedule.at = self.at;
-        schedule.after = self.after;
-        schedule.every = self.every.or(self.fixed_delay);
-        schedule.fixed_delay = self.fixed_delay.map(|_| true);
-        schedule.manual = self.manual;
-        schedule.dialect = self.dialect;
-        schedule.calendar = (calendar != CalendarRule::default()).then_some(calendar);
         schedule.anchor = self.anchor;
         schedule.start_at = self.start_at;
         schedule.end_at = self.end_at;
         schedule.max_runs = self.max_runs;
-        schedule.exclude = Some(self.exclude).filter(|exclude| !exclude.is_empty());
         schedule.jitter = self.jitter;
+        if !self.exclude.is_empty() {
+            schedule.exclude = Some(self.exclude);
+        }
 
         (schedule != Schedule::default()).then_some(schedule)
     }
@@ -110,29 +119,32 @@ impl ScheduleFlags {
 /// Parses `--exclude` as `FROM/TO` or as a cron expression. Both can contain a slash, but a cron expression has at
 /// least five words, and two times have at most four.
 fn exclusion(text: &str) -> Result<Exclusion, &'static str> {
+    let word_count = text.split_whitespace().filter(|word| *word != "/").count();
+    let is_cron = word_count >= 5 || text.contains('=');
+
     let mut exclusion = Exclusion::default();
-    let words = text.split_whitespace().filter(|word| *word != "/").count();
-    match text.split_once('/').filter(|_| words < 5 && !text.contains('=')) {
-        Some((from, to)) => (exclusion.from, exclusion.to) = (Some(from.parse()?), Some(to.parse()?)),
-        None => exclusion.cron = Some(text.to_owned()),
+    if !is_cron && let Some((from, to)) = text.split_once('/') {
+        exclusion.from = Some(from.parse()?);
+        exclusion.to = Some(to.parse()?);
+    } else {
+        exclusion.cron = Some(text.to_owned());
     }
     Ok(exclusion)
 }
 
 /// The time zone of the schedule, or of its first cron expression.
 pub(crate) fn zone(schedule: &Schedule) -> Option<&str> {
-    let entries = schedule
-        .any
-        .iter()
-        .flatten()
-        .map(|entry| (&entry.cron, &entry.timezone));
-    std::iter::once((&schedule.cron, &schedule.timezone))
-        .chain(entries)
-        .find_map(|(cron, zone)| {
-            cron.as_deref()
-                .and_then(|cron| split_timezone(cron).0)
-                .or(zone.as_deref())
-        })
+    if let Some(zone) = effective_zone(schedule.cron.as_deref(), schedule.timezone.as_deref()) {
+        return Some(zone);
+    }
+
+    let mut entries = schedule.any.iter().flatten();
+    entries.find_map(|entry| effective_zone(entry.cron.as_deref(), entry.timezone.as_deref()))
+}
+
+/// A `TZ=` prefix of the cron expression overrides the field `timezone`.
+fn effective_zone<'a>(cron: Option<&'a str>, timezone: Option<&'a str>) -> Option<&'a str> {
+    cron.and_then(|cron| split_timezone(cron).0).or(timezone)
 }
 
 /// Fetches a task's time zone for display. `None`, meaning UTC, if the output uses no zones or the task cannot be read.
@@ -151,43 +163,60 @@ pub(crate) async fn in_zone_of(
     id: Option<&str>,
     time: Option<ScheduleTime>,
 ) -> anyhow::Result<Option<Timestamp>> {
+    const ADVICE: &str = "add an offset, as in 2027-01-01T08:00:00+08:00";
+
     let Some(ScheduleTime(Written::Local(local_ms))) = time else {
         return Ok(time.and_then(ScheduleTime::timestamp));
     };
-    let id =
-        id.ok_or_else(|| usage("tasks may have different time zones: add an offset, as in 2027-01-01T08:00:00+08:00"))?;
+    let Some(id) = id else {
+        return Err(usage(format!("tasks may have different time zones: {ADVICE}")));
+    };
+
     let schedule = api.lookup().tasks().get(id).await?.definition.schedule;
-    let zone = zone(&schedule)
-        .ok_or_else(|| usage("the task has no time zone: add an offset, as in 2027-01-01T08:00:00+08:00"))?;
-    Ok(Some(Timestamp::from_millis(
-        LocalClock::new(zone)?.instant_ms(local_ms),
-    )))
+    let Some(zone) = zone(&schedule) else {
+        return Err(usage(format!("the task has no time zone: {ADVICE}")));
+    };
+
+    let instant_ms = LocalClock::new(zone)?.instant_ms(local_ms);
+    Ok(Some(Timestamp::from_millis(instant_ms)))
 }
 
 /// Describes a schedule on one line.
 pub(super) fn summary(schedule: &Schedule, times: &Times) -> String {
-    let entry = |entry: &ScheduleEntry| summary(&entry.clone().into(), times);
-    let interval = if schedule.fixed_delay == Some(true) {
-        "fixed delay"
-    } else {
-        "every"
-    };
+    let mut parts = Vec::from_iter(schedule.cron.clone());
+    if schedule.manual {
+        parts.push("manual".to_owned());
+    }
+    if let Some(dialect) = schedule.dialect
+        && dialect != Dialect::Linux
+    {
+        parts.push(format!("({dialect})"));
+    }
+    parts.extend(schedule.timezone.clone());
 
-    let parts = [
-        schedule.cron.clone(),
-        schedule.manual.then(|| "manual".to_owned()),
-        schedule
-            .dialect
-            .filter(|dialect| *dialect != Dialect::Linux)
-            .map(|dialect| format!("({dialect})")),
-        schedule.timezone.clone(),
-        schedule.at.map(|at| times.format(at)),
-        schedule.every.map(|every| format!("{interval} {every}")),
-        schedule.after.map(|after| format!("after {after}")),
-        (schedule.any.as_ref()).map(|any| any.iter().map(entry).collect::<Vec<_>>().join("; ")),
-        (schedule.calendar.as_ref()).and_then(|rule| Some(format!("calendar {}", rule.name.as_ref()?))),
-    ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    if let Some(at) = schedule.at {
+        parts.push(times.format(at));
+    }
+    match schedule.every {
+        Some(delay) if schedule.fixed_delay == Some(true) => parts.push(format!("fixed delay {delay}")),
+        Some(interval) => parts.push(format!("every {interval}")),
+        None => {}
+    }
+    if let Some(delay) = schedule.after {
+        parts.push(format!("after {delay}"));
+    }
+
+    if let Some(entries) = &schedule.any {
+        let summaries = entries.iter().map(|entry| summary(&entry.clone().into(), times));
+        parts.push(summaries.collect::<Vec<_>>().join("; "));
+    }
+    if let Some(rule) = &schedule.calendar
+        && let Some(name) = &rule.name
+    {
+        parts.push(format!("calendar {name}"));
+    }
+
+    parts.join(" ")
 }
 
 #[cfg(test)]

@@ -68,42 +68,54 @@ impl Selection {
         for note in &preview.fields.notes {
             complain(&format!("note: {note}"));
         }
+
         if preview.count == 0 && !preview.more {
             return Ok(print("no tasks match\n")?);
         }
         if !self.yes && !confirm(&question(&preview))? {
             bail!("cancelled; nothing was changed");
         }
-        let PauseRequest { until, note } = pause.unwrap_or_default();
-        (request.until, request.note, request.confirm) = (until, note, Some(preview.base.confirm));
-        let operation = follow(api, api.sdk().bulk(&request).await?).await?;
-        for error in &operation.errors {
-            complain(&escaped(&format!("{}: {}", error.id, error.detail)));
-        }
-        let refused = match operation.refused {
-            0 => String::new(),
-            refused => format!(", {} refused", thousands(refused)),
-        };
-        let done = counted(operation.done, "task");
-        print(&format!("{action}: {done} done{refused}\n"))?;
-        if operation.status != OperationStatus::Done {
-            let reason = operation.reason.unwrap_or_default();
-            bail!("the operation ended early ({}): {reason}", operation.status);
-        }
-        Ok(())
+
+        let pause = pause.unwrap_or_default();
+        request.until = pause.until;
+        request.note = pause.note;
+        request.confirm = Some(preview.base.confirm);
+
+        let started = api.sdk().bulk(&request).await?;
+        let ended = follow(api, started).await?;
+        print_result(action, ended)
     }
+}
+
+/// Prints the counts of a bulk operation that has ended. Fails if it ended early.
+fn print_result(action: BulkAction, operation: Operation) -> anyhow::Result<()> {
+    for error in &operation.errors {
+        complain(&escaped(&format!("{}: {}", error.id, error.detail)));
+    }
+
+    let done = counted(operation.done, "task");
+    let refused = match operation.refused {
+        0 => String::new(),
+        refused => format!(", {} refused", thousands(refused)),
+    };
+    print(&format!("{action}: {done} done{refused}\n"))?;
+
+    if operation.status != OperationStatus::Done {
+        let reason = operation.reason.unwrap_or_default();
+        bail!("the operation ended early ({}): {reason}", operation.status);
+    }
+    Ok(())
 }
 
 fn question(preview: &BulkPreview) -> String {
     let at_least = if preview.more { "at least " } else { "" };
-    let (action, count, samples) = (
-        preview.action,
-        counted(preview.count, "task"),
-        preview.samples.join(", "),
-    );
+    let count = counted(preview.count, "task");
+
+    let samples = preview.samples.join(", ");
     let has_others = preview.count > preview.samples.len() as u64;
     let others = if has_others { ", ..." } else { "" };
-    format!("{action} {at_least}{count} ({samples}{others})? [y/N] ")
+
+    format!("{} {at_least}{count} ({samples}{others})? [y/N] ", preview.action)
 }
 
 pub(crate) fn confirm(question: &str) -> anyhow::Result<bool> {

@@ -44,27 +44,37 @@ impl Update {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
         let mut patch = self.definition.patch(&self.reset)?;
-        if patch.schedule.is_keep() && schedule::RESETS.iter().any(|reset| self.reset.contains(reset)) {
+        let resets_schedule = schedule::RESETS.iter().any(|reset| self.reset.contains(reset));
+        if patch.schedule.is_keep() && resets_schedule {
+            // `complete` fills this empty schedule from the stored one, without the options to reset.
             patch.schedule = Schedule::default().into();
         }
+
         let new_body = self.replace_body.as_deref().map(body::read).transpose()?;
         if is_default(&patch) && new_body.is_none() {
             return Err(usage("nothing to change: give an option such as --cron '0 2 * * *'"));
         }
+
         let callback = patch.callback.value();
         let merged_body = callback.and_then(|callback| callback.body.value()).cloned();
         let has_secrets = callback.is_some_and(|callback| !callback.secret_headers.is_keep());
-        let (mut revision, mut had_jobs) = (None, Vec::new());
-        if has_secrets || !patch.schedule.is_keep() || new_body.is_some() {
+        let needs_stored_task = has_secrets || !patch.schedule.is_keep() || new_body.is_some();
+
+        let mut required_revision = None;
+        let mut running_jobs = Vec::new();
+        if needs_stored_task {
             let stored = api.lookup().tasks().get(id).await?;
             // The patch for `--replace-body` is computed from the body that was just read. Require that revision of the
             // task, so that the request fails if somebody else updates the task in between.
-            revision = new_body.is_some().then_some(stored.revision);
-            had_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
+            if new_body.is_some() {
+                required_revision = Some(stored.revision);
+            }
+            running_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
             complete(&mut patch, stored, new_body.as_ref(), &self.reset)?;
         }
+
         let mut request = api.sdk().tasks().update(id, &patch);
-        if let Some(revision) = revision {
+        if let Some(revision) = required_revision {
             request = request.if_match(revision);
         }
         if let Some(choice) = self.open_runs {
@@ -73,11 +83,13 @@ impl Update {
         if self.dry_run {
             return written::dry_run(show, request).await;
         }
+
         let response = request.raw().await?;
         show.done(id, &response.body, &format!("updated {id}"))?;
+
         written::report_notes(&response.body);
-        if !had_jobs.is_empty() {
-            report_cancelled(api, id, &had_jobs).await;
+        if !running_jobs.is_empty() {
+            report_cancelled(api, id, &running_jobs).await;
         }
         if let Some(merged_body) = merged_body {
             report_merge(api, id, &merged_body).await;
@@ -91,22 +103,21 @@ impl Update {
 /// merge patch that removes the old fields explicitly.
 fn complete(patch: &mut TaskPatch, task: TaskInfo, new_body: Option<&RawJson>, resets: &[Reset]) -> anyhow::Result<()> {
     let stored = task.definition;
+    let mut callback = patch.callback.value().cloned().unwrap_or_default();
+
     if let Patch::Set(new) = &mut patch.schedule {
-        let is_patched = patch
-            .callback
-            .value()
-            .is_some_and(|callback| callback.template.value().is_some());
         let update_context = schedule::UpdateContext {
             next_due_at: task.next_due_at,
-            is_template: is_patched || stored.callback.template == Some(true),
+            is_template: callback.template.value().is_some() || stored.callback.template == Some(true),
             resets,
         };
         *new = schedule::completed(std::mem::take(new), stored.schedule.clone(), update_context)?;
+
         for part in schedule::dropped(&stored.schedule, new, resets) {
             complain(&format!("note: the new schedule does not keep the task's {part}"));
         }
     }
-    let mut callback = patch.callback.value().cloned().unwrap_or_default();
+
     if let Patch::Set(names) = &mut callback.secret_headers {
         names.extend(stored.callback.secret_headers);
     }
@@ -121,14 +132,16 @@ fn complete(patch: &mut TaskPatch, task: TaskInfo, new_body: Option<&RawJson>, r
 
 /// Warns if the update has cancelled any of `jobs`, the ids of the task's long jobs that were running before it.
 async fn report_cancelled(api: &Api, id: &str, jobs: &[String]) {
-    let outcomes = api.lookup().tasks().get(id).await.map(|task| task.outcomes);
-    let cancelled = outcomes
+    let Ok(task) = api.lookup().tasks().get(id).await else {
+        return;
+    };
+
+    let count = task
+        .outcomes
         .into_iter()
-        .flatten()
-        .filter(|run| run.verdict == Verdict::Cancelled);
-    let count = cancelled
+        .filter(|run| run.verdict == Verdict::Cancelled)
         .filter_map(|run| run.fire_id)
-        .filter(|run| jobs.contains(run))
+        .filter(|fire_id| jobs.contains(fire_id))
         .count();
     if count > 0 {
         let jobs = counted(count as u64, "running job");
@@ -143,16 +156,17 @@ async fn report_merge(api: &Api, id: &str, patch: &RawJson) {
     if !patch.as_str().starts_with('{') {
         return;
     }
-    let body = api
-        .lookup()
-        .tasks()
-        .get(id)
-        .await
-        .map(|task| task.definition.callback.body);
-    let kept = match body.map(|body| body.map(|body| body::kept(&body, patch)).unwrap_or_default()) {
+
+    let task = api.lookup().tasks().get(id).await;
+    let kept_paths = task.map(|task| match &task.definition.callback.body {
+        Some(merged) => body::kept(merged, patch),
+        None => Vec::new(),
+    });
+
+    let remark = match kept_paths {
         Ok(paths) if paths.is_empty() => "no other fields were kept".to_owned(),
         Ok(paths) => format!("kept: {} (use --replace-body to replace it)", paths.join(", ")),
         Err(error) => format!("cannot list the fields that were kept: {error}"),
     };
-    complain(&escaped(&format!("merged into the existing body; {kept}")));
+    complain(&escaped(&format!("merged into the existing body; {remark}")));
 }

@@ -11,8 +11,10 @@ use tokio::time::{sleep, timeout};
 use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
+use crate::output::times::Times;
 use crate::output::words::for_people;
 use crate::task::ids::checked;
+use crate::task::periods::details;
 use crate::task::written::report_notes;
 use crate::{complain, print};
 use xcron_client::Client;
@@ -25,8 +27,9 @@ use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun};
 use xcron_types::text::escaped;
 use xcron_types::v1::TaskInfo;
 
-/// Initial and maximum interval between polls of the task.
-const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// The interval between polls of the task starts at this value, and doubles up to [`POLL_INTERVAL_MAX`].
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long the cluster may be unavailable before the command gives up.
 const OUTAGE_MAX: Duration = Duration::from_mins(5);
 
@@ -42,135 +45,156 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
     };
     let id = checked(id)?;
     api.refuse_curl()?;
+
+    // With `identify`, the response has the id of the new run.
     let client = api.with_failover().await?;
-    let request = match period {
-        Some(mut period) => {
-            period.identify = true;
-            client.run_period(id, &period).decode_as()
-        }
-        None => client
-            .tasks()
-            .run(id)
-            .json(serde_json::to_vec(&RunTaskRequest { identify: true })?),
+    let request = if let Some(mut period) = period {
+        period.identify = true;
+        client.run_period(id, &period).decode_as()
+    } else {
+        let body = serde_json::to_vec(&RunTaskRequest { identify: true })?;
+        client.tasks().run(id).json(body)
     };
     let response = request.decode_as::<RunTaskResponse>().send().await?;
     report_notes(&response.body);
-    let started = response.value.run.ok_or_else(|| {
-        CliError::new(
-            Exit::Unavailable,
-            format!("a run of {id} was queued, but cannot be identified"),
-        )
-        .next(format!("'xcron task history {id}' shows its outcome"))
-    })?;
+
+    let Some(started) = response.value.run else {
+        let message = format!("a run of {id} was queued, but cannot be identified");
+        let advice = format!("'xcron task history {id}' shows its outcome");
+        return Err(CliError::new(Exit::Unavailable, message).next(advice).into());
+    };
+
     complain(&format!("started run {} of {id}", started.fire_id));
-    follow(&client, show, id, (&started, Trigger::Manual)).await
+    follow(&client, show, id, &started, Trigger::Manual).await
 }
 
-/// The run being waited for, and the trigger that started it.
-type Followed<'a> = (&'a StartedRun, Trigger);
+/// Polls the run `started`, which has this `trigger`, until it ends. Fails unless the run succeeds.
+pub(super) async fn follow(
+    client: &Client,
+    show: Show,
+    id: &str,
+    started: &StartedRun,
+    trigger: Trigger,
+) -> anyhow::Result<()> {
+    let mut interval = POLL_INTERVAL_MIN;
+    let mut printed_state = String::new();
 
-pub(super) async fn follow(client: &Client, show: Show, id: &str, started: Followed<'_>) -> anyhow::Result<()> {
-    let (mut pause, mut shown) = (POLL_INTERVAL.0, String::new());
     loop {
-        let lost = || format!("the result of run {} is unknown", started.0.fire_id);
-        let progress = through_outage(async || poll_run(client, id, started).await).await;
-        match progress.with_context(lost)? {
-            RunProgress::Ended(run) => return conclude(show, id, &run),
-            RunProgress::Open(state) if state != shown => {
-                complain(&escaped(&state));
-                shown = state;
-            }
-            RunProgress::Open(_) => {}
+        let progress = through_outage(async || poll_run(client, id, started, trigger).await)
+            .await
+            .with_context(|| format!("the result of run {} is unknown", started.fire_id))?;
+        let state = match progress {
+            RunProgress::Ended(run) => return print_outcome(show, id, &run),
+            RunProgress::Open(state) => state,
+        };
+
+        if state != printed_state {
+            complain(&escaped(&state));
+            printed_state = state;
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(POLL_INTERVAL.1);
+
+        sleep(interval).await;
+        interval = (interval * 2).min(POLL_INTERVAL_MAX);
     }
 }
 
 /// Repeats `read` while the cluster is unavailable, for up to [`OUTAGE_MAX`].
 pub(super) async fn through_outage<T>(read: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let mut failure = None;
+    let mut last_error = None;
     let polling = async {
         loop {
-            match read().await {
-                Err(error) if matches!(Exit::of_error(&error), Exit::Unavailable | Exit::Throttled) => {
-                    if failure.is_none() {
-                        complain(&format!("still waiting: {error:#}"));
-                    }
-                    failure = Some(error);
-                }
+            let error = match read().await {
+                Err(error) if matches!(Exit::of_error(&error), Exit::Unavailable | Exit::Throttled) => error,
                 result => return result,
+            };
+
+            if last_error.is_none() {
+                complain(&format!("still waiting: {error:#}"));
             }
-            sleep(POLL_INTERVAL.1).await;
+            last_error = Some(error);
+            sleep(POLL_INTERVAL_MAX).await;
         }
     };
+
     let result = timeout(OUTAGE_MAX, polling).await;
-    result.unwrap_or_else(|elapsed| Err(failure.unwrap_or_else(|| elapsed.into())))
+    match result {
+        Ok(result) => result,
+        Err(elapsed) => Err(last_error.unwrap_or_else(|| elapsed.into())),
+    }
 }
 
-async fn poll_run(client: &Client, id: &str, (started, trigger): Followed<'_>) -> anyhow::Result<RunProgress> {
+/// Reads the run's current state, or its outcome if it has ended.
+async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trigger) -> anyhow::Result<RunProgress> {
     let task = match client.tasks().get(id).await {
         Err(error) if error.code() == Some(&Code::TaskNotFound) => {
             return Err(CliError::new(Exit::NotFound, "the task was deleted, which cancels its open runs").into());
         }
         task => task?,
     };
+
     let has_period = task.definition.period.is_some();
-    if has_period {
-        let mut query = PeriodQuery::default();
-        query.state = vec![PeriodState::Waiting, PeriodState::Running];
-        let unfinished = client
-            .list_periods(id, &query)
-            .page_size(PERIODS_UNFINISHED_MAX)
-            .await?
-            .periods;
-        if let Some(own) = unfinished
-            .iter()
-            .find(|period| period.fire_id.as_ref() == Some(&started.fire_id))
-        {
-            return Ok(RunProgress::Open(format!(
-                "period {}: {} {}",
-                own.period,
-                own.state,
-                crate::task::periods::details(own)
-            )));
-        }
-    }
-    let state = state(&task, (started, trigger)).filter(|_| !has_period);
-    let is_own = |run_trigger: Trigger, fire_id: Option<&String>| {
+    let is_followed_run = |run_trigger: Trigger, fire_id: Option<&String>| {
         (has_period || run_trigger == trigger) && fire_id == Some(&started.fire_id)
     };
-    let has_outcome = (task.outcomes.iter()).any(|run| is_own(run.trigger.into(), run.fire_id.as_ref()));
-    if let Some(state) = state
-        && (trigger == Trigger::Redrive || !has_outcome)
-    {
-        return Ok(RunProgress::Open(state));
-    }
-    // Look for the run in the task's history by its id. If no id matches, fall back to its trigger and due time: a run
-    // without an attempt has no id, and a run's id changes if the task is updated while the run waits.
-    let is_alike = |outcome: &Outcome| outcome.trigger == trigger && outcome.due_at == started.due_at;
-    let (mut history, mut alike) = (client.list_fires(id).items(), None);
-    while let Some(run) = history.try_next().await? {
-        if is_own(run.outcome.trigger, run.outcome.fire_id.as_ref()) {
-            return Ok(RunProgress::Ended(Box::new(run)));
-        } else if is_alike(&run.outcome) {
-            alike = Some(Box::new(run));
+
+    if has_period {
+        if let Some(state) = period_state(client, id, started).await? {
+            return Ok(RunProgress::Open(state));
+        }
+    } else if let Some(state) = run_state(&task, started, trigger) {
+        // A manual retry keeps the run's id, so an outcome with that id may be from an earlier retry.
+        let has_outcome = task
+            .outcomes
+            .iter()
+            .any(|run| is_followed_run(run.trigger.into(), run.fire_id.as_ref()));
+        if trigger == Trigger::Redrive || !has_outcome {
+            return Ok(RunProgress::Open(state));
         }
     }
-    let gone = || {
-        CliError::new(
-            Exit::NotFound,
-            "the run has ended, and is no longer in the task's history",
-        )
+
+    // Look for the run in the task's history by its id. If no id matches, fall back to its trigger and due time: a run
+    // without an attempt has no id, and a run's id changes if the task is updated while the run waits.
+    let mut history = client.list_fires(id).items();
+    let mut fallback = None;
+    while let Some(run) = history.try_next().await? {
+        if is_followed_run(run.outcome.trigger, run.outcome.fire_id.as_ref()) {
+            return Ok(RunProgress::Ended(Box::new(run)));
+        }
+        if run.outcome.trigger == trigger && run.outcome.due_at == started.due_at {
+            fallback = Some(Box::new(run));
+        }
+    }
+
+    let Some(run) = fallback else {
+        let message = "the run has ended, and is no longer in the task's history";
+        return Err(CliError::new(Exit::NotFound, message).into());
     };
-    Ok(RunProgress::Ended(alike.ok_or_else(gone)?))
+    Ok(RunProgress::Ended(run))
+}
+
+/// Describes the period that the run processes. `None` if that period is neither waiting nor running.
+async fn period_state(client: &Client, id: &str, started: &StartedRun) -> anyhow::Result<Option<String>> {
+    let mut query = PeriodQuery::default();
+    query.state = vec![PeriodState::Waiting, PeriodState::Running];
+    let request = client.list_periods(id, &query).page_size(PERIODS_UNFINISHED_MAX);
+
+    for period in request.await?.periods {
+        if period.fire_id.as_ref() == Some(&started.fire_id) {
+            let details = details(&period, &Times::default());
+            return Ok(Some(format!("period {}: {} {details}", period.period, period.state)));
+        }
+    }
+    Ok(None)
 }
 
 /// Describes the run's current state: running, retrying or waiting. `None` if the run is not in progress.
-fn state(task: &TaskInfo, (started, trigger): Followed<'_>) -> Option<String> {
+fn run_state(task: &TaskInfo, started: &StartedRun, trigger: Trigger) -> Option<String> {
     // Runs that the schedule did not start, such as manual ones, have the run number 0.
-    let is_own = |due_at, run| due_at == started.due_at && (run == 0) != (trigger == Trigger::Schedule);
-    let running = task.running.iter().filter(|job| is_own(job.due_at, job.run));
+    let is_scheduled = trigger == Trigger::Schedule;
+    let is_followed = |due_at, run_number| due_at == started.due_at && (run_number != 0) == is_scheduled;
+
+    // Among several jobs with this due time, prefer the one with the run's id.
+    let running = task.running.iter().filter(|job| is_followed(job.due_at, job.run));
     if let Some(job) = running.max_by_key(|job| job.fire_id == started.fire_id) {
         let progress = job.progress.map(|fraction| format!(" {:.0}%", fraction * 100.0));
         let message = job.message.as_ref().map(|message| format!(": {message}"));
@@ -180,42 +204,61 @@ fn state(task: &TaskInfo, (started, trigger): Followed<'_>) -> Option<String> {
             message.unwrap_or_default()
         ));
     }
-    if let Some(run) = task.retrying.iter().find(|run| is_own(run.due_at, run.run)) {
+
+    if let Some(run) = task.retrying.iter().find(|run| is_followed(run.due_at, run.run)) {
         return Some(format!(
             "attempt {} failed: {}; retrying at {}",
             run.attempts, run.reason, run.retry_at
         ));
     }
-    let is_claimed = task.claimed.iter().any(|run| is_own(run.due_at, run.run));
-    let is_queued = (task.queued.iter()).any(|run| run.due_at == started.due_at && run.trigger == trigger.into());
+
+    let is_claimed = task.claimed.iter().any(|run| is_followed(run.due_at, run.run));
+    let is_queued = task
+        .queued
+        .iter()
+        .any(|run| run.due_at == started.due_at && run.trigger == trigger.into());
     (is_claimed || is_queued).then(|| "waiting for the receiver".to_owned())
 }
 
-fn conclude(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
-    let last = run.log.last();
+/// Prints the output of a run that has ended. Fails unless the run has succeeded.
+fn print_outcome(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
     if !show.is_for_people() {
         show.one(&serde_json::to_vec(run)?, "fire_id")?;
-    } else if let Some(text) = last.and_then(output).filter(|text| !text.is_empty()) {
+    } else if let Some(text) = run.log.last().and_then(output)
+        && !text.is_empty()
+    {
         let text = printable(text);
         print(&format!("{}\n", text.strip_suffix('\n').unwrap_or(&text)))?;
     }
-    let Outcome {
-        verdict, reason, cause, ..
-    } = &run.outcome;
-    // Ignore the last attempt of a cancelled run, because it does not explain the cancellation.
-    let decisive = last.filter(|_| *verdict != Verdict::Cancelled);
-    let explanation = decisive.and_then(explanation).or(cause.as_deref());
-    let explanation = explanation.map_or(String::new(), |text| format!(" ({})", escaped(text)));
-    let summary = format!("{}: {reason}{explanation}", for_people(verdict.name()));
-    if *verdict != Verdict::Delivered {
-        let error = CliError::new(Exit::Failed, summary);
-        let may_report = ["job_timeout", "heartbeat_lost", "cancelled"].contains(&reason.as_str());
-        let advice =
-            format!("if the job reports when it stops, 'xcron task history {id} --responses' shows its output");
-        return Err(if may_report { error.next(advice) } else { error }.into());
+
+    let summary = outcome_summary(&run.outcome, run.log.last());
+    if run.outcome.verdict == Verdict::Delivered {
+        complain(&summary);
+        return Ok(());
     }
-    complain(&summary);
-    Ok(())
+
+    let mut error = CliError::new(Exit::Failed, summary);
+    let may_still_report = ["job_timeout", "heartbeat_lost", "cancelled"].contains(&run.outcome.reason.as_str());
+    if may_still_report {
+        error = error.next(format!(
+            "if the job reports when it stops, 'xcron task history {id} --responses' shows its output"
+        ));
+    }
+    Err(error.into())
+}
+
+fn outcome_summary(outcome: &Outcome, last_attempt: Option<&Attempt>) -> String {
+    let explanation = match outcome.verdict {
+        // The last attempt of a cancelled run does not explain the cancellation.
+        Verdict::Cancelled => None,
+        _ => last_attempt.and_then(explanation),
+    };
+
+    let verdict = for_people(outcome.verdict.name());
+    match explanation.or(outcome.cause.as_deref()) {
+        Some(text) => format!("{verdict}: {} ({})", outcome.reason, escaped(text)),
+        None => format!("{verdict}: {}", outcome.reason),
+    }
 }
 
 /// Converts CRLF and tabs, because standard output escapes every control character except the line feed.
@@ -233,13 +276,12 @@ pub(super) fn output(attempt: &Attempt) -> Option<&str> {
 }
 
 pub(super) fn explanation(attempt: &Attempt) -> Option<&str> {
-    if let Some(report) = &attempt.report {
-        // Ignore the message of a heartbeat, which describes progress and not why the job ended.
-        return (report.message.as_deref()).filter(|_| report.status != ReportedStatus::Running);
-    }
-    match &attempt.response {
-        Some(response) if response.body_base64.is_some() => Some("the response is not text; -o json shows it"),
-        Some(response) => response.truncated.then_some("the response is truncated"),
-        None => attempt.error.as_ref()?.message.as_deref(),
+    match (&attempt.report, &attempt.response) {
+        // The message of a heartbeat describes progress, and not why the job ended.
+        (Some(report), _) if report.status == ReportedStatus::Running => None,
+        (Some(report), _) => report.message.as_deref(),
+        (None, Some(response)) if response.body_base64.is_some() => Some("the response is not text; -o json shows it"),
+        (None, Some(response)) => response.truncated.then_some("the response is truncated"),
+        (None, None) => attempt.error.as_ref()?.message.as_deref(),
     }
 }

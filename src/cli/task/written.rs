@@ -14,28 +14,27 @@ pub(super) fn report_notes(body: &[u8]) {
     }
 }
 
+/// Sends `write` as a dry run, and prints the task's next runs and the request that it would send.
 pub(super) async fn dry_run(show: Show, write: Request<TaskRevision>) -> anyhow::Result<()> {
     let response = write.dry_run().send().await?;
     if !show.is_for_people() {
         return show.one(&response.body, "id");
     }
-    let found = response.value;
-    let mut lines = [found.text, found.notes].concat();
-    let runs = found
-        .next
-        .into_iter()
-        .map(|run| run.local.unwrap_or_else(|| run.at.to_string()));
-    lines.extend(runs.map(|run| format!("run: {run}")));
-    if let Some(RenderedRequest { url, headers, body, .. }) = found.request {
+
+    let preview = response.value;
+    let mut lines = [preview.text, preview.notes].concat();
+    for run in preview.next {
+        let due = run.local.unwrap_or_else(|| run.at.to_string());
+        lines.push(format!("run: {due}"));
+    }
+
+    if let Some(RenderedRequest { url, headers, body, .. }) = preview.request {
         lines.push(format!("url: {url}"));
         lines.extend(headers.iter().map(|(name, value)| format!("header: {name}: {value}")));
         lines.extend(body.map(|body| format!("body: {body}")));
     }
     lines.push("dry run: nothing was changed".to_owned());
-    Ok(print(
-        &lines
-            .iter()
-            .map(|line| escaped(line).into_owned() + "\n")
-            .collect::<String>(),
-    )?)
+
+    let text: String = lines.iter().map(|line| escaped(line).into_owned() + "\n").collect();
+    Ok(print(&text)?)
 }

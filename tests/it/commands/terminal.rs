@@ -4,6 +4,7 @@ use std::process::{Command, Stdio};
 
 use crate::commands::fixture::Fixture;
 use crate::commands::{TARGET, told};
+use crate::harness::eventually;
 use crate::harness::namespace::not_run;
 use xcron_types::text::shell_word;
 
@@ -107,4 +108,22 @@ async fn a_repeated_create_says_that_the_task_already_exists() {
     let create = format!("task create --id a --every 1h --to {TARGET}");
     assert_eq!(screen(&xcron, 80, &create), "created a\n");
     assert_eq!(screen(&xcron, 80, &create), "a already exists\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_attempt_of_a_period_is_in_the_zone_of_the_task() {
+    let Some(xcron) = start().await else { return };
+    let now = xcron.ok("clock now");
+    let today = &now[..10];
+    xcron.ok(&format!(
+        "task create --id p --cron @daily --tz Asia/Tokyo --period day --first-period {today} --retry patient --to {TARGET}"
+    ));
+    xcron.ok(&format!("task run p --period {today} --early"));
+
+    let periods = eventually("a failed attempt", async || {
+        let periods = screen(&xcron, 200, "task periods p --state running");
+        periods.contains("next attempt at").then_some(periods)
+    })
+    .await;
+    assert!(periods.contains(" +09:00"), "{periods}");
 }

@@ -58,14 +58,15 @@ impl Tail {
     /// The lines that follow those of `previous`, judging by their text.
     fn lines_after(&self, previous: &Self) -> String {
         let shared_max = previous.lines.len().min(self.lines.len());
-        let ends_previous = |end: &usize| {
+        // An overlap is a run of lines, up to the index `end`, with which the previous tail ends.
+        let is_overlap = |end: &usize| {
             let start = end.saturating_sub(shared_max);
             start < *end && previous.lines.ends_with(&self.lines[start..*end])
         };
 
         // Try the longest overlap first. The later candidates are for a tail that starts before the previous one.
         let candidates = (1..=shared_max).rev().chain(shared_max + 1..=self.lines.len());
-        let mut ends = candidates.filter(ends_previous);
+        let mut ends = candidates.filter(is_overlap);
         let Some(end) = ends.next() else {
             let mark = if self.is_cut && !self.lines.is_empty() {
                 CUT_MARK
@@ -75,6 +76,7 @@ impl Tail {
             return format!("{mark}{}", self.lines.concat());
         };
 
+        // A second overlap of at least half the length means that the job repeats its lines.
         let is_ambiguous = self.is_cut && ends.next().is_some_and(|other| other * 2 >= end);
         let mark = if is_ambiguous { REPEATS_MARK } else { "" };
         format!("{mark}{}", self.lines[end..].concat())

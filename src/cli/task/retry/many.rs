@@ -8,6 +8,7 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Row, Table, optional, rows};
 use crate::task::paging::require_all_groups;
+use crate::task::retry::warn_of_paused_flows;
 use crate::{complain, terminal};
 use xcron_client::Response;
 use xcron_types::failures::{OmissionCause, RetriedRun, RetryRunsRequest, RetryRunsResponse};
@@ -86,7 +87,7 @@ pub(in crate::task) async fn follow(
         return Ok(());
     }
     tally.print(show, verb)?;
-    super::warn_of_paused_flows(api).await;
+    warn_of_paused_flows(api).await;
 
     if tally.refused > 0 {
         let message = format!("{} could not be retried", counted(tally.refused as u64, "run"));

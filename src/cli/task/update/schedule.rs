@@ -20,67 +20,99 @@ pub(super) struct UpdateContext<'a> {
     pub(super) resets: &'a [Reset],
 }
 
+/// Completes the partial schedule `new` with the parts of `stored` that still apply to it.
 pub(super) fn completed(
     mut new: Schedule,
     mut stored: Schedule,
-    update_context: UpdateContext<'_>,
+    context: UpdateContext<'_>,
 ) -> anyhow::Result<Schedule> {
-    let UpdateContext {
-        next_due_at,
-        is_template,
-        resets,
-    } = update_context;
-    let has_zone = zone(&stored).is_some();
-    let stored_zone = zone(&stored).unwrap_or("UTC").to_owned();
-    let is_recurring = |schedule: &Schedule| schedule.is_recurring() && !schedule.manual;
-    let has_kind = has_cron(&new) || new.every.is_some() || !is_recurring(&new);
-    if resets.contains(&Reset::Any) {
+    // Read the zone first, because `--reset any` drops the entries that may hold it.
+    let stored_zone = zone(&stored).map(str::to_owned);
+    // The kind of a schedule is cron, an interval, a single time, or manual.
+    let has_kind = has_cron(&new) || new.every.is_some() || !repeats(&new);
+
+    if context.resets.contains(&Reset::Any) {
         if !has_kind {
             return Err(usage("--reset any needs the new schedule, such as --cron '0 2 * * *'"));
         }
         stored.any = None;
     }
-    reset_options(&mut stored, resets);
-    let was_recurring = is_recurring(&stored);
+    reset_options(&mut stored, context.resets);
+
     if !has_kind {
-        keep_kind(&mut new, &stored, next_due_at);
+        keep_kind(&mut new, &stored, context.next_due_at);
     } else if has_cron(&new) {
         keep_other_entries(&mut new, stored.any.as_deref().unwrap_or_default())?;
     } else if new.every.is_some() && stored.fixed_delay == Some(true) {
         // `--every` means a fixed rate, but the API keeps a fixed delay unless the patch turns it off.
         new.fixed_delay.get_or_insert(false);
     }
-    if let Some(entries) = &mut new.any {
-        let zone = new.timezone.take();
-        for entry in entries.iter_mut().filter(|entry| entry.cron.is_some()) {
-            entry.timezone = zone.clone().or(entry.timezone.take()).or(Some(stored_zone.clone()));
-        }
-        if stored.cron.is_none() && stored.timezone.is_some() || !has_cron(&new) {
-            new.timezone = zone.or(stored.timezone);
-        }
-    } else if new.cron.is_some()
-        || has_zone && (is_template || has_local_time(&new) || stored.cron.is_none() && stored.timezone.is_some())
-    {
-        new.timezone.get_or_insert(stored_zone);
+
+    keep_zone(&mut new, &stored, stored_zone.as_deref(), context.is_template);
+    if !new.manual {
+        new.jitter = new.jitter.or(stored.jitter);
     }
-    if is_recurring(&new) && was_recurring {
-        new.start_at = new.start_at.or(stored.start_at);
-        new.end_at = new.end_at.or(stored.end_at);
-        new.max_runs = new.max_runs.or(stored.max_runs);
-        new.exclude = new.exclude.or(stored.exclude);
-        if has_cron(&new) || new.exclude.iter().flatten().any(|entry| entry.cron.is_some()) {
-            new.dialect = new.dialect.or(stored.dialect);
-        }
-        if let Some(old) = stored.calendar {
-            let rule = new.calendar.get_or_insert_default();
-            rule.name = rule.name.take().or(old.name);
-            if rule.on_holiday.is_none() && rule.business_day.is_none() {
-                (rule.on_holiday, rule.business_day) = (old.on_holiday, old.business_day);
-            }
-        }
+    if repeats(&new) && repeats(&stored) {
+        keep_recurring_options(&mut new, stored);
     }
-    new.jitter = new.jitter.or(stored.jitter.filter(|_| !new.manual));
     Ok(new)
+}
+
+/// Whether the schedule starts more than one run by itself.
+fn repeats(schedule: &Schedule) -> bool {
+    schedule.is_recurring() && !schedule.manual
+}
+
+/// Sets `stored_zone` wherever `new` needs a time zone and has none.
+fn keep_zone(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&str>, is_template: bool) {
+    let default_zone = stored_zone.unwrap_or("UTC");
+    // A zone without a cron expression was set for another purpose, so it outlives a change of the schedule.
+    let had_standalone_zone = stored.cron.is_none() && stored.timezone.is_some();
+
+    let Some(entries) = &mut new.any else {
+        let uses_zone = is_template || has_local_time(new) || had_standalone_zone;
+        if new.cron.is_some() || (stored_zone.is_some() && uses_zone) {
+            new.timezone.get_or_insert_with(|| default_zone.to_owned());
+        }
+        return;
+    };
+
+    // In a combined schedule, each cron expression has its own zone.
+    let given_zone = new.timezone.take();
+    for entry in entries.iter_mut().filter(|entry| entry.cron.is_some()) {
+        if given_zone.is_some() {
+            entry.timezone.clone_from(&given_zone);
+        }
+        entry.timezone.get_or_insert_with(|| default_zone.to_owned());
+    }
+
+    if had_standalone_zone || !has_cron(new) {
+        new.timezone = given_zone.or_else(|| stored.timezone.clone());
+    }
+}
+
+/// Keeps the stored bounds, exclusions, cron dialect and calendar, unless `new` sets its own.
+fn keep_recurring_options(new: &mut Schedule, stored: Schedule) {
+    new.start_at = new.start_at.or(stored.start_at);
+    new.end_at = new.end_at.or(stored.end_at);
+    new.max_runs = new.max_runs.or(stored.max_runs);
+    new.exclude = new.exclude.take().or(stored.exclude);
+
+    let excludes_by_cron = new.exclude.iter().flatten().any(|entry| entry.cron.is_some());
+    if has_cron(new) || excludes_by_cron {
+        new.dialect = new.dialect.or(stored.dialect);
+    }
+
+    if let Some(stored_rule) = stored.calendar {
+        let rule = new.calendar.get_or_insert_default();
+        rule.name = rule.name.take().or(stored_rule.name);
+
+        // These two options exclude each other, so setting either replaces both.
+        if rule.on_holiday.is_none() && rule.business_day.is_none() {
+            rule.on_holiday = stored_rule.on_holiday;
+            rule.business_day = stored_rule.business_day;
+        }
+    }
 }
 
 fn reset_options(schedule: &mut Schedule, resets: &[Reset]) {
@@ -100,25 +132,25 @@ fn reset_options(schedule: &mut Schedule, resets: &[Reset]) {
 pub(super) fn dropped(stored: &Schedule, new: &Schedule, resets: &[Reset]) -> Vec<&'static str> {
     let mut stored = stored.clone();
     reset_options(&mut stored, resets);
+    let has_end = |schedule: &Schedule| schedule.end_at.is_some() || schedule.max_runs.is_some();
 
-    let parts = |schedule: &Schedule| {
-        [
-            (
-                "time zone",
-                zone(schedule).is_some_and(|name| name != "UTC")
-                    || zone(schedule).is_some() && zone(&stored) != zone(schedule),
-            ),
-            ("calendar", schedule.calendar.is_some()),
-            ("fixed delay", schedule.fixed_delay == Some(true)),
-            ("exclusions", schedule.exclude.is_some()),
-            ("end", schedule.end_at.is_some() || schedule.max_runs.is_some()),
-        ]
-    };
-    let pairs = parts(&stored).into_iter().zip(parts(new));
-    pairs
-        .filter(|((_, had), (_, has))| *had && !has)
-        .map(|((name, _), _)| name)
-        .collect()
+    let mut parts = Vec::new();
+    if zone(&stored).is_some_and(|name| name != "UTC") && zone(new).is_none() {
+        parts.push("time zone");
+    }
+    if stored.calendar.is_some() && new.calendar.is_none() {
+        parts.push("calendar");
+    }
+    if stored.fixed_delay == Some(true) && new.fixed_delay != Some(true) {
+        parts.push("fixed delay");
+    }
+    if stored.exclude.is_some() && new.exclude.is_none() {
+        parts.push("exclusions");
+    }
+    if has_end(&stored) && !has_end(new) {
+        parts.push("end");
+    }
+    parts
 }
 
 fn has_cron(schedule: &Schedule) -> bool {
@@ -130,15 +162,25 @@ fn has_local_time(schedule: &Schedule) -> bool {
     times.into_iter().flatten().any(|time| time.timestamp().is_none())
 }
 
+/// Copies the fields that say when the task runs, for an update that changes only options such as the time zone.
 fn keep_kind(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestamp>) {
-    (new.cron, new.any, new.every) = (stored.cron.clone(), stored.any.clone(), stored.every);
-    (new.at, new.after, new.manual) = (stored.at, stored.after, stored.manual);
+    new.cron.clone_from(&stored.cron);
+    new.any.clone_from(&stored.any);
+    new.every = stored.every;
+    new.at = stored.at;
+    new.after = stored.after;
+    new.manual = stored.manual;
     new.fixed_delay = stored.fixed_delay;
     new.anchor = new.anchor.or(stored.anchor);
+
     // Convert `after` to the current due time, because sending `after` again would restart its countdown.
-    if let Some(due_at) = next_due_at.filter(|_| new.after.is_some()) {
-        (new.at, new.after) = (Some(due_at.into()), None);
+    if new.after.is_some()
+        && let Some(due_at) = next_due_at
+    {
+        new.at = Some(due_at.into());
+        new.after = None;
     }
+
     // Remove a `TZ=` prefix from each cron expression, because it would override the new time zone.
     if new.timezone.is_some() {
         let entries = new.any.iter_mut().flatten().map(|entry| &mut entry.cron);
@@ -154,29 +196,34 @@ fn keep_other_entries(new: &mut Schedule, stored: &[ScheduleEntry]) -> anyhow::R
     if stored.is_empty() {
         return Ok(());
     }
-    let single = new
-        .cron
-        .take()
-        .map(|cron| vec![ScheduleEntry::default().with_cron(cron)]);
-    let mut given = new.any.take().or(single).unwrap_or_default().into_iter();
+
+    let replacements = match (new.any.take(), new.cron.take()) {
+        (Some(entries), _) => entries,
+        (None, Some(cron)) => vec![ScheduleEntry::default().with_cron(cron)],
+        (None, None) => Vec::new(),
+    };
+    let mut replacements = replacements.into_iter();
+
     let mut entries = stored.to_vec();
     for entry in entries.iter_mut().filter(|entry| entry.cron.is_some()) {
-        let Some(ScheduleEntry { cron, timezone, .. }) = given.next() else {
-            let lines: Vec<String> = stored
-                .iter()
-                .filter_map(|entry| Some(format!("{:?}", entry.cron.as_ref()?)))
-                .collect();
-            return Err(usage(format!(
-                "the task has {} cron expressions ({}): give --cron for each, or add --reset any to drop the other entries",
-                lines.len(),
-                lines.join(", ")
-            )));
-        };
-        (entry.cron, entry.timezone) = (cron, timezone.or(entry.timezone.take()));
+        let replacement = replacements.next().ok_or_else(|| too_few_expressions(stored))?;
+        entry.cron = replacement.cron;
+        entry.timezone = replacement.timezone.or(entry.timezone.take());
     }
-    entries.extend(given);
+
+    entries.extend(replacements);
     new.any = Some(entries);
     Ok(())
+}
+
+fn too_few_expressions(stored: &[ScheduleEntry]) -> anyhow::Error {
+    let expressions = stored.iter().filter_map(|entry| entry.cron.as_ref());
+    let quoted: Vec<String> = expressions.map(|cron| format!("{cron:?}")).collect();
+    usage(format!(
+        "the task has {} cron expressions ({}): give --cron for each, or add --reset any to drop the other entries",
+        quoted.len(),
+        quoted.join(", ")
+    ))
 }
 
 #[cfg(test)]
