@@ -1,12 +1,14 @@
 //! `xcron plan` and `xcron apply`: bring one namespace in line with declarative YAML, TOML or JSON files.
 //!
-//! `document.rs` and `manifest.rs` read the files. `planner.rs` asks the node what would change, `report.rs` formats
-//! the plan, and `execute.rs` applies it. There is no state file, so repeating an interrupted apply completes it.
+//! `document.rs` and `manifest.rs` read the files. `compare.rs` asks the node what would change, `planner.rs` orders
+//! the changes, `report.rs` formats the plan, and `execute.rs` applies it. There is no state file, so repeating an
+//! interrupted apply completes it.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use planner::{Options, Plan};
+use compare::Options;
+use planner::Plan;
 
 use crate::apply::manifest::Pins;
 use crate::exit::{Exit, usage};
@@ -18,6 +20,7 @@ use xcron_types::id::{DEFAULT, Namespace, TaskId};
 use xcron_types::text::escaped_json;
 use xcron_types::tokens::IdentityInCluster;
 
+mod compare;
 mod document;
 mod ended;
 mod execute;
@@ -106,11 +109,14 @@ pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
         print(&(serde_json::to_string_pretty(&manifest::schema())? + "\n"))?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (_, plan) = runtime.block_on(args.sources.plan())?;
+
     if args.json {
         for step in &plan.steps {
-            print(&(escaped_json(&serde_json::to_string(step)?) + "\n"))?;
+            let json = serde_json::to_string(step)?;
+            print(&(escaped_json(&json) + "\n"))?;
         }
     } else {
         print(&report::text(&plan))?;
@@ -118,11 +124,11 @@ pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
     for objection in &plan.objections {
         complain(&format!("warning: apply will stop: {objection}"));
     }
-    Ok(ExitCode::from(if args.exit_code && !plan.steps.is_empty() {
-        EXIT_CHANGES
-    } else {
-        0
-    }))
+
+    if args.exit_code && !plan.steps.is_empty() {
+        return Ok(ExitCode::from(EXIT_CHANGES));
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 pub fn is_apply_file(name: &str, text: &str) -> bool {
@@ -133,6 +139,7 @@ pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (client, mut plan) = runtime.block_on(args.sources.plan())?;
     print(&report::text(&plan))?;
+
     if !plan.objections.is_empty() && !args.force_rename {
         return Err(manifest::refusal(&plan.objections));
     }
@@ -143,27 +150,30 @@ pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
         complain("nothing was changed");
         return Ok(Exit::Failed.into());
     }
+
     runtime.block_on(execute::run(&client, &mut plan))?;
-    print(&format!(
-        "applied: {}\n",
-        report::counts(&plan.steps, ["created", "updated", "deleted"])
-    ))?;
+
+    let counts = report::counts(&plan.steps, ["created", "updated", "deleted"]);
+    print(&format!("applied: {counts}\n"))?;
     Ok(ExitCode::SUCCESS)
 }
 
 impl Sources {
+    /// Reads the files, and plans their changes. Also returns a client for the namespace that the plan is for.
     async fn plan(&self) -> anyhow::Result<(Client, Plan)> {
         if self.files.is_empty() {
             return Err(usage("pass a file with -f; 'xcron export --as yaml' writes one"));
         }
         let (items, pins) = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
+
         let api = self.online.api()?;
         api.refuse_curl()?;
         // Send the first request without retries, so that an unreachable node is reported at once.
         let now = api.lookup().clock().await?.now;
         let caller: IdentityInCluster = api.lookup().whoami().decode_as().await?;
-        let namespace = target(&api, &caller, &pins)?;
+        let namespace = target_namespace(&api, &caller, &pins)?;
         let client = api.with_failover().await?.with_namespace(namespace.clone());
+
         let options = Options {
             owner: self.owner.as_deref(),
             prunes: self.prune || self.prune_all,
@@ -175,18 +185,15 @@ impl Sources {
         let knows_periods = caller.cluster.is_some();
         let mut plan = planner::plan(&client, &items, options, knows_periods).await?;
         prune::add_deletes(&client, &items, options, &mut plan).await?;
+
+        // The steps are now complete. Check them as a whole, and describe their effects.
         ended::check_skipped_parents(&client, &plan).await?;
         renames::check(&client, &items, options.prunes, &mut plan).await?;
         losses::add_notes(&client, &items, &mut plan).await?;
         planner::add_runs(&client, &mut plan, now).await?;
-        limits::check(
-            &client,
-            &items,
-            &plan.steps,
-            namespace.as_str(),
-            caller.identity.namespace,
-        )
-        .await?;
+        let team = caller.identity.namespace.as_deref();
+        limits::check(&client, &items, &plan.steps, namespace.as_str(), team).await?;
+
         let cluster = caller.cluster.map_or(String::new(), |id| format!(" of cluster {id}"));
         complain(&format!("target: namespace {namespace}{cluster} at {}", api.url()));
         for note in &plan.notes {
@@ -198,22 +205,32 @@ impl Sources {
 
 /// Chooses the namespace to apply the files to. Fails if the files name a different namespace or cluster than the one
 /// that the flags or the token select.
-fn target(api: &Api, caller: &IdentityInCluster, pins: &Pins) -> anyhow::Result<Namespace> {
-    let told = api.told_namespace().or(caller.identity.namespace.as_deref());
+fn target_namespace(api: &Api, caller: &IdentityInCluster, pins: &Pins) -> anyhow::Result<Namespace> {
+    let selected = api.told_namespace().or(caller.identity.namespace.as_deref());
+    if let Some(namespace) = selected {
+        check_pin(pins, "namespace", namespace)?;
+    }
+
     let cluster = caller
         .cluster
         .as_deref()
         .unwrap_or("one whose release does not tell its id");
-    for (what, actual) in [("namespace", told), ("cluster", Some(cluster))] {
-        if let Some(((pinned, place), actual)) = pins.get(what).zip(actual)
-            && pinned != actual
-        {
-            let why = format!("{place}: it is for the {what} {pinned:?}, but this command would change {actual}");
-            return Err(manifest::refusal(&[why]));
-        }
+    check_pin(pins, "cluster", cluster)?;
+
+    let (name, place) = match pins.get("namespace") {
+        Some((name, place)) => (name.as_str(), place.as_str()),
+        None => (selected.unwrap_or(DEFAULT), ""),
+    };
+    Namespace::parse(name).map_err(|reason| manifest::refusal(&[format!("{place}: `namespace` {reason}")]))
+}
+
+/// Fails if the files set the top-level `key` to another value than `actual`.
+fn check_pin(pins: &Pins, key: &str, actual: &str) -> anyhow::Result<()> {
+    if let Some((pinned, place)) = pins.get(key)
+        && pinned != actual
+    {
+        let message = format!("{place}: it is for the {key} {pinned:?}, but this command would change {actual}");
+        return Err(manifest::refusal(&[message]));
     }
-    let (name, place) = pins
-        .get("namespace")
-        .map_or((told.unwrap_or(DEFAULT), ""), |(name, place)| (name, place));
-    Namespace::parse(name).map_err(|why| manifest::refusal(&[format!("{place}: `namespace` {why}")]))
+    Ok(())
 }

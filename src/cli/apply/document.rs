@@ -68,9 +68,9 @@ impl Node {
 }
 
 /// The byte offset at which each line after the first begins, for converting offsets to line numbers.
-struct Lines(Vec<usize>);
+struct LineIndex(Vec<usize>);
 
-impl Lines {
+impl LineIndex {
     fn of(text: &str) -> Self {
         Self(text.match_indices('\n').map(|(at, _)| at + 1).collect())
     }
@@ -98,74 +98,81 @@ fn map(members: Vec<(String, Node)>) -> Result<Value, ParseError> {
 }
 
 pub(super) fn of_json(text: &str) -> Result<Node, ParseError> {
-    fn convert(raw: &RawValue, (text, lines): (&str, &Lines), depth: usize) -> Result<Node, ParseError> {
-        let (json, line) = (raw.get(), lines.at(raw.get().as_ptr().addr() - text.as_ptr().addr()));
-        check_depth(line, depth)?;
-        let wrong = |error: serde_json::Error| (line, error.to_string());
-        let inner = |raw| convert(raw, (text, lines), depth + 1);
-        let value = match json.as_bytes()[0] {
-            b'{' => {
-                let JsonMembers(members) = serde_json::from_str(json).map_err(wrong)?;
-                map(members
-                    .into_iter()
-                    .map(|(name, raw)| Ok((name.into_owned(), inner(raw)?)))
-                    .collect::<Result<_, _>>()?)?
-            }
-            b'[' => Value::List(
-                serde_json::from_str::<Vec<&RawValue>>(json)
-                    .map_err(wrong)?
-                    .into_iter()
-                    .map(inner)
-                    .collect::<Result<_, _>>()?,
-            ),
-            b'"' => Value::Text(serde_json::from_str(json).map_err(wrong)?),
-            _ => Value::Literal(json.to_owned()),
-        };
-        Ok(Node { line, value })
-    }
     let raw = serde_json::from_str(text).map_err(|error| (error.line(), error.to_string()))?;
-    convert(raw, (text, &Lines::of(text)), 0)
+    json_node(raw, text, &LineIndex::of(text), 0)
+}
+
+/// Converts a JSON value to a tree. `raw` must be a slice of `source`, because its address gives its line.
+fn json_node(raw: &RawValue, source: &str, lines: &LineIndex, depth: usize) -> Result<Node, ParseError> {
+    let json = raw.get();
+    let offset = json.as_ptr().addr() - source.as_ptr().addr();
+    let line = lines.at(offset);
+    check_depth(line, depth)?;
+
+    let with_line = |error: serde_json::Error| (line, error.to_string());
+    let value = match json.as_bytes()[0] {
+        b'{' => {
+            let JsonMembers(members) = serde_json::from_str(json).map_err(with_line)?;
+            let mut children = Vec::new();
+            for (name, member) in members {
+                children.push((name.into_owned(), json_node(member, source, lines, depth + 1)?));
+            }
+            map(children)?
+        }
+        b'[' => {
+            let items: Vec<&RawValue> = serde_json::from_str(json).map_err(with_line)?;
+            let children = items.into_iter().map(|item| json_node(item, source, lines, depth + 1));
+            Value::List(children.collect::<Result<_, _>>()?)
+        }
+        b'"' => Value::Text(serde_json::from_str(json).map_err(with_line)?),
+        _ => Value::Literal(json.to_owned()),
+    };
+
+    Ok(Node { line, value })
 }
 
 pub(super) fn of_toml(text: &str) -> Result<Node, ParseError> {
-    fn convert(value: &DeValue<'_>, line: usize, lines: &Lines) -> Result<Node, ParseError> {
-        let value = match value {
-            DeValue::String(text) => Value::Text(text.to_string()),
-            DeValue::Datetime(time) => Value::Text(time.to_string()),
-            DeValue::Boolean(value) => Value::Literal(value.to_string()),
-            DeValue::Integer(number) => {
-                let number = i128::from_str_radix(number.as_str(), number.radix());
-                Value::Literal(number.map_err(|error| (line, error.to_string()))?.to_string())
-            }
-            DeValue::Float(number) => literal(number.as_str().trim_start_matches('+'))
-                .ok_or((line, format!("JSON has no number {number}")))?,
-            DeValue::Array(items) => Value::List(
-                items
-                    .iter()
-                    .map(|item| convert(item.get_ref(), lines.at(item.span().start), lines))
-                    .collect::<Result<_, _>>()?,
-            ),
-            DeValue::Table(table) => {
-                let members = table.iter().map(|(key, item)| {
-                    Ok((
-                        key.get_ref().to_string(),
-                        convert(item.get_ref(), lines.at(key.span().start), lines)?,
-                    ))
-                });
-                Value::Map(members.collect::<Result<_, _>>()?)
-            }
-        };
-        Ok(Node { line, value })
-    }
-    let lines = Lines::of(text);
-    // Use only the error's message: its full text quotes the line, which may hold a secret.
+    let lines = LineIndex::of(text);
     let table = DeTable::parse(text).map_err(|error| {
-        (
-            lines.at(error.span().map_or(0, |span| span.start)),
-            error.message().to_owned(),
-        )
+        let offset = error.span().map_or(0, |span| span.start);
+        // Use only the error's message: its full text quotes the line, which may hold a secret.
+        (lines.at(offset), error.message().to_owned())
     })?;
-    convert(&DeValue::Table(table.into_inner()), 1, &lines)
+
+    toml_node(&DeValue::Table(table.into_inner()), 1, &lines)
+}
+
+/// Converts the TOML value at `line` to a tree.
+fn toml_node(value: &DeValue<'_>, line: usize, lines: &LineIndex) -> Result<Node, ParseError> {
+    let value = match value {
+        DeValue::String(text) => Value::Text(text.to_string()),
+        DeValue::Datetime(time) => Value::Text(time.to_string()),
+        DeValue::Boolean(value) => Value::Literal(value.to_string()),
+        DeValue::Integer(number) => match i128::from_str_radix(number.as_str(), number.radix()) {
+            Ok(number) => Value::Literal(number.to_string()),
+            Err(error) => return Err((line, error.to_string())),
+        },
+        DeValue::Float(number) => {
+            let digits = number.as_str().trim_start_matches('+');
+            literal(digits).ok_or((line, format!("JSON has no number {number}")))?
+        }
+        DeValue::Array(items) => {
+            let children = items
+                .iter()
+                .map(|item| toml_node(item.get_ref(), lines.at(item.span().start), lines));
+            Value::List(children.collect::<Result<_, _>>()?)
+        }
+        DeValue::Table(table) => {
+            let mut members = Vec::new();
+            for (key, item) in table {
+                let child = toml_node(item.get_ref(), lines.at(key.span().start), lines)?;
+                members.push((key.get_ref().to_string(), child));
+            }
+            Value::Map(members)
+        }
+    };
+
+    Ok(Node { line, value })
 }
 
 /// Returns `text` as a literal if it is a valid JSON number, and `None` otherwise.
@@ -177,25 +184,21 @@ fn literal(text: &str) -> Option<Value> {
 
 /// Parses a YAML stream into one tree per document.
 pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, ParseError> {
+    const ADVICE: &str = "quote a value that begins with * or @, or that has braces or commas within { } or [ ]";
+
     check_aliases(text)?;
+
     let events = Parser::new_from_str(text).map(|event| match event {
         Ok((event, span)) => Ok((event, span.start.line())),
-        Err(error) => Err((
-            error.marker().line(),
-            format!(
-                "{}; quote a value that begins with * or @, or that has braces or commas within {{ }} or [ ]",
-                error.info()
-            ),
-        )),
+        Err(error) => Err((error.marker().line(), format!("{}; {ADVICE}", error.info()))),
     });
-    let (mut reader, mut documents) = (
-        Yaml {
-            events,
-            anchors: BTreeMap::new(),
-            is_plain: false,
-        },
-        Vec::new(),
-    );
+    let mut reader = YamlReader {
+        events,
+        anchors: BTreeMap::new(),
+        is_plain: false,
+    };
+
+    let mut documents = Vec::new();
     while let Some((event, _)) = reader.events.next().transpose()? {
         if matches!(event, Event::DocumentStart(_)) {
             documents.extend(reader.node(0)?);
@@ -207,32 +210,44 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, ParseError> {
 /// Fails if expanding the YAML aliases would need too much memory, without expanding them. Syntax errors are ignored
 /// here, because `of_yaml` reports them.
 fn check_aliases(text: &str) -> Result<(), ParseError> {
-    let (mut sizes, mut open, mut read, mut copied) = (BTreeMap::new(), Vec::new(), 0, 0);
+    let mut anchor_sizes = BTreeMap::new();
+    // The anchor of each enclosing list or map, with the value of `expanded_bytes` at its start.
+    let mut open_collections = Vec::new();
+    let mut expanded_bytes = 0;
+    let mut copied_bytes = 0;
+
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
-        let (ended, bytes) = match event {
-            Event::Scalar(text, _, anchor, _) => (Some((anchor, read)), NODE_BYTES + text.len()),
-            Event::SequenceStart(anchor, _) | Event::MappingStart(anchor, _) => {
-                open.push((anchor, read));
-                (None, NODE_BYTES)
+        let mut completed_node = None;
+        match event {
+            Event::Scalar(text, _, anchor, _) => {
+                completed_node = Some((anchor, expanded_bytes));
+                expanded_bytes += NODE_BYTES + text.len();
             }
-            Event::SequenceEnd | Event::MappingEnd => (open.pop(), 0),
+            Event::SequenceStart(anchor, _) | Event::MappingStart(anchor, _) => {
+                open_collections.push((anchor, expanded_bytes));
+                expanded_bytes += NODE_BYTES;
+            }
+            Event::SequenceEnd | Event::MappingEnd => completed_node = open_collections.pop(),
             Event::Alias(anchor) => {
-                let bytes = sizes.get(&anchor).copied().unwrap_or(0);
-                copied += bytes;
-                (None, bytes)
+                let size = anchor_sizes.get(&anchor).copied().unwrap_or(0);
+                expanded_bytes += size;
+                copied_bytes += size;
             }
             _ => continue,
-        };
-        read += bytes;
-        if let Some((anchor @ 1.., start)) = ended {
-            sizes.insert(anchor, read - start);
-            copied += read - start;
         }
-        if copied > COPIED_BYTES_MAX {
-            return Err((
-                span.start.line(),
-                format!("the aliases stand for more than {COPIED_BYTES_MAX} bytes"),
-            ));
+
+        // The reader keeps a copy of each node that has an anchor. The id 0 means that it has none.
+        if let Some((anchor, start)) = completed_node
+            && anchor != 0
+        {
+            let size = expanded_bytes - start;
+            anchor_sizes.insert(anchor, size);
+            copied_bytes += size;
+        }
+
+        if copied_bytes > COPIED_BYTES_MAX {
+            let message = format!("the aliases stand for more than {COPIED_BYTES_MAX} bytes");
+            return Err((span.start.line(), message));
         }
     }
     Ok(())
@@ -241,100 +256,109 @@ fn check_aliases(text: &str) -> Result<(), ParseError> {
 /// Finds the unquoted values, such as `007`, that YAML 1.2 (section 10.3.2) reads as numbers but this parser keeps as
 /// strings. Yields the line and the text of each.
 pub(super) fn numbers_kept_as_text(text: &str) -> impl Iterator<Item = (usize, String)> {
-    let is_number = |text: &str| {
-        let in_radix = |prefix, radix| {
-            text.strip_prefix(prefix)
-                .is_some_and(|digits: &str| !digits.is_empty() && digits.chars().all(|digit| digit.is_digit(radix)))
-        };
-        let is_decimal = text.contains(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_ok();
-        is_decimal
-            || in_radix("0x", 16)
-            || in_radix("0o", 8)
-            || [".inf", "+.inf", "-.inf", ".nan"].contains(&&*text.to_ascii_lowercase())
-    };
-    Parser::new_from_str(text)
-        .map_while(Result::ok)
-        .filter_map(move |(event, span)| match event {
-            Event::Scalar(text, ScalarStyle::Plain, ..) if literal(&text).is_none() && is_number(&text) => {
-                Some((span.start.line(), text.into_owned()))
-            }
-            _ => None,
-        })
+    let events = Parser::new_from_str(text).map_while(Result::ok);
+    events.filter_map(|(event, span)| match event {
+        Event::Scalar(text, ScalarStyle::Plain, ..) if literal(&text).is_none() && is_yaml_number(&text) => {
+            Some((span.start.line(), text.into_owned()))
+        }
+        _ => None,
+    })
 }
 
-struct Yaml<I> {
+fn is_yaml_number(text: &str) -> bool {
+    for (prefix, radix) in [("0x", 16), ("0o", 8)] {
+        if let Some(digits) = text.strip_prefix(prefix) {
+            return !digits.is_empty() && digits.chars().all(|digit| digit.is_digit(radix));
+        }
+    }
+
+    let is_decimal = text.contains(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_ok();
+    is_decimal || [".inf", "+.inf", "-.inf", ".nan"].contains(&text.to_ascii_lowercase().as_str())
+}
+
+struct YamlReader<I> {
     events: I,
     anchors: BTreeMap<usize, Value>,
     /// Whether the latest parser event was an unquoted scalar. Only an unquoted `<<` is a merge key.
     is_plain: bool,
 }
 
-impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> Yaml<I> {
+impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<I> {
     /// Reads the next value with all its children. Returns `None` at the end of the enclosing list or map.
     fn node(&mut self, depth: usize) -> Result<Option<Node>, ParseError> {
+        const NO_ANCHOR: usize = 0;
+
         let Some((event, line)) = self.events.next().transpose()? else {
             return Ok(None);
         };
         check_depth(line, depth)?;
         self.is_plain = matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..));
+
         let (value, anchor) = match event {
             Event::Scalar(.., Some(tag)) | Event::SequenceStart(_, Some(tag)) | Event::MappingStart(_, Some(tag)) => {
-                return Err((
-                    line,
-                    format!(
-                        "tags such as !{} are not supported; quotes make a value a string",
-                        tag.suffix
-                    ),
-                ));
+                let name = &tag.suffix;
+                let message = format!("tags such as !{name} are not supported; quotes make a value a string");
+                return Err((line, message));
             }
             Event::Scalar(text, style, anchor, None) => (scalar(&text, style), anchor),
-            Event::SequenceStart(anchor, None) => (
-                Value::List(std::iter::from_fn(|| self.node(depth + 1).transpose()).collect::<Result<_, _>>()?),
-                anchor,
-            ),
+            Event::SequenceStart(anchor, None) => {
+                let mut items = Vec::new();
+                while let Some(item) = self.node(depth + 1)? {
+                    items.push(item);
+                }
+                (Value::List(items), anchor)
+            }
             Event::MappingStart(anchor, None) => (self.members(depth + 1)?, anchor),
             Event::Alias(anchor) => {
-                let value = self
-                    .anchors
-                    .get(&anchor)
-                    .cloned()
-                    .ok_or((line, "an alias cannot be inside its own anchor".to_owned()))?;
-                check_depth(line, depth + height(&value))?;
-                (value, 0)
+                let Some(value) = self.anchors.get(&anchor) else {
+                    return Err((line, "an alias cannot be inside its own anchor".to_owned()));
+                };
+                check_depth(line, depth + height(value))?;
+                (value.clone(), NO_ANCHOR)
             }
             _ => return Ok(None),
         };
-        let node = Node { line, value };
-        if anchor != 0 {
-            self.anchors.insert(anchor, node.value.clone());
+
+        if anchor != NO_ANCHOR {
+            self.anchors.insert(anchor, value.clone());
         }
-        Ok(Some(node))
+        Ok(Some(Node { line, value }))
     }
 
     /// Reads the members of a map. The merge key `<<` adds the members of other maps, without overriding this map's
     /// own.
     fn members(&mut self, depth: usize) -> Result<Value, ParseError> {
-        let (mut members, mut merged) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut maps_to_merge = Vec::new();
         while let Some(Node { line, value: key }) = self.node(depth)? {
             let (Value::Text(name) | Value::Literal(name)) = key else {
-                return Err((
-                    line,
-                    "a key must be a string; a value that begins with {{ needs quotes".to_owned(),
-                ));
+                let message = "a key must be a string; a value that begins with {{ needs quotes";
+                return Err((line, message.to_owned()));
             };
-            match (name == "<<" && self.is_plain, self.node(depth)?.map(|node| node.value)) {
-                (true, Some(Value::List(maps))) => merged.extend(maps),
-                (true, value) => merged.extend(value.map(|value| Node { line, value })),
-                (false, value) => members.extend(value.map(|value| (name, Node { line, value }))),
+            let is_merge_key = name == "<<" && self.is_plain;
+
+            let Some(Node { value, .. }) = self.node(depth)? else {
+                continue;
+            };
+            match value {
+                Value::List(maps) if is_merge_key => maps_to_merge.extend(maps),
+                value if is_merge_key => maps_to_merge.push(Node { line, value }),
+                value => members.push((name, Node { line, value })),
             }
         }
+
         let mut names: BTreeSet<String> = members.iter().map(|(name, _)| name.clone()).collect();
-        for Node { line, value } in merged {
-            let Value::Map(others) = value else {
+        for Node { line, value } in maps_to_merge {
+            let Value::Map(inherited) = value else {
                 return Err((line, "`<<` needs a map, or a list of maps".to_owned()));
             };
-            members.extend(others.into_iter().filter(|(name, _)| names.insert(name.clone())));
+            for (name, node) in inherited {
+                if names.insert(name.clone()) {
+                    members.push((name, node));
+                }
+            }
         }
+
         map(members)
     }
 }

@@ -12,15 +12,23 @@ use xcron_client::Client;
 /// Fails if a new task `needs` a parent task that the plan skips and the cluster does not have. Otherwise the node
 /// would refuse the new task halfway through the apply.
 pub(super) async fn check_skipped_parents(client: &Client, plan: &Plan) -> anyhow::Result<()> {
+    const REASON: &str = "which has ended and is not in this cluster: import it first, or remove it from `needs`";
+
     let steps = plan.steps.iter().filter(|step| step.kind == Kind::TASK);
-    let mut present: BTreeSet<_> = steps.clone().map(|step| step.name.clone()).collect();
+    let mut known_ids: BTreeSet<_> = steps.clone().map(|step| step.name.clone()).collect();
+
     for step in steps.filter(|step| step.action == Action::Create) {
         let Some(Body::Task(task)) = &step.body else { continue };
         for parent in parents(task).unwrap_or_default() {
-            if present.insert(parent.clone()) && found(client.tasks().get(&parent).await)?.is_none() {
-                let why = "which has ended and is not in this cluster: import it first, or remove it from `needs`";
-                return Err(refusal(&[format!("task {} needs {parent}, {why}", step.name)]));
+            if known_ids.contains(&parent) {
+                continue;
             }
+
+            let stored = found(client.tasks().get(&parent).await)?;
+            if stored.is_none() {
+                return Err(refusal(&[format!("task {} needs {parent}, {REASON}", step.name)]));
+            }
+            known_ids.insert(parent);
         }
     }
     Ok(())

@@ -1,12 +1,12 @@
 //! Makes the changes that `xcron apply` has planned. Task writes are conditional, so they fail if the task has changed
 //! since the plan was made.
 
-use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 
+use crate::apply::compare::{SKIPPED, has_ended, put};
 use crate::apply::manifest::{Body, Kind};
-use crate::apply::planner::{AT_ONCE, Action, Plan, SKIPPED, Step, has_ended, put};
+use crate::apply::planner::{AT_ONCE, Action, Plan, Step};
 use crate::complain;
 use crate::resource::{self, NO_LIMITS, Stored, found};
 use xcron_client::{Client, Error};
@@ -17,74 +17,91 @@ use xcron_types::problem::Code;
 /// its new id before the old one goes. New tasks that turn out to have no future run are skipped, and removed from
 /// `plan`.
 pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> {
-    let mut skipped = Vec::new();
+    // The steps of one stage do not depend on each other.
     let stage = |step: &Step| (step.kind, step.rank, step.action == Action::Delete);
-    for steps in plan.steps.chunk_by(|one, next| stage(one) == stage(next)) {
+
+    let mut skipped = Vec::new();
+    for steps in plan.steps.chunk_by(|step, next| stage(step) == stage(next)) {
         // Write resources other than tasks one by one, because the directory (the replicated cluster settings, where
         // they are stored) takes one edit at a time per namespace.
-        let at_once = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
-        let writes = stream::iter(steps).map(async |step| {
-            let stopped = || {
-                format!(
-                    "the apply has stopped at {} {}; run it again to finish it",
-                    step.kind.word(),
-                    step.name
-                )
-            };
-            match write(client, step, plan.knows_periods).await {
-                // Skip a new task that the node refuses for having no future run. Planning could not detect that if the
-                // task's calendar is created by this same apply.
-                Err(error)
-                    if step.action == Action::Create
-                        && error
-                            .downcast_ref()
-                            .is_some_and(|error: &Error| error.code() != Some(&Code::Past) && has_ended(error)) =>
-                {
-                    complain(&format!("note: task {}: {SKIPPED}", step.name));
-                    Ok(Some(step.name.clone()))
-                }
-                written => written.map(|()| None).with_context(stopped),
-            }
-        });
-        let results: Vec<_> = writes.buffer_unordered(at_once).try_collect().await?;
-        skipped.extend(results.into_iter().flatten());
+        let concurrency = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
+
+        let writes = stream::iter(steps).map(|step| write_or_skip(client, step, plan.knows_periods));
+        let skipped_ids: Vec<_> = writes.buffer_unordered(concurrency).try_collect().await?;
+        skipped.extend(skipped_ids.into_iter().flatten());
     }
+
     plan.steps
         .retain(|step| step.kind != Kind::TASK || !skipped.contains(&step.name));
     Ok(())
 }
 
+/// Executes one step. Returns the task's id if the step was skipped.
+async fn write_or_skip(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Result<Option<String>> {
+    let Err(error) = write(client, step, knows_periods).await else {
+        return Ok(None);
+    };
+    let name = &step.name;
+
+    // Skip a new task that the node refuses for having no future run. Planning could not detect that if the task's
+    // calendar is created by this same apply.
+    if step.action == Action::Create
+        && let Some(refusal) = error.downcast_ref::<Error>()
+        && refusal.code() != Some(&Code::Past)
+        && has_ended(refusal)
+    {
+        complain(&format!("note: task {name}: {SKIPPED}"));
+        return Ok(Some(name.clone()));
+    }
+
+    let kind = step.kind.word();
+    Err(error.context(format!(
+        "the apply has stopped at {kind} {name}; run it again to finish it"
+    )))
+}
+
 async fn write(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Result<()> {
-    let (word, name, revision) = (step.kind.word(), &step.name, &step.revision);
+    let kind = step.kind.word();
+    let name = &step.name;
+
     match &step.body {
         Some(Body::Resource(_, definition)) => {
-            let put = resource::put(client, word, name, definition.as_str());
-            let stored: Stored =
-                serde_json::from_str(resource::with_owner(put, step.owner.as_deref()).await?.as_str())?;
-            if let groups @ [_, ..] = &stored.unconfirmed_groups[..] {
+            let request = resource::put(client, kind, name, definition.as_str());
+            let response = resource::with_owner(request, step.owner.as_deref()).await?;
+
+            let groups = serde_json::from_str::<Stored>(response.as_str())?.unconfirmed_groups;
+            if !groups.is_empty() {
                 complain(&format!(
-                    "warning: groups {groups:?} get {word} {name} once they have a leader"
+                    "warning: groups {groups:?} get {kind} {name} once they have a leader"
                 ));
             }
         }
-        None if word == "flow" => drop(resource::put(client, word, name, NO_LIMITS).await?),
-        None if step.kind != Kind::TASK => drop(found(
-            client.resource::<RawJson>(Method::DELETE, word, Some(name)).await,
-        )?),
         Some(Body::Task(task)) => {
-            let put = put(client, name, task, revision.is_none(), knows_periods)?;
-            match revision {
-                Some(revision) => put.if_match(*revision).await?,
-                None => put.revive().if_absent().await?,
+            let is_new = step.revision.is_none();
+            let request = put(client, name, task, is_new, knows_periods)?;
+            match step.revision {
+                Some(revision) => request.if_match(revision).await?,
+                None => request.revive().if_absent().await?,
             };
         }
-        None => drop(
-            client
-                .tasks()
-                .delete(name)
-                .if_match(revision.unwrap_or_default())
-                .await?,
-        ),
+        None => delete(client, step).await?,
+    }
+    Ok(())
+}
+
+async fn delete(client: &Client, step: &Step) -> Result<(), Error> {
+    let kind = step.kind.word();
+    let name = &step.name;
+
+    if step.kind == Kind::TASK {
+        let revision = step.revision.unwrap_or_default();
+        client.tasks().delete(name).if_match(revision).await?;
+    } else if kind == "flow" {
+        // Flows have no delete request.
+        resource::put(client, kind, name, NO_LIMITS).await?;
+    } else {
+        // A resource that is already gone is no error.
+        found(client.resource::<RawJson>(Method::DELETE, kind, Some(name)).await)?;
     }
     Ok(())
 }

@@ -21,24 +21,30 @@ const TASKS_MAX: usize = 100_000;
 
 pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) -> anyhow::Result<()> {
     let client = api.lookup();
-    let (tasks, countdowns) = tasks(client, owner).await?;
+    let (tasks, omitted) = tasks(client, owner).await?;
+
+    // Build the file as JSON text, which keeps the order of fields and the digits of numbers.
     let mut lists = Vec::new();
     for kind in RESOURCES {
-        let mut all = resource::list(client, kind).await?;
-        all.retain(|(_, definition)| definition.as_str() != NO_LIMITS);
-        let named = all.into_iter().map(|(one, definition)| (one.name, definition));
-        lists.push(format!("\"{}s\":{}", kind.word, to_raw_value(&items("name", named)?)?));
+        let mut resources = resource::list(client, kind).await?;
+        resources.retain(|(_, definition)| definition.as_str() != NO_LIMITS);
+
+        let named = resources
+            .into_iter()
+            .map(|(stored, definition)| (stored.name, definition));
+        let list = to_raw_value(&items("name", named)?)?;
+        lists.push(format!("\"{}s\":{list}", kind.word));
     }
-    let file = format!(
-        "{{{},\"tasks\":{}}}",
-        lists.join(","),
-        to_raw_value(&items("id", tasks)?)?
-    );
-    let text = yaml::with_strings(&RawValue::from_string(file)?, |text| text.replace("${", "$${"))?;
+    let task_list = to_raw_value(&items("id", tasks)?)?;
+    let json = RawValue::from_string(format!("{{{},\"tasks\":{task_list}}}", lists.join(",")))?;
+
+    // Escape `${`, which `xcron apply` would read as a variable.
+    let text = yaml::with_strings(&json, |text| text.replace("${", "$${"))?;
     out.write_all(text.as_bytes())?;
-    if countdowns > 0 {
+
+    if omitted > 0 {
         complain(&format!(
-            "not exported: tasks with `after` ({countdowns}), which a file cannot hold"
+            "not exported: tasks with `after` ({omitted}), which a file cannot hold"
         ));
     }
     complain(
@@ -60,47 +66,43 @@ async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(Str
         owner: owner.map(str::to_owned),
         ..Filter::default()
     };
-    let (mut pages, mut tasks, mut countdowns) = (
-        client.tasks().list().query(&filter).page_size(1_000).pages(),
-        Vec::new(),
-        0_u64,
-    );
+    let mut pages = client.tasks().list().query(&filter).page_size(1_000).pages();
+
+    let mut tasks = Vec::new();
+    let mut omitted = 0;
     while let Some(page) = pages.try_next().await? {
         anyhow::ensure!(
             page.value.incomplete.is_empty(),
             "cannot list all tasks: some groups have no leader"
         );
+
         for task in page.value.tasks {
-            countdowns += u64::from(task.definition.schedule.after.is_some());
-            tasks.extend(
-                task.definition
-                    .schedule
-                    .after
-                    .is_none()
-                    .then(|| (task.id, for_git(task.definition))),
-            );
+            if task.definition.schedule.after.is_some() {
+                omitted += 1;
+            } else {
+                tasks.push((task.id, for_git(task.definition)));
+            }
         }
         anyhow::ensure!(
             tasks.len() <= TASKS_MAX,
             "the namespace has more than {TASKS_MAX} tasks: export it without --as"
         );
     }
-    tasks.sort_by(|(one, _), (other, _)| one.cmp(other));
-    Ok((tasks, countdowns))
+
+    tasks.sort_by(|(left, _), (right, _)| left.cmp(right));
+    Ok((tasks, omitted))
 }
 
+/// Masks the secrets in a definition's URLs, and removes its owner, which comes from `--owner`.
 fn for_git(mut definition: TaskSpec) -> TaskSpec {
     let callback = &mut definition.callback;
-    for url in callback
-        .on_result
-        .iter_mut()
-        .map(|on_result| &mut on_result.url)
-        .chain([&mut callback.url])
-    {
+    let result_url = callback.on_result.iter_mut().map(|on_result| &mut on_result.url);
+    for url in result_url.chain([&mut callback.url]) {
         if !secret::has_hidden(url) {
             *url = secret::masked(url);
         }
     }
+
     definition.owner = None;
     definition
 }
@@ -110,13 +112,12 @@ fn items<T: Serialize>(
     key: &str,
     named: impl IntoIterator<Item = (String, T)>,
 ) -> serde_json::Result<Vec<Box<RawValue>>> {
-    let item = |(name, definition): (String, T)| {
-        let members = serde_json::to_string(&definition)?;
-        RawValue::from_string(format!(
-            "{{\"{key}\":{},{}",
-            serde_json::to_string(&name)?,
-            &members[1..]
-        ))
-    };
-    named.into_iter().map(item).collect()
+    let mut items = Vec::new();
+    for (name, definition) in named {
+        let object = serde_json::to_string(&definition)?;
+        let after_brace = &object[1..];
+        let name = serde_json::to_string(&name)?;
+        items.push(RawValue::from_string(format!("{{\"{key}\":{name},{after_brace}"))?);
+    }
+    Ok(items)
 }

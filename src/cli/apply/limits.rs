@@ -11,72 +11,87 @@ use xcron_core::task::HIDDEN;
 use xcron_types::json::RawJson;
 use xcron_types::limits::FLOWS_MAX;
 
+/// Fails at the first step that would exceed a limit. `team` is the namespace that the token is limited to, if any.
 pub(super) async fn check(
     client: &Client,
     items: &[Item],
     steps: &[Step],
     namespace: &str,
-    team: Option<String>,
+    team: Option<&str>,
 ) -> anyhow::Result<()> {
-    let refuse = |step: &Step, why: String| {
-        let item = items
-            .iter()
-            .find(|item| (item.kind, &item.name) == (step.kind, &step.name));
-        Err(refusal(&[item.map_or(why.clone(), |item| item.error(None, why))]))
-    };
     if steps.iter().any(|step| step.kind != Kind::TASK) {
-        let mut directory = stored(client, namespace).await?;
+        let mut directory = stored_directory(client, namespace).await?;
         for step in steps {
-            let Some(Body::Resource(kind, definition)) = &step.body else {
-                continue;
-            };
-            let Some(edit) = edit_for(kind, &format!("{namespace}/{}", step.name), definition) else {
-                continue;
-            };
-            let denied = team
-                .as_ref()
-                .and_then(|team| directory.allows(team, &edit).err())
-                .map(|why| why.to_string());
-            if let Some(why) = directory
-                .check_alerting(&edit)
-                .err()
-                .map(|why| why.to_string())
-                .or(denied)
-            {
-                return refuse(step, why);
-            }
-            match directory.edited(&edit) {
-                Some(edited) => directory = edited,
-                None if kind.word == "flow" => {
-                    return refuse(step, format!("at most {FLOWS_MAX} flows can have limits"));
-                }
-                None => {}
-            }
+            simulate_step(&mut directory, step, namespace, team).map_err(|reason| step_error(items, step, reason))?;
         }
     }
-    let mut creates = steps
-        .iter()
-        .filter(|step| (step.kind, step.action) == (Kind::TASK, Action::Create));
-    if creates.clone().next().is_some() {
-        let status = client.get_namespace(namespace).await?;
-        if let (Some(most), pending) = (status.limits().pending, status.pending.unwrap_or(0))
-            && let Some(step) = creates.nth(usize::try_from(most.saturating_sub(pending))?)
-        {
-            return refuse(
-                step,
-                format!(
-                    "it would exceed the namespace's quota of {most} pending tasks, of which {pending} are in use; deletes come last, so prune in an apply of its own"
-                ),
-            );
-        }
+
+    check_task_quota(client, items, steps, namespace).await
+}
+
+/// Applies a step that writes a resource to the local `directory`, or returns why the cluster would refuse it.
+fn simulate_step(directory: &mut Directory, step: &Step, namespace: &str, team: Option<&str>) -> Result<(), String> {
+    let Some(Body::Resource(kind, definition)) = &step.body else {
+        return Ok(());
+    };
+    let Some(edit) = edit_for(kind, &format!("{namespace}/{}", step.name), definition) else {
+        return Ok(());
+    };
+
+    directory.check_alerting(&edit).map_err(|error| error.to_string())?;
+    if let Some(team) = team {
+        directory.allows(team, &edit).map_err(|error| error.to_string())?;
+    }
+
+    match directory.edited(&edit) {
+        Some(edited) => *directory = edited,
+        None if kind.word == "flow" => return Err(format!("at most {FLOWS_MAX} flows can have limits")),
+        None => {}
     }
     Ok(())
+}
+
+/// Fails if the new tasks do not fit the namespace's quota of pending tasks.
+async fn check_task_quota(client: &Client, items: &[Item], steps: &[Step], namespace: &str) -> anyhow::Result<()> {
+    let mut creates = steps
+        .iter()
+        .filter(|step| step.kind == Kind::TASK && step.action == Action::Create)
+        .peekable();
+    if creates.peek().is_none() {
+        return Ok(());
+    }
+
+    let status = client.get_namespace(namespace).await?;
+    let Some(quota) = status.limits().pending else {
+        return Ok(());
+    };
+    let pending = status.pending.unwrap_or(0);
+    let available = usize::try_from(quota.saturating_sub(pending))?;
+
+    if let Some(first_excess) = creates.nth(available) {
+        let reason = format!(
+            "it would exceed the namespace's quota of {quota} pending tasks, of which {pending} are in use; deletes come last, so prune in an apply of its own"
+        );
+        return Err(step_error(items, first_excess, reason));
+    }
+    Ok(())
+}
+
+/// An error that points to the step's item in the files.
+fn step_error(items: &[Item], step: &Step, reason: String) -> anyhow::Error {
+    let item = items
+        .iter()
+        .find(|item| item.kind == step.kind && item.name == step.name);
+    match item {
+        Some(item) => refusal(&[item.error(None, reason)]),
+        None => refusal(&[reason]),
+    }
 }
 
 /// Builds a local `Directory` (normally the replicated cluster settings) with the namespace's calendars, flows,
 /// channels and alert rules, as far as the API reveals them. The caller tries the planned edits on this copy to see
 /// whether they exceed a limit.
-async fn stored(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
+async fn stored_directory(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
     let mut directory = Directory::default();
     for kind in RESOURCES {
         for (stored, mut definition) in resource::list(client, kind).await? {
@@ -85,8 +100,13 @@ async fn stored(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
             if definition.as_str() == NO_LIMITS {
                 definition = RawJson::from_slice(br#"{"concurrency":1}"#)?;
             }
-            let edit = edit_for(kind, &format!("{namespace}/{}", stored.name), &definition);
-            directory = edit.and_then(|edit| directory.edited(&edit)).unwrap_or(directory);
+
+            let key = format!("{namespace}/{}", stored.name);
+            if let Some(edit) = edit_for(kind, &key, &definition)
+                && let Some(edited) = directory.edited(&edit)
+            {
+                directory = edited;
+            }
         }
     }
     Ok(directory)

@@ -18,124 +18,137 @@ use xcron_types::v1::TaskInfo;
 /// Maximum number of to-be-deleted tasks whose state is fetched to warn of losses.
 const TASKS_MAX: usize = 200;
 
+/// Notes the state that each deleted task loses, and the alert rules and tasks that still refer to it.
 pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) -> anyhow::Result<()> {
     let deletes = plan.steps.iter().filter(|step| step.action == Action::Delete);
     let deleted: BTreeSet<_> = deletes.map(|step| (step.kind.word(), step.name.clone())).collect();
-    let tasks: Vec<_> = deleted
+    let deleted_tasks: BTreeSet<&String> = deleted
         .iter()
-        .filter(|(word, _)| *word == Kind::TASK.word())
+        .filter(|(kind, _)| *kind == Kind::TASK.word())
         .map(|(_, id)| id)
         .collect();
-    let mut has_periods = false;
-    for id in tasks.iter().take(TASKS_MAX) {
-        let task = client.tasks().get(id).await?;
-        has_periods |= task.definition.period.is_some();
-        plan.notes.extend(
-            of_state(client, &task)
-                .await?
-                .iter()
-                .map(|loss| format!("deleting task {id} {loss}")),
-        );
-    }
-    plan.notes.extend(
-        (tasks.len() > TASKS_MAX).then(|| format!("lost state is listed for the first {TASKS_MAX} deleted tasks only")),
-    );
-    if tasks.is_empty() {
+    if deleted_tasks.is_empty() {
         return Ok(());
     }
-    for ((word, user), named) in users(client, items, has_periods)
-        .await?
-        .iter()
-        .filter(|(user, _)| !deleted.contains(user))
-    {
-        let effect = if *word == "alert" {
-            "does not follow a rename"
-        } else {
-            "will wait for it"
+
+    let mut has_periods = false;
+    for id in deleted_tasks.iter().take(TASKS_MAX) {
+        let task = client.tasks().get(id).await?;
+        has_periods |= task.definition.period.is_some();
+        for loss in lost_state(client, &task).await? {
+            plan.notes.push(format!("deleting task {id} {loss}"));
+        }
+    }
+    if deleted_tasks.len() > TASKS_MAX {
+        plan.notes.push(format!(
+            "lost state is listed for the first {TASKS_MAX} deleted tasks only"
+        ));
+    }
+
+    for (referrer, task_ids) in task_references(client, items, has_periods).await? {
+        if deleted.contains(&referrer) {
+            continue;
+        }
+
+        let (kind, name) = referrer;
+        let effect = match kind {
+            "alert" => "does not follow a rename",
+            _ => "will wait for it",
         };
-        let lost = named.iter().filter(|id| tasks.binary_search(id).is_ok());
-        plan.notes
-            .extend(lost.map(|id| format!("{word} {user} names the deleted task {id}, and {effect}")));
+        for id in task_ids.iter().filter(|id| deleted_tasks.contains(id)) {
+            plan.notes
+                .push(format!("{kind} {name} names the deleted task {id}, and {effect}"));
+        }
     }
     Ok(())
 }
 
-async fn of_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
+/// Describes the effects of deleting `task`. Each text continues the words "deleting task ID".
+async fn lost_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
+    let id = &task.id;
     if task.definition.period.is_some() {
-        let unfinished = labels(&periods_of(client, &task.id).await?, |period| !is_closed(period));
-        let left = unfinished.map(|labels| format!("leaves unfinished periods behind: {labels}. They are reported until you close each with 'xcron task resolve {} --period LABEL --note TEXT'", task.id));
-        return Ok(vec![
-            left.unwrap_or("keeps its ledger for 90 days, for this id only".to_owned()),
-        ]);
+        let periods = periods_of(client, id).await?;
+        let loss = match labels(&periods, |period| !is_closed(period)) {
+            Some(labels) => format!(
+                "leaves unfinished periods behind: {labels}. They are reported until you close each with 'xcron task resolve {id} --period LABEL --note TEXT'"
+            ),
+            None => "keeps its ledger for 90 days, for this id only".to_owned(),
+        };
+        return Ok(vec![loss]);
     }
-    let open = match client
-        .list_open_failures(&FailedFilter::default())
-        .param("task", &task.id)
-        .await
-    {
-        Ok(page) => page.fires.len(),
+
+    let mut losses = Vec::new();
+    let open = count_open_failures(client, id).await?;
+    if open > 0 {
+        losses.push(format!(
+            "discards its failed runs that are still open ({open}): retry or resolve them first"
+        ));
+    }
+
+    let callback = &task.definition.callback;
+    if callback.template == Some(true) && task.definition.schedule.is_recurring() {
+        // A placeholder may have spaces within its braces.
+        let template = serde_json::to_string(callback)?.replace(' ', "");
+        if template.contains("{{last_success") {
+            losses.push(format!(
+                "discards its `last_success`, so the first window of a new task leaves a gap. {ADVICE}"
+            ));
+        } else if template.contains("{{due") {
+            losses.push(format!(
+                "may drop or repeat a date if a new task takes its place. {ADVICE}"
+            ));
+        }
+    }
+    Ok(losses)
+}
+
+async fn count_open_failures(client: &Client, id: &str) -> anyhow::Result<usize> {
+    let request = client.list_open_failures(&FailedFilter::default()).param("task", id);
+    match request.await {
+        Ok(page) => Ok(page.fires.len()),
         // Count no failures if the node rejects the request: release 0.2.0 cannot filter open failures (failed runs
         // that still need attention) by task, and earlier releases do not track them.
-        Err(error)
-            if error
-                .status()
-                .is_some_and(|status| matches!(status.as_u16(), 400 | 404)) =>
-        {
-            0
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let callback = &task.definition.callback;
-    let text = if callback.template == Some(true) && task.definition.schedule.is_recurring() {
-        serde_json::to_string(callback)?.replace(' ', "")
-    } else {
-        String::new()
-    };
-    let losses = [
-        (open > 0)
-            .then(|| format!("discards its failed runs that are still open ({open}): retry or resolve them first")),
-        text.contains("{{last_success")
-            .then(|| format!("discards its `last_success`, so the first window of a new task leaves a gap. {ADVICE}")),
-        (text.contains("{{due") && !text.contains("{{last_success"))
-            .then(|| format!("may drop or repeat a date if a new task takes its place. {ADVICE}")),
-    ];
-    Ok(losses.into_iter().flatten().collect())
+        Err(error) if error.status().is_some_and(|status| status == 400 || status == 404) => Ok(0),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Maps each alert rule and task, keyed by kind and name, to the task ids that it will refer to after the apply: the
 /// tasks that a rule watches, or that a task `needs`. Stored tasks are fetched only if `has_periods`, which says that a
 /// task to be deleted has a `period` and so could be needed by others.
-async fn users(
+async fn task_references(
     client: &Client,
     items: &[Item],
     has_periods: bool,
 ) -> anyhow::Result<BTreeMap<(&'static str, String), Vec<String>>> {
-    let rules = client.list_alerts().await?.alerts.into_iter();
-    let mut users: BTreeMap<_, _> = rules
-        .map(|rule| (("alert", rule.name), rule.definition.matches.tasks.unwrap_or_default()))
-        .collect();
-    let mut pages = client
-        .tasks()
-        .list()
-        .param("with_period", true)
-        .page_size(1_000)
-        .pages();
-    while has_periods && let Some(page) = pages.try_next().await? {
-        users.extend(
-            page.value
-                .tasks
-                .into_iter()
-                .filter_map(|task| Some((("task", task.id), task.definition.needs?.tasks))),
-        );
+    let mut references = BTreeMap::new();
+    for rule in client.list_alerts().await?.alerts {
+        let watched = rule.definition.matches.tasks.unwrap_or_default();
+        references.insert(("alert", rule.name), watched);
     }
+
+    if has_periods {
+        let request = client.tasks().list().param("with_period", true);
+        let mut pages = request.page_size(1_000).pages();
+        while let Some(page) = pages.try_next().await? {
+            for task in page.value.tasks {
+                if let Some(needs) = task.definition.needs {
+                    references.insert(("task", task.id), needs.tasks);
+                }
+            }
+        }
+    }
+
+    // The items of the files replace their stored versions.
     for item in items {
-        let named = match &item.body {
+        let task_ids = match &item.body {
             Body::Task(task) => parents(task),
-            Body::Resource(_, json) => serde_json::from_str(json.as_str())
-                .ok()
-                .and_then(|rule: AlertRuleDefinition| rule.matches.tasks),
+            Body::Resource(_, json) => {
+                let rule = serde_json::from_str::<AlertRuleDefinition>(json.as_str()).ok();
+                rule.and_then(|rule| rule.matches.tasks)
+            }
         };
-        users.insert((item.kind.word(), item.name.clone()), named.unwrap_or_default());
+        references.insert((item.kind.word(), item.name.clone()), task_ids.unwrap_or_default());
     }
-    Ok(users)
+    Ok(references)
 }

@@ -92,17 +92,16 @@ struct Place {
 
 impl Place {
     fn error(&self, field: Option<&str>, message: impl Display) -> String {
-        // Leave short values unmasked: they are unlikely to be secrets, and could match part of any word.
-        let secrets = self.variables.iter().filter(|(_, value)| value.len() >= 6);
-        let message = secrets.fold(message.to_string(), |text, (name, value)| {
-            text.replace(value, &format!("${{{name}}}"))
-        });
-        format!(
-            "{}, line {}: {}: {message}",
-            self.file,
-            self.node.line_of(field.unwrap_or_default()),
-            self.subject
-        )
+        let mut message = message.to_string();
+        for (name, value) in &self.variables {
+            // Leave short values unmasked: they are unlikely to be secrets, and could match part of any word.
+            if value.len() >= 6 {
+                message = message.replace(value, &format!("${{{name}}}"));
+            }
+        }
+
+        let line = self.node.line_of(field.unwrap_or_default());
+        format!("{}, line {line}: {}: {message}", self.file, self.subject)
     }
 }
 
@@ -116,192 +115,217 @@ impl Item {
 /// Combines the messages into one usage error, which says that nothing was changed.
 pub(super) fn refusal(errors: &[String]) -> anyhow::Error {
     let mut lines: Vec<String> = errors.iter().take(ERRORS_SHOWN).cloned().collect();
-    lines.extend((errors.len() > ERRORS_SHOWN).then(|| format!("and {} more", errors.len() - ERRORS_SHOWN)));
+    if errors.len() > ERRORS_SHOWN {
+        lines.push(format!("and {} more", errors.len() - ERRORS_SHOWN));
+    }
     usage(format!("nothing was changed:\n  {}", lines.join("\n  ")))
 }
 
+/// Reads and parses the files at `paths`, where `-` is standard input.
 pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow::Result<(Vec<Item>, Pins)> {
     let mut files = Vec::new();
     for path in paths {
-        let text = if path == Path::new("-") {
-            text_file::bytes_of(io::stdin()).and_then(|bytes| Ok(text_file::decode(&bytes, Comments::Trailing)?))
-        } else {
-            text_file::read(path, Comments::Trailing)
-        };
         let name = path.display().to_string();
-        files.push((
-            text.map_err(|error| usage(format!("cannot read {name}: {error}")))?,
-            name,
-        ));
+        let text = read_text(path).map_err(|error| usage(format!("cannot read {name}: {error}")))?;
+        files.push((text, name));
     }
-    let items = read(&files, variables).map_err(|errors| refusal(&errors))?;
-    for (text, file) in files
-        .iter()
-        .filter(|(_, file)| !matches!(file.to_ascii_lowercase().rsplit('.').next(), Some("json" | "toml")))
-    {
-        for (line, value) in document::numbers_kept_as_text(text).take(ERRORS_SHOWN) {
-            // Do not print longer numbers, which may be PINs.
-            let value = if value.len() < 6 { &value } else { "a value" };
-            crate::complain(&format!(
-                "note: {file}, line {line}: {value} is a number in YAML 1.2, but stays a string here: quote it, or write the number as JSON does"
-            ));
+
+    let parsed = read(&files, variables).map_err(|errors| refusal(&errors))?;
+
+    for (text, file) in &files {
+        let is_yaml = !matches!(file.to_ascii_lowercase().rsplit('.').next(), Some("json" | "toml"));
+        if is_yaml {
+            note_numbers_kept_as_text(text, file);
         }
     }
-    Ok(items)
+    Ok(parsed)
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    if path == Path::new("-") {
+        let bytes = text_file::bytes_of(io::stdin())?;
+        return Ok(text_file::decode(&bytes, Comments::Trailing)?);
+    }
+    text_file::read(path, Comments::Trailing)
+}
+
+fn note_numbers_kept_as_text(yaml: &str, file: &str) {
+    for (line, value) in document::numbers_kept_as_text(yaml).take(ERRORS_SHOWN) {
+        // Do not print longer numbers, which may be PINs.
+        let value = if value.len() < 6 { &value } else { "a value" };
+        crate::complain(&format!(
+            "note: {file}, line {line}: {value} is a number in YAML 1.2, but stays a string here: quote it, or write the number as JSON does"
+        ));
+    }
 }
 
 /// Parses `files`, given as pairs of text and file name. Returns the items sorted by kind and name, or all errors.
 pub(super) fn read(files: &[(String, String)], variables: Variables<'_>) -> Result<(Vec<Item>, Pins), Vec<String>> {
     let mut pins = Pins::new();
-    let (mut items, mut errors) = (BTreeMap::<_, Item>::new(), Vec::new());
+    let mut items = BTreeMap::<_, Item>::new();
+    let mut errors = Vec::new();
+
     for (text, file) in files {
-        let entries = entries(text, file, variables, &mut pins).unwrap_or_else(|(line, why)| {
-            let mut near = text
-                .lines()
-                .take(line)
-                .skip(line.saturating_sub(2))
-                .flat_map(str::chars);
-            let odd_space = near.find(|c| c.is_whitespace() && !c.is_ascii());
-            let hint = odd_space.map_or(String::new(), |space| {
-                format!(
-                    "; replace the special space U+{:04X} with a plain one",
-                    u32::from(space)
-                )
-            });
-            errors.push(format!("{file}, line {line}: {why}{hint}"));
-            Vec::new()
-        });
+        let entries = match parse_entries(text, file, variables, &mut pins) {
+            Ok(entries) => entries,
+            Err((line, reason)) => {
+                let hint = special_space_hint(text, line).unwrap_or_default();
+                errors.push(format!("{file}, line {line}: {reason}{hint}"));
+                continue;
+            }
+        };
+
         for (kind, node) in entries {
-            match item(kind, node, file, variables) {
-                Ok(item) => match items.get(&(kind, item.name.clone())) {
-                    Some(Item { place, .. }) => {
-                        errors
-                            .push(item.error(None, format!("it is also in {}, line {}", place.file, place.node.line)));
-                    }
-                    None => drop(items.insert((kind, item.name.clone()), item)),
-                },
-                Err(error) => errors.push(error),
+            let result = parse_item(kind, node, file, variables).and_then(|item| insert_unique(&mut items, item));
+            if let Err(error) = result {
+                errors.push(error);
             }
         }
     }
-    if errors.is_empty() {
-        Ok((items.into_values().collect(), pins))
-    } else {
-        Err(errors)
+
+    if !errors.is_empty() {
+        return Err(errors);
     }
+    Ok((items.into_values().collect(), pins))
 }
 
-fn entries(text: &str, file: &str, variables: Variables<'_>, pins: &mut Pins) -> Result<Vec<(Kind, Node)>, ParseError> {
+fn insert_unique(items: &mut BTreeMap<(Kind, String), Item>, item: Item) -> Result<(), String> {
+    let key = (item.kind, item.name.clone());
+    if let Some(Item { place, .. }) = items.get(&key) {
+        return Err(item.error(None, format!("it is also in {}, line {}", place.file, place.node.line)));
+    }
+
+    items.insert(key, item);
+    Ok(())
+}
+
+/// Points out a non-ASCII space in `line` or the line before it, because an editor shows it like a plain one.
+fn special_space_hint(text: &str, line: usize) -> Option<String> {
+    let nearby_lines = text.lines().take(line).skip(line.saturating_sub(2));
+    let space = nearby_lines
+        .flat_map(str::chars)
+        .find(|c| c.is_whitespace() && !c.is_ascii())?;
+
+    let code_point = u32::from(space);
+    Some(format!(
+        "; replace the special space U+{code_point:04X} with a plain one"
+    ))
+}
+
+/// Parses one file into the entries of its lists, and adds its keys `namespace` and `cluster` to `pins`.
+fn parse_entries(
+    text: &str,
+    file: &str,
+    variables: Variables<'_>,
+    pins: &mut Pins,
+) -> Result<Vec<(Kind, Node)>, ParseError> {
+    const LISTS: &str = "tasks, calendars, flows, channels and alerts";
+
     let documents = match file.to_ascii_lowercase().rsplit('.').next() {
         Some("json") => vec![document::of_json(text)?],
         Some("toml") => vec![document::of_toml(text)?],
         _ => document::of_yaml(text)?,
     };
-    let (mut entries, mut has_list) = (Vec::new(), false);
-    let lists = "tasks, calendars, flows, channels and alerts";
-    for Node { line, value } in documents
-        .into_iter()
-        .filter(|node| node.value != Value::Literal("null".to_owned()))
-    {
-        let Value::Map(members) = value else {
-            return Err((line, format!("the file must be a map with the lists {lists}")));
+
+    let mut entries = Vec::new();
+    let mut has_list = false;
+    for document in documents {
+        let members = match document.value {
+            Value::Map(members) => members,
+            Value::Literal(json) if json == "null" => continue,
+            _ => return Err((document.line, format!("the file must be a map with the lists {LISTS}"))),
         };
-        // Ignore `x-` keys, which serve to define YAML anchors, as in Compose files.
-        for (name, mut list) in members
-            .into_iter()
-            .filter(|(name, _)| name != "$schema" && !name.starts_with("x-"))
-        {
-            if ["namespace", "cluster"].contains(&name.as_str()) {
-                substitute(&mut list, &name, variables, &mut BTreeMap::new())?;
-                let value = match list.value {
-                    Value::Text(value) => value,
-                    Value::Literal(value) if value != "null" => value,
-                    _ => return Err((list.line, format!("`{name}` must be a string"))),
-                };
-                let (first, place) = pins
-                    .entry(name.clone())
-                    .or_insert((value.clone(), format!("{file}, line {}", list.line)));
-                if *first != value {
-                    return Err((list.line, format!("`{name}` is {value:?}, but {first:?} in {place}")));
-                }
+
+        for (name, node) in members {
+            // Ignore `x-` keys, which serve to define YAML anchors, as in Compose files.
+            if name == "$schema" || name.starts_with("x-") {
                 continue;
             }
-            let kind = Kind::all().find(|kind| name.strip_suffix('s') == Some(kind.word()));
-            let kind = kind.ok_or_else(|| (list.line, format!("`{name}` is unknown: the lists are {lists}")))?;
-            let Value::List(nodes) = list.value else {
-                return Err((list.line, format!("`{name}` must be a list; an empty one is []")));
+            if name == "namespace" || name == "cluster" {
+                add_pin(pins, &name, node, file, variables)?;
+                continue;
+            }
+
+            let Some(kind) = Kind::all().find(|kind| name.strip_suffix('s') == Some(kind.word())) else {
+                return Err((node.line, format!("`{name}` is unknown: the lists are {LISTS}")));
             };
-            entries.extend(nodes.into_iter().map(|node| (kind, node)));
+            let Value::List(children) = node.value else {
+                return Err((node.line, format!("`{name}` must be a list; an empty one is []")));
+            };
+            entries.extend(children.into_iter().map(|child| (kind, child)));
             has_list = true;
         }
     }
+
     // Refuse empty input. It may come from a failed command in a pipeline, and `--prune` would delete everything.
-    if has_list {
-        Ok(entries)
-    } else {
-        Err((1, "the file is empty; for no tasks, write `tasks: []`".to_owned()))
+    if !has_list {
+        return Err((1, "the file is empty; for no tasks, write `tasks: []`".to_owned()));
     }
+    Ok(entries)
 }
 
-fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Result<Item, String> {
-    let (mut hidden, key) = (BTreeMap::new(), kind.key());
-    let used = RefCell::new(Vec::new());
-    let variable =
-        |name: &str| variables(name).inspect(|value| used.borrow_mut().push((name.to_owned(), value.clone())));
-    let substituted = substitute(&mut node, "", &variable, &mut hidden);
-    substituted.map_err(|(line, why)| format!("{file}, line {line}: {why}"))?;
-    let name = match node.get(key).map(|name| &name.value) {
-        Some(Value::Text(name)) if !name.is_empty() => name.clone(),
-        Some(Value::Literal(name)) if name.bytes().all(|byte| byte.is_ascii_digit()) => name.clone(),
-        _ => {
-            return Err(format!(
-                "{file}, line {}: each {} needs `{key}`, a string",
-                node.line_of(key),
-                kind.word()
-            ));
-        }
+/// Records the value of the top-level key `name`. Fails if an earlier document has set it to another value.
+fn add_pin(
+    pins: &mut Pins,
+    name: &str,
+    mut node: Node,
+    file: &str,
+    variables: Variables<'_>,
+) -> Result<(), ParseError> {
+    substitute(&mut node, name, variables, &mut BTreeMap::new())?;
+    let value = match node.value {
+        Value::Text(value) => value,
+        Value::Literal(value) if value != "null" => value,
+        _ => return Err((node.line, format!("`{name}` must be a string"))),
     };
-    if let Value::Map(members) = &mut node.value {
-        members.retain(|(name, _)| name != key);
+
+    let place = format!("{file}, line {}", node.line);
+    let (first, first_place) = pins.entry(name.to_owned()).or_insert((value.clone(), place));
+    if *first != value {
+        return Err((
+            node.line,
+            format!("`{name}` is {value:?}, but {first:?} in {first_place}"),
+        ));
     }
-    let (json, place) = (
-        node.json(),
-        Place {
-            file: file.to_owned(),
-            node,
-            subject: format!("{} {name}", kind.word()),
-            variables: used.into_inner(),
-        },
-    );
+    Ok(())
+}
+
+/// Substitutes the variables in one entry of a list, and parses it as a definition of this `kind`.
+fn parse_item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Result<Item, String> {
+    // Record the variables' values, so that error messages can mask them.
+    let used_variables = RefCell::new(Vec::new());
+    let look_up = |name: &str| {
+        let value = variables(name)?;
+        used_variables.borrow_mut().push((name.to_owned(), value.clone()));
+        Some(value)
+    };
+    let mut hidden = BTreeMap::new();
+    substitute(&mut node, "", &look_up, &mut hidden)
+        .map_err(|(line, reason)| format!("{file}, line {line}: {reason}"))?;
+
+    let name = take_name(kind, &mut node, file)?;
+    let json = node.json();
+    let place = Place {
+        file: file.to_owned(),
+        node,
+        subject: format!("{} {name}", kind.word()),
+        variables: used_variables.into_inner(),
+    };
+
     let body = body(kind, json.as_bytes()).map_err(|invalid| {
         // A field name with a space suggests that YAML split an unquoted value at a comma, and read the rest as a key.
-        let is_split = invalid.field().is_some_and(|field| field.contains(' '));
-        place.error(
-            invalid.field(),
-            format!(
-                "{invalid}{}",
-                if is_split {
-                    "; within { }, a value with a comma needs quotes"
-                } else {
-                    ""
-                }
-            ),
-        )
+        let hint = match invalid.field() {
+            Some(field) if field.contains(' ') => "; within { }, a value with a comma needs quotes",
+            _ => "",
+        };
+        place.error(invalid.field(), format!("{invalid}{hint}"))
     })?;
-    if let Body::Task(task) = &body {
-        let refused = [
-            (
-                "schedule.after",
-                task.schedule.after.is_some(),
-                "would run again at each deploy: use `at`, or create this task from code",
-            ),
-            ("owner", task.owner.is_some(), "comes from --owner"),
-            ("ledger", task.ledger.is_some(), "is only for 'xcron import'"),
-        ];
-        if let Some((field, _, why)) = refused.into_iter().find(|(_, is_set, _)| *is_set) {
-            return Err(place.error(Some(field), format!("`{field}` {why}")));
-        }
+    if let Body::Task(task) = &body
+        && let Some((field, reason)) = forbidden_field(task)
+    {
+        return Err(place.error(Some(field), format!("`{field}` {reason}")));
     }
+
     Ok(Item {
         kind,
         name,
@@ -309,6 +333,43 @@ fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Res
         place,
         hidden,
     })
+}
+
+/// Removes the entry's `id` or `name`, which is no part of its definition, and returns it.
+fn take_name(kind: Kind, node: &mut Node, file: &str) -> Result<String, String> {
+    let key = kind.key();
+    let name = match node.get(key).map(|name| &name.value) {
+        Some(Value::Text(name)) if !name.is_empty() => name.clone(),
+        Some(Value::Literal(name)) if name.bytes().all(|byte| byte.is_ascii_digit()) => name.clone(),
+        _ => {
+            let line = node.line_of(key);
+            return Err(format!(
+                "{file}, line {line}: each {} needs `{key}`, a string",
+                kind.word()
+            ));
+        }
+    };
+
+    if let Value::Map(members) = &mut node.value {
+        members.retain(|(member, _)| member != key);
+    }
+    Ok(name)
+}
+
+/// Finds a field that the API accepts but a file must not set. Returns its path, and the reason.
+fn forbidden_field(task: &TaskSpec) -> Option<(&'static str, &'static str)> {
+    if task.schedule.after.is_some() {
+        Some((
+            "schedule.after",
+            "would run again at each deploy: use `at`, or create this task from code",
+        ))
+    } else if task.owner.is_some() {
+        Some(("owner", "comes from --owner"))
+    } else if task.ledger.is_some() {
+        Some(("ledger", "is only for 'xcron import'"))
+    } else {
+        None
+    }
 }
 
 fn body(kind: Kind, json: &[u8]) -> Result<Body, Invalid> {
@@ -326,58 +387,66 @@ fn substitute(
     variables: Variables<'_>,
     hidden: &mut BTreeMap<String, String>,
 ) -> Result<(), ParseError> {
-    let inner = |name: &str| {
-        if field.is_empty() {
-            name.to_owned()
-        } else {
-            format!("{field}.{name}")
-        }
-    };
     match &mut node.value {
-        Value::Map(members) => members
-            .iter_mut()
-            .try_for_each(|(name, node)| substitute(node, &inner(name), variables, hidden)),
-        Value::List(items) => items
-            .iter_mut()
-            .try_for_each(|node| substitute(node, field, variables, hidden)),
-        Value::Text(text) if text.contains("${") => {
-            let (mut new, mut rest) = (String::new(), text.as_str());
-            while let Some((before, after)) = rest.split_once("${") {
-                if let Some(before) = before.strip_suffix('$') {
-                    (new, rest) = (new + before + "${", after);
-                    continue;
-                }
-                let is_name = |name: &str| {
-                    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-                };
-                let malformed = || {
-                    (
-                        node.line,
-                        format!(
-                            "`{field}`: write ${{NAME}} for a variable, without a default, or $${{ for a literal ${{"
-                        ),
-                    )
-                };
-                let (name, after) = after
-                    .split_once('}')
-                    .filter(|(name, _)| is_name(name))
-                    .ok_or_else(malformed)?;
-                // Treat an empty variable as unset, because CI systems set a missing secret to the empty string.
-                let value = variables(name).filter(|value| !value.is_empty());
-                let value = value.ok_or_else(|| {
-                    (
-                        node.line,
-                        format!("`{field}`: the variable {name} is not set, or empty"),
-                    )
-                })?;
-                (new, rest) = (new + before + &value, after);
-                hidden.insert(field.to_lowercase(), text.clone());
+        Value::Map(members) => {
+            let dot = if field.is_empty() { "" } else { "." };
+            for (name, member) in members {
+                substitute(member, &format!("{field}{dot}{name}"), variables, hidden)?;
             }
-            *text = new + rest;
-            Ok(())
         }
-        Value::Text(_) | Value::Literal(_) => Ok(()),
+        Value::List(items) => {
+            for item in items {
+                substitute(item, field, variables, hidden)?;
+            }
+        }
+        Value::Text(text) if text.contains("${") => {
+            let (expanded, has_variable) =
+                expand(text, variables).map_err(|reason| (node.line, format!("`{field}`: {reason}")))?;
+
+            let original = std::mem::replace(text, expanded);
+            if has_variable {
+                hidden.insert(field.to_lowercase(), original);
+            }
+        }
+        Value::Text(_) | Value::Literal(_) => {}
     }
+    Ok(())
+}
+
+/// Expands each `${NAME}` and `$${` in one string. Also returns whether it has a variable.
+fn expand(text: &str, variables: Variables<'_>) -> Result<(String, bool), String> {
+    let mut expanded = String::new();
+    let mut has_variable = false;
+    let mut rest = text;
+
+    while let Some((before, after_opening)) = rest.split_once("${") {
+        if let Some(before_escape) = before.strip_suffix('$') {
+            expanded.push_str(before_escape);
+            expanded.push_str("${");
+            rest = after_opening;
+            continue;
+        }
+
+        let reference = after_opening.split_once('}').filter(|(name, _)| is_variable_name(name));
+        let Some((name, after_closing)) = reference else {
+            return Err("write ${NAME} for a variable, without a default, or $${ for a literal ${".to_owned());
+        };
+        // Treat an empty variable as unset, because CI systems set a missing secret to the empty string.
+        let Some(value) = variables(name).filter(|value| !value.is_empty()) else {
+            return Err(format!("the variable {name} is not set, or empty"));
+        };
+
+        expanded.push_str(before);
+        expanded.push_str(&value);
+        has_variable = true;
+        rest = after_closing;
+    }
+
+    Ok((expanded + rest, has_variable))
+}
+
+fn is_variable_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
 /// The JSON Schema of the files that `xcron apply` reads.
@@ -395,45 +464,15 @@ pub(super) fn schema() -> serde_json::Value {
         channels: Vec<ChannelDefinition>,
         alerts: Vec<AlertRuleDefinition>,
     }
+
     let mut generator = SchemaSettings::draft07().into_generator();
     generator.subschema_for::<TaskSpec>();
     generator.definitions_mut().remove("ExportedLedger");
     let mut schema = generator.into_root_schema_for::<File>().to_value();
-    let named = [
-        "CalendarDefinition",
-        "FlowLimits",
-        "ChannelDefinition",
-        "AlertDefinition",
-        "NewTask",
-    ];
-    for (kind, name) in Kind::all().zip(named) {
-        let item = &mut schema["definitions"][name];
-        item["properties"][kind.key()] = json!({"type": "string", "description": "Identifies it in its namespace."});
-        let required = item["required"].as_array().into_iter().flatten().cloned();
-        item["required"] = required.chain([json!(kind.key())]).collect();
-    }
-    for (object, field) in [
-        ("NewTask", "owner"),
-        ("NewTask", "progress"),
-        ("NewTask", "ledger"),
-        ("Schedule", "after"),
-    ] {
-        schema["definitions"][object]["properties"]
-            .as_object_mut()
-            .and_then(|fields| fields.remove(field));
-    }
-    for object in schema["definitions"]
-        .as_object_mut()
-        .into_iter()
-        .flat_map(|all| all.values_mut())
-    {
-        if object["properties"].is_object() {
-            object["additionalProperties"] = json!(false);
-        }
-    }
-    schema["definitions"]["NewTask"]["properties"]["paused"] =
-        json!({"type": ["boolean", "object"], "description": "Create the task paused."});
+
+    adapt_definitions(&mut schema["definitions"]);
     loosen(&mut schema);
+
     json!({
         "$schema": schema["$schema"],
         "title": "A file for xcron plan and xcron apply",
@@ -443,6 +482,48 @@ pub(super) fn schema() -> serde_json::Value {
         "additionalProperties": false,
         "definitions": schema["definitions"],
     })
+}
+
+/// Adapts the schemas of the API's definitions to the way that a file writes them.
+fn adapt_definitions(definitions: &mut serde_json::Value) {
+    // The API takes an item's id or name in the URL, whereas a file has it as a field.
+    let schema_names = [
+        "CalendarDefinition",
+        "FlowLimits",
+        "ChannelDefinition",
+        "AlertDefinition",
+        "NewTask",
+    ];
+    for (kind, name) in Kind::all().zip(schema_names) {
+        let item = &mut definitions[name];
+        item["properties"][kind.key()] = json!({"type": "string", "description": "Identifies it in its namespace."});
+        let required = item["required"].as_array().into_iter().flatten().cloned();
+        item["required"] = required.chain([json!(kind.key())]).collect();
+    }
+
+    let api_only_fields = [
+        ("NewTask", "owner"),
+        ("NewTask", "progress"),
+        ("NewTask", "ledger"),
+        ("Schedule", "after"),
+    ];
+    for (object, field) in api_only_fields {
+        if let Some(fields) = definitions[object]["properties"].as_object_mut() {
+            fields.remove(field);
+        }
+    }
+
+    // Let editors flag misspelt fields.
+    if let Some(objects) = definitions.as_object_mut() {
+        for object in objects.values_mut() {
+            if object["properties"].is_object() {
+                object["additionalProperties"] = json!(false);
+            }
+        }
+    }
+
+    definitions["NewTask"]["properties"]["paused"] =
+        json!({"type": ["boolean", "object"], "description": "Create the task paused."});
 }
 
 /// Removes all `format` and `pattern` constraints, which would reject the local times and `${VARIABLE}` references that

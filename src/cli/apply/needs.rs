@@ -20,37 +20,59 @@ pub(super) fn parents(task: &TaskSpec) -> Option<Vec<String>> {
 /// Counts the ancestors of each task that has any. A parent has fewer than its child, so writing tasks in order of this
 /// count creates parents first. Fails on a cycle or an unknown parent.
 pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTreeMap<String, usize>> {
-    let tasks = items.iter().filter_map(|item| {
+    let mut parents_by_id = BTreeMap::new();
+    for item in items {
         if let Body::Task(task) = &item.body {
-            Some((item, parents(task)))
-        } else {
-            None
+            parents_by_id.insert(item.name.clone(), parents(task));
         }
-    });
-    let mut known: BTreeMap<_, _> = tasks
-        .clone()
-        .map(|(item, parents)| (item.name.clone(), parents))
-        .collect();
+    }
+
     let mut ranks = BTreeMap::new();
-    // Skip tasks with an invalid `needs` list here; the node's dry run reports them.
-    for (item, own) in tasks.filter_map(|(item, own)| Some((item, form::parents(own?).ok()?))) {
-        let mut walk = Ancestors::new(&item.name, own.into_iter());
-        while let Some(name) = walk.wanted().cloned() {
-            if !known.contains_key(&name) {
-                let stored = found(client.tasks().get(&name).await)?;
-                known.insert(name.clone(), stored.and_then(|task| parents(&task.definition)));
+    for item in items {
+        let Body::Task(task) = &item.body else { continue };
+        // Skip tasks with an invalid `needs` list here; the node's dry run reports them.
+        let Some(Ok(direct_parents)) = parents(task).map(form::parents) else {
+            continue;
+        };
+
+        let mut walk = Ancestors::new(&item.name, direct_parents.into_iter());
+        while let Some(ancestor) = walk.wanted().cloned() {
+            if !parents_by_id.contains_key(&ancestor) {
+                parents_by_id.insert(ancestor.clone(), stored_parents(client, &ancestor).await?);
             }
-            let mut its_parents = known[&name].clone();
-            // Accept a missing parent if the stored version of this task already lists it. The API also lets a task
-            // keep a parent that has since been deleted or has expired.
-            if its_parents.is_none() && !items.iter().any(|other| other.kind == item.kind && other.name == name) {
-                let stored = found(client.tasks().get(&item.name).await)?.and_then(|task| parents(&task.definition));
-                its_parents = stored.is_some_and(|ids| ids.contains(&name)).then(Vec::new);
+
+            let mut ancestor_parents = parents_by_id[&ancestor].clone();
+            if ancestor_parents.is_none() && may_keep_missing_parent(client, items, item, &ancestor).await? {
+                ancestor_parents = Some(Vec::new());
             }
-            walk.found(its_parents)
-                .map_err(|why| refusal(&[item.error(Some("needs.tasks"), why)]))?;
+
+            walk.found(ancestor_parents)
+                .map_err(|reason| refusal(&[item.error(Some("needs.tasks"), reason)]))?;
             *ranks.entry(item.name.clone()).or_default() += 1;
         }
     }
     Ok(ranks)
+}
+
+/// The parents of the stored task `id`. `None` if it does not exist, or has no `period`.
+async fn stored_parents(client: &Client, id: &str) -> anyhow::Result<Option<Vec<String>>> {
+    let stored = found(client.tasks().get(id).await)?;
+    Ok(stored.and_then(|task| parents(&task.definition)))
+}
+
+/// Whether the stored version of `child` already lists a `parent` that the files lack. The API lets a task keep a
+/// parent that has since been deleted or has expired.
+async fn may_keep_missing_parent(
+    client: &Client,
+    items: &[Item],
+    child: &Item,
+    parent: &String,
+) -> anyhow::Result<bool> {
+    let is_in_files = items.iter().any(|item| item.kind == child.kind && item.name == *parent);
+    if is_in_files {
+        return Ok(false);
+    }
+
+    let stored = stored_parents(client, &child.name).await?;
+    Ok(stored.is_some_and(|ids| ids.contains(parent)))
 }

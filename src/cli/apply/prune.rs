@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::TryStreamExt;
 
+use crate::apply::compare::{Options, channels_of};
 use crate::apply::manifest::{Body, Item, Kind};
-use crate::apply::planner::{Action, Options, Plan, Step, channels_of};
+use crate::apply::planner::{Action, Plan, Step};
 use crate::apply::runs::Runs;
 use crate::resource::{self, Stored};
 use xcron_client::Client;
 use xcron_types::tasks::Filter;
+
+/// For each calendar's name, the number of the owner's pending tasks that use it.
+type CalendarUsers = BTreeMap<String, u64>;
 
 pub(super) async fn add_deletes(
     client: &Client,
@@ -18,65 +22,95 @@ pub(super) async fn add_deletes(
     plan: &mut Plan,
 ) -> anyhow::Result<()> {
     let Some(owner) = options.owner else { return Ok(()) };
+
+    let calendar_users = prune_tasks(client, owner, options.prunes, plan).await?;
+    prune_resources(client, items, owner, options.prunes_all, &calendar_users, plan).await
+}
+
+/// Finds the owner's tasks that the files lack. Plans their deletes if `prunes`, and otherwise adds a note.
+async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan) -> anyhow::Result<CalendarUsers> {
     let filter = Filter {
         owner: Some(owner.to_owned()),
         ..Filter::default()
     };
     let mut pages = client.tasks().list().query(&filter).page_size(1_000).pages();
-    let (mut others, mut own_users) = (BTreeSet::new(), BTreeMap::<_, u64>::new());
+
+    let mut orphans = BTreeSet::new();
+    let mut calendar_users = CalendarUsers::new();
     while let Some(page) = pages.try_next().await? {
         anyhow::ensure!(
             page.value.incomplete.is_empty(),
             "cannot list all tasks of {owner}: some groups have no leader"
         );
+
         for task in page.value.tasks {
             let calendar = task.definition.schedule.calendar.clone().and_then(|rule| rule.name);
-            *own_users.entry(calendar).or_default() += u64::from(task.next_due_at.is_some());
-            if !plan.names.contains(&(Kind::TASK, task.id.clone())) {
-                others.insert((task.id.clone(), task.revision));
-                if task.definition.period.is_some() {
-                    plan.dropped.insert(task.id.clone(), task);
-                }
+            if let Some(calendar) = calendar
+                && task.next_due_at.is_some()
+            {
+                *calendar_users.entry(calendar).or_default() += 1;
+            }
+
+            if plan.names.contains(&(Kind::TASK, task.id.clone())) {
+                continue;
+            }
+            orphans.insert((task.id.clone(), task.revision));
+            if task.definition.period.is_some() {
+                plan.dropped.insert(task.id.clone(), task);
             }
         }
     }
-    if options.prunes {
-        plan.steps.extend(
-            others
-                .into_iter()
-                .map(|(id, revision)| delete(Kind::TASK, id, Some(revision))),
-        );
-    } else if let Some((first, _)) = others.first() {
+
+    if prunes {
+        for (id, revision) in orphans {
+            plan.steps.push(delete(Kind::TASK, id, Some(revision)));
+        }
+    } else if let Some((example, _)) = orphans.first() {
         plan.notes.push(format!(
-            "tasks of {owner} that are not in the files: {}, such as {first}; --prune deletes them",
-            others.len()
+            "tasks of {owner} that are not in the files: {}, such as {example}; --prune deletes them",
+            orphans.len()
         ));
     }
+    Ok(calendar_users)
+}
+
+/// Finds the owner's calendars, flows, channels and alert rules that the files lack. Plans the deletes of the unused
+/// ones if `prunes`, and adds a note for each that stays.
+async fn prune_resources(
+    client: &Client,
+    items: &[Item],
+    owner: &str,
+    prunes: bool,
+    calendar_users: &CalendarUsers,
+    plan: &mut Plan,
+) -> anyhow::Result<()> {
     // Go in reverse order of creation, so that an alert rule is deleted before the channels that it refers to.
-    for (kind, resource) in Kind::all().rev().filter_map(|kind| Some((kind, kind.resource()?))) {
+    for kind in Kind::all().rev() {
+        let Some(resource) = kind.resource() else { continue };
+        let word = resource.word;
+
         for (stored, definition) in resource::list(client, resource).await? {
-            let (word, name) = (resource.word, stored.name);
+            let name = stored.name;
             if stored.owner.as_deref() != Some(owner) || plan.names.contains(&(kind, name.clone())) {
                 continue;
             }
+
             let note = format!("{word} {name} of {owner} is not in the files");
-            if !options.prunes_all {
+            if !prunes {
                 plan.notes.push(note + "; --prune-all deletes it");
                 continue;
             }
-            let is_written = |rule: &String| {
-                plan.steps
-                    .iter()
-                    .any(|step| step.kind.word() == "alert" && step.name == *rule)
-            };
-            let mut is_used =
-                items.iter().any(|item| names(&item.body, word, &name)) || !stored.used_by.iter().all(is_written);
+
+            let is_used_by_files = items.iter().any(|item| depends_on(&item.body, word, &name));
+            let mut is_used_by_others = stored.used_by.iter().any(|rule| !changes_alert_rule(plan, rule));
             if word == "calendar" {
+                // A dry run counts the calendar's tasks, including those of other owners.
                 let dry_run = resource::put(client, word, &name, definition.as_str()).param("dry_run", true);
-                let users = dry_run.decode_as::<Stored>().await?.effect.unwrap_or_default().tasks;
-                is_used |= users > own_users.remove(&Some(name.clone())).unwrap_or(0);
+                let all_users = dry_run.decode_as::<Stored>().await?.effect.unwrap_or_default().tasks;
+                is_used_by_others |= all_users > calendar_users.get(&name).copied().unwrap_or(0);
             }
-            if is_used {
+
+            if is_used_by_files || is_used_by_others {
                 plan.notes.push(note + ", but stays while it is in use");
             } else {
                 plan.steps.push(delete(kind, name, None));
@@ -86,8 +120,14 @@ pub(super) async fn add_deletes(
     Ok(())
 }
 
+fn changes_alert_rule(plan: &Plan, name: &str) -> bool {
+    plan.steps
+        .iter()
+        .any(|step| step.kind.word() == "alert" && step.name == name)
+}
+
 /// Whether the item `body` depends on the calendar or channel `name`. `word` is the resource's kind.
-fn names(body: &Body, word: &str, name: &String) -> bool {
+fn depends_on(body: &Body, word: &str, name: &String) -> bool {
     match (body, word) {
         (Body::Task(task), "calendar") => task
             .schedule

@@ -3,8 +3,8 @@
 use crate::apply::planner::{Action, Plan, Step};
 use crate::apply::runs::{RunChange, Runs};
 use xcron_schedule::local_time;
-use xcron_types::json::RawJson;
 use xcron_types::json::diff::FieldChange;
+use xcron_types::json::{RawJson, Timestamp};
 use xcron_types::text::escaped;
 
 /// Maximum number of example runs shown for each kind of change: moved, added and removed.
@@ -13,38 +13,28 @@ const VALUE_CHARS_MAX: usize = 200;
 
 pub(super) fn text(plan: &Plan) -> String {
     let mut lines = Vec::new();
-    for Step {
-        action,
-        kind,
-        name,
-        changes,
-        runs,
-        ..
-    } in &plan.steps
-    {
-        let sign = match action {
+    for step in &plan.steps {
+        let sign = match step.action {
             Action::Create => '+',
             Action::Update => '~',
             Action::Delete => '-',
         };
-        lines.push(format!("{sign} {} {name}", kind.word()));
-        lines.extend(
-            changes
-                .iter()
-                .map(|one| change(one, runs.zone.as_deref()))
-                .chain(of_runs(runs))
-                .map(|line| format!("    {line}")),
-        );
+        lines.push(format!("{sign} {} {}", step.kind.word(), step.name));
+
+        let zone = step.runs.zone.as_deref();
+        let changes = step.changes.iter().map(|change| describe_change(change, zone));
+        for detail in changes.chain(describe_runs(&step.runs)) {
+            lines.push(format!("    {detail}"));
+        }
     }
-    lines.push(if plan.steps.is_empty() {
-        format!("no changes; unchanged: {}", plan.unchanged)
+
+    if plan.steps.is_empty() {
+        lines.push(format!("no changes; unchanged: {}", plan.unchanged));
     } else {
-        format!(
-            "plan: {}, {} unchanged",
-            counts(&plan.steps, ["to create", "to update", "to delete"]),
-            plan.unchanged
-        )
-    });
+        let counts = counts(&plan.steps, ["to create", "to update", "to delete"]);
+        lines.push(format!("plan: {counts}, {} unchanged", plan.unchanged));
+    }
+
     lines.iter().map(|line| escaped(line).into_owned() + "\n").collect()
 }
 
@@ -58,79 +48,94 @@ pub(super) fn counts(steps: &[Step], words: [&str; 3]) -> String {
         .join(", ")
 }
 
-fn change(FieldChange { field, from, to }: &FieldChange, zone: Option<&str>) -> String {
-    let strings = |value: &Option<RawJson>| serde_json::from_str::<Vec<String>>(value.as_ref()?.as_str()).ok();
-    // For a list of strings, such as holidays, show only the added and removed items.
-    if let Some((old, new)) = strings(from).zip(strings(to)) {
-        let only_in = |sign, list: &[String], other: &[String]| {
-            list.iter()
-                .filter(|item| !other.contains(item))
-                .map(|item| format!("{sign}{item}"))
-                .collect::<Vec<_>>()
-        };
-        let difference = [only_in('-', &old, &new), only_in('+', &new, &old)].concat();
-        if !difference.is_empty() {
-            return format!("{field}: {}", difference.join(" "));
-        }
+fn describe_change(change: &FieldChange, zone: Option<&str>) -> String {
+    let field = &change.field;
+    if let Some(difference) = list_difference(change) {
+        return format!("{field}: {difference}");
     }
-    let [from, to] = [from, to].map(|value| {
-        let text = value.as_ref().map_or("(none)", RawJson::as_str);
-        if zone.is_some()
-            && field.starts_with("schedule")
-            && let Ok(time) = serde_json::from_str::<xcron_types::json::Timestamp>(text)
-        {
-            return local_time(time.as_millis(), zone);
-        }
-        text.char_indices()
-            .nth(VALUE_CHARS_MAX)
-            .map_or(text.to_owned(), |(end, _)| format!("{}...", &text[..end]))
-    });
+
+    // Outside the schedule, a string that looks like a time may be the user's own data.
+    let zone = if field.starts_with("schedule") { zone } else { None };
+    let from = describe_value(change.from.as_ref(), zone);
+    let to = describe_value(change.to.as_ref(), zone);
     format!("{field}: {from} -> {to}")
 }
 
-fn of_runs(runs: &Runs) -> Vec<String> {
+/// The removed and added items of a list of strings, such as holidays. `None` if there are none, or for other values.
+fn list_difference(change: &FieldChange) -> Option<String> {
+    let old: Vec<String> = serde_json::from_str(change.from.as_ref()?.as_str()).ok()?;
+    let new: Vec<String> = serde_json::from_str(change.to.as_ref()?.as_str()).ok()?;
+
+    let mut items = Vec::new();
+    for removed in old.iter().filter(|item| !new.contains(item)) {
+        items.push(format!("-{removed}"));
+    }
+    for added in new.iter().filter(|item| !old.contains(item)) {
+        items.push(format!("+{added}"));
+    }
+
+    if items.is_empty() { None } else { Some(items.join(" ")) }
+}
+
+/// Shortens a JSON value for display. With a `zone`, a timestamp is shown as a local time.
+fn describe_value(value: Option<&RawJson>, zone: Option<&str>) -> String {
+    let text = value.map_or("(none)", RawJson::as_str);
+    if zone.is_some()
+        && let Ok(time) = serde_json::from_str::<Timestamp>(text)
+    {
+        return local_time(time.as_millis(), zone);
+    }
+
+    match text.char_indices().nth(VALUE_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+/// Counts the runs that a step moves, adds, removes or cancels, with a few examples.
+fn describe_runs(runs: &Runs) -> Vec<String> {
+    let at_least = if runs.truncated { "at least " } else { "" };
+
     let mut lines = Vec::new();
-    for (verb, ends) in [
-        ("move", (true, true)),
-        ("appear", (false, true)),
-        ("vanish", (true, false)),
-    ] {
-        let such: Vec<&RunChange> = runs
+    for (verb, has_old_time, has_new_time) in [("move", true, true), ("appear", false, true), ("vanish", true, false)] {
+        let matching: Vec<&RunChange> = runs
             .changes
             .iter()
-            .filter(|run| (run.from.is_some(), run.to.is_some()) == ends)
+            .filter(|run| run.from.is_some() == has_old_time && run.to.is_some() == has_new_time)
             .collect();
-        if !such.is_empty() {
-            lines.push(format!(
-                "runs that {verb}: {}{}",
-                if runs.truncated { "at least " } else { "" },
-                such.len()
-            ));
+        if matching.is_empty() {
+            continue;
         }
-        lines.extend(such.iter().take(RUNS_SHOWN).map(|RunChange { task, from, to }| {
-            let zone = task
-                .as_ref()
-                .and_then(|task| runs.zones.get(task))
-                .unwrap_or(&runs.zone);
-            let times: Vec<String> = [from, to]
-                .into_iter()
-                .flatten()
-                .map(|time| local_time(time.as_millis(), zone.as_deref()))
-                .collect();
-            format!(
-                "  {}{}",
-                task.as_ref().map_or(String::new(), |task| format!("{task}: ")),
-                times.join(" -> ")
-            )
-        }));
+
+        lines.push(format!("runs that {verb}: {at_least}{}", matching.len()));
+        lines.extend(matching.iter().take(RUNS_SHOWN).map(|run| describe_run(run, runs)));
     }
+
     if runs.has_fixed_delay {
         lines.push("its runs are not listed, because a fixed delay counts from the end of each run".to_owned());
     } else if runs.unknown {
         lines.push("its runs are not listed, because this plan changes its calendar too".to_owned());
     }
-    lines.extend(
-        (runs.cancelled > 0).then(|| format!("! running jobs and open retries that this cancels: {}", runs.cancelled)),
-    );
+    if runs.cancelled > 0 {
+        lines.push(format!(
+            "! running jobs and open retries that this cancels: {}",
+            runs.cancelled
+        ));
+    }
     lines
+}
+
+/// Formats a run's old and new due time, in the zone of its task.
+fn describe_run(run: &RunChange, runs: &Runs) -> String {
+    let task_zone = run.task.as_ref().and_then(|task| runs.zones.get(task));
+    let zone = task_zone.unwrap_or(&runs.zone).as_deref();
+
+    let due_times = [run.from, run.to].into_iter().flatten();
+    let local_times: Vec<String> = due_times.map(|time| local_time(time.as_millis(), zone)).collect();
+    let times = local_times.join(" -> ");
+
+    match &run.task {
+        Some(task) => format!("  {task}: {times}"),
+        None => format!("  {times}"),
+    }
 }

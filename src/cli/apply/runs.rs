@@ -9,7 +9,7 @@ use xcron_client::{Client, Error, Request};
 use xcron_schedule::LocalClock;
 use xcron_schedule::period::Unit;
 use xcron_types::calendars::{CalendarEffect, RunChangeKind};
-use xcron_types::json::Timestamp;
+use xcron_types::json::{Patch, Timestamp};
 use xcron_types::v1::{Explanation, OnHoliday, PreviewRequest, Schedule, TaskInfo, TaskSpec};
 
 const DAY_MS: u64 = 86_400_000;
@@ -65,23 +65,25 @@ pub(super) struct RunChange {
 
 /// Collects the changed runs from a calendar's dry run, including those more than 30 days ahead.
 pub(super) fn of_calendar(effect: CalendarEffect) -> Runs {
-    let changed = effect
+    let changes = effect
         .changes
         .into_iter()
-        .filter(|run| run.change != RunChangeKind::Kept);
+        .filter(|run| run.change != RunChangeKind::Kept)
+        .map(|run| RunChange {
+            task: Some(run.task),
+            from: run.from,
+            to: run.to,
+        })
+        .collect();
+
     Runs {
-        changes: changed
-            .map(|run| RunChange {
-                task: Some(run.task),
-                from: run.from,
-                to: run.to,
-            })
-            .collect(),
+        changes,
         truncated: effect.truncated,
         ..Runs::default()
     }
 }
 
+/// Compares the upcoming runs of a task before and after a step. A create has no `old`, and a delete has no `new`.
 pub(super) async fn of_task(
     client: &Client,
     id: &str,
@@ -89,23 +91,10 @@ pub(super) async fn of_task(
     new: Option<&TaskSpec>,
     now: Timestamp,
 ) -> Result<Runs, Error> {
-    let preview = async |schedule: Option<&Schedule>| {
-        let Some(mut schedule) = schedule.cloned() else {
-            return Ok(Some(Vec::new()));
-        };
-        // Without an anchor, `every` counts from the task's creation, even after an update.
-        if let (Some(_), Some(old)) = (schedule.every, old) {
-            schedule.anchor.get_or_insert(old.created_at.into());
-        }
-        let request = PreviewRequest::new(schedule).with_count(COUNT as u64).with_id(id);
-        match client.tasks().preview_schedule(&request).await {
-            Ok(preview) => Ok(Some(preview.next.iter().map(|run| run.at).collect())),
-            Err(error) if error.problem().is_some_and(|problem| problem.status == 422) => Ok(None),
-            Err(error) => Err(error),
-        }
-    };
     let pending = old.filter(|old| old.next_due_at.is_some()).map(|old| &old.definition);
-    let [old_schedule, new_schedule] = [pending, new].map(|task| task.map(|task| &task.schedule));
+    let old_schedule = pending.map(|task| &task.schedule);
+    let new_schedule = new.map(|task| &task.schedule);
+
     let mut schedules = old_schedule.into_iter().chain(new_schedule);
     if schedules.any(|schedule| schedule.fixed_delay == Some(true)) {
         return Ok(Runs {
@@ -115,52 +104,86 @@ pub(super) async fn of_task(
         });
     }
 
-    let (Some(mut old_runs), Some(mut new_runs)) = (preview(old_schedule).await?, preview(new_schedule).await?) else {
+    let created_at = old.map(|old| old.created_at);
+    let old_runs = due_times(client, id, old_schedule, created_at).await?;
+    let new_runs = due_times(client, id, new_schedule, created_at).await?;
+    let (Some(mut old_runs), Some(mut new_runs)) = (old_runs, new_runs) else {
         return Ok(Runs {
             unknown: true,
             ..Runs::default()
         });
     };
+
+    // A full preview was cut short, so later runs cannot be compared.
     let known_until = [&old_runs, &new_runs]
         .into_iter()
         .filter_map(|runs| runs.get(COUNT - 1).copied())
         .min();
+
     if let Some(task) = pending {
-        keep_openings(&mut old_runs, task, client.tasks().explain(id)).await?;
+        retain_period_starts(&mut old_runs, task, client.tasks().explain(id)).await?;
     }
     if let Some(mut task) = new.cloned() {
         // Drop `needs` and `paused`: neither affects due times, and either could make the dry run fail.
-        (task.needs, task.paused) = Default::default();
-        keep_openings(&mut new_runs, &task, client.tasks().put(id, &task).revive().dry_run()).await?;
+        task.needs = None;
+        task.paused = Patch::Keep;
+        let dry_run = client.tasks().put(id, &task).revive().dry_run();
+        retain_period_starts(&mut new_runs, &task, dry_run).await?;
     }
+
     let zone = new_schedule.or(old_schedule).and_then(zone);
     Ok(compare(&old_runs, &new_runs, known_until, zone, now.as_millis()))
+}
+
+/// Asks the node for the next due times of a schedule. `None` if the node refuses the schedule.
+async fn due_times(
+    client: &Client,
+    id: &str,
+    schedule: Option<&Schedule>,
+    created_at: Option<Timestamp>,
+) -> Result<Option<Vec<Timestamp>>, Error> {
+    let Some(mut schedule) = schedule.cloned() else {
+        return Ok(Some(Vec::new()));
+    };
+
+    // Without an anchor, `every` counts from the task's creation, even after an update.
+    if schedule.every.is_some()
+        && let Some(created_at) = created_at
+    {
+        schedule.anchor.get_or_insert(created_at.into());
+    }
+
+    let request = PreviewRequest::new(schedule).with_count(COUNT as u64).with_id(id);
+    match client.tasks().preview_schedule(&request).await {
+        Ok(preview) => Ok(Some(preview.next.iter().map(|run| run.at).collect())),
+        Err(error) if error.problem().is_some_and(|problem| problem.status == 422) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// For a task with `period`, removes from `dues` the due times that would start no run, because each period (such as a
 /// day or a month) is run only once. `explanation` is a request whose response gives the first due time that does start
 /// a run.
-async fn keep_openings(
+async fn retain_period_starts(
     dues: &mut Vec<Timestamp>,
     task: &TaskSpec,
     explanation: Request<Explanation>,
 ) -> Result<(), Error> {
-    let (Some(period), Ok(clock)) = (&task.period, LocalClock::new(zone(&task.schedule).unwrap_or("UTC"))) else {
+    let Some(period) = &task.period else { return Ok(()) };
+    let Ok(clock) = LocalClock::new(zone(&task.schedule).unwrap_or("UTC")) else {
         return Ok(());
     };
-    let next = explanation.await?.next;
-    dues.retain(|due| next.first().is_some_and(|first| first.at <= *due));
+
+    match explanation.await?.next.first() {
+        Some(first_run) => dues.retain(|due| *due >= first_run.at),
+        None => dues.clear(),
+    }
+
     // Keep one due time per period. If holidays can move runs, keep one per day instead: a run that is moved into
     // another week or month still processes its original period, so it is no duplicate of the run already there.
-    let may_move = task
-        .schedule
-        .calendar
-        .iter()
-        .any(|rule| matches!(rule.on_holiday, Some(OnHoliday::Next | OnHoliday::Previous)));
-    let unit = if may_move {
-        Unit::Day
-    } else {
-        Unit::ALL[period.unit as usize]
+    let unit = match task.schedule.calendar.as_ref().and_then(|rule| rule.on_holiday) {
+        Some(OnHoliday::Next | OnHoliday::Previous) => Unit::Day,
+        _ => Unit::ALL[period.unit as usize],
     };
     dues.dedup_by_key(|due| unit.index(clock.day(due.as_millis())));
     Ok(())
@@ -175,39 +198,54 @@ pub(super) fn compare(
     zone: Option<&str>,
     now_ms: u64,
 ) -> Runs {
-    let is_one_shot = old.len() <= 1 && new.len() <= 1;
-    let end_ms = known_until.map_or(u64::MAX, Timestamp::as_millis).min(if is_one_shot {
-        u64::MAX
-    } else {
-        now_ms + HORIZON_MS
-    });
-    let only_in = |runs: &[Timestamp], others: &[Timestamp]| {
-        let runs = runs.iter().copied().filter(|run| others.binary_search(run).is_err());
-        runs.collect::<Vec<_>>().into_iter().peekable()
-    };
-    let (mut vanishing, mut appearing) = (only_in(old, new), only_in(new, old));
-    let clock = LocalClock::new(zone.unwrap_or("UTC")).ok().filter(|_| !is_one_shot);
-    let date = |time: &Timestamp| clock.as_ref().map(|clock| clock.day(time.as_millis()));
-    let changes = std::iter::from_fn(|| {
-        let first = vanishing.peek().into_iter().chain(appearing.peek()).map(date).min()?;
-        let (from, to) = (
-            vanishing.next_if(|time| date(time) == first),
-            appearing.next_if(|time| date(time) == first),
-        );
-        Some(RunChange { task: None, from, to })
-    });
-    // Drop the changes after `end_ms` only now that removed and added runs are paired. Otherwise a run that moves
-    // across `end_ms` would be shown as removed or added.
-    let changes = changes.filter(|run| {
-        [run.from, run.to]
-            .into_iter()
-            .flatten()
-            .any(|time| time.as_millis() <= end_ms)
-    });
+    let horizon_ms = now_ms + HORIZON_MS;
+    let mut end_ms = known_until.map_or(u64::MAX, Timestamp::as_millis);
+    let mut clock = None;
+
+    // A single run is listed however far ahead it is, and may move to any date.
+    let is_recurring = old.len() > 1 || new.len() > 1;
+    if is_recurring {
+        end_ms = end_ms.min(horizon_ms);
+        clock = LocalClock::new(zone.unwrap_or("UTC")).ok();
+    }
+
+    // Drop the changes after `end_ms` only once removed and added runs are paired. Otherwise a run that moves across
+    // `end_ms` would be shown as removed or added.
+    let mut changes = pair_by_date(old, new, clock.as_ref());
+    changes.retain(|run| run.from.iter().chain(&run.to).any(|time| time.as_millis() <= end_ms));
+
     Runs {
-        changes: changes.collect(),
-        truncated: end_ms < now_ms + HORIZON_MS,
+        changes,
+        truncated: end_ms < horizon_ms,
         zone: zone.map(str::to_owned),
         ..Runs::default()
+    }
+}
+
+/// Lists the differences between two sorted lists of due times, and pairs a removed time with an added one on the same
+/// local date. Without a `clock`, all times count as being on one date.
+fn pair_by_date(old: &[Timestamp], new: &[Timestamp], clock: Option<&LocalClock>) -> Vec<RunChange> {
+    let mut removed = old
+        .iter()
+        .copied()
+        .filter(|time| new.binary_search(time).is_err())
+        .peekable();
+    let mut added = new
+        .iter()
+        .copied()
+        .filter(|time| old.binary_search(time).is_err())
+        .peekable();
+    let date_of = |time: &Timestamp| clock.map(|clock| clock.day(time.as_millis()));
+
+    let mut changes = Vec::new();
+    loop {
+        let next_times = removed.peek().into_iter().chain(added.peek());
+        let Some(earliest_date) = next_times.map(date_of).min() else {
+            return changes;
+        };
+
+        let from = removed.next_if(|time| date_of(time) == earliest_date);
+        let to = added.next_if(|time| date_of(time) == earliest_date);
+        changes.push(RunChange { task: None, from, to });
     }
 }
