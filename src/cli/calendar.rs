@@ -13,7 +13,8 @@ use crate::{complain, print};
 use xcron_types::calendars::{Calendar, CalendarDefinition, CalendarEffect, RunChange};
 use xcron_types::json::Date;
 use xcron_types::text::escaped;
-use xcron_types::text_file::{self};
+use xcron_types::text_file;
+use xcron_types::widened::Notes;
 
 mod columns;
 mod dates;
@@ -86,7 +87,7 @@ pub(super) enum Command {
         /// The file, or '-' for standard input
         file: PathBuf,
         #[command(flatten)]
-        reading: entry::ImportFlags,
+        flags: entry::ImportFlags,
     },
     /// Delete a calendar that no pending task uses
     Delete {
@@ -166,14 +167,14 @@ pub fn is_calendar_file(bytes: &[u8]) -> bool {
 pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {
-        Command::List => show.table(
-            &rows(&client.list_calendars().raw().await?.body, "calendars")?,
-            &CALENDARS,
-        ),
-        Command::Show { name } => show.one(
-            &client.get_calendar(segment(&name, "calendar")?).raw().await?.body,
-            "name",
-        ),
+        Command::List => {
+            let response = client.list_calendars().raw().await?;
+            show.table(&rows(&response.body, "calendars")?, &CALENDARS)
+        }
+        Command::Show { name } => {
+            let response = client.get_calendar(segment(&name, "calendar")?).raw().await?;
+            show.one(&response.body, "name")
+        }
         Command::Set {
             change,
             holiday,
@@ -181,48 +182,10 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             remove,
         } => {
             let mut dates = Dates::of_lists(&holiday.concat(), &workday.concat()).map_err(usage)?;
-            let remove = remove.concat();
-            let (old, stored) = change.stored(api).await?;
-            if let Some(date) = remove
-                .iter()
-                .find(|date| !stored.holidays.contains(date) && !stored.workdays.contains(date))
-            {
-                return Err(usage(format!(
-                    "--remove: {date} is neither a holiday nor a workday of this calendar"
-                )));
-            }
-            dates.removed = remove;
-            let new = change.applied(&dates, &stored);
-            let lines = if change.dry_run {
-                dates.differences(&old, &new)
-            } else {
-                dates.removed.iter().map(|date| format!("removed {date}")).collect()
-            };
-            change.write(api, show, &new, &dates, lines).await
+            dates.removed = remove.concat();
+            set_dates(api, show, &change, &dates).await
         }
-        Command::Import { change, file, reading } => {
-            let (old, stored) = change.stored(api).await?;
-            let given = CalendarDefinition {
-                weekend: change.weekend().or(stored.weekend.clone()),
-                valid_until: change.valid_until,
-                ..CalendarDefinition::default()
-            };
-            let dates = read(&file, &reading, &given)
-                .map_err(|why| usage(format!("cannot import {}: {why}", file.display())))?;
-            for skipped in &dates.skipped {
-                complain(&format!("not imported: {}", escaped(skipped)));
-            }
-            let dates = dates.replacing_span(&stored);
-            let new = change.applied(&dates, &stored);
-            for line in dates.differences(&old, &new) {
-                if show.is_for_people() && !api.only_prints() {
-                    print(&(line + "\n"))?;
-                } else {
-                    complain(&line);
-                }
-            }
-            change.write(api, show, &new, &dates, Vec::new()).await
-        }
+        Command::Import { change, file, flags } => import_file(api, show, &change, &file, &flags).await,
         Command::Delete { name } => {
             let response = client.delete_calendar(segment(&name, "calendar")?).raw().await?;
             show.done(&name, &response.body, &format!("deleted {name}"))
@@ -230,39 +193,84 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
     }
 }
 
-fn read(file: &Path, reading: &entry::ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
+/// `xcron calendar set`: adds and removes single dates.
+async fn set_dates(api: &Api, show: Show, change: &Change, dates: &Dates) -> anyhow::Result<()> {
+    let (stored, base) = change.stored(api).await?;
+    for date in &dates.removed {
+        if !base.holidays.contains(date) && !base.workdays.contains(date) {
+            return Err(usage(format!(
+                "--remove: {date} is neither a holiday nor a workday of this calendar"
+            )));
+        }
+    }
+
+    let new = change.applied(dates, &base);
+    let lines = if change.dry_run {
+        dates.differences(&stored, &new)
+    } else {
+        dates.removed.iter().map(|date| format!("removed {date}")).collect()
+    };
+    change.write(api, show, &new, dates, lines).await
+}
+
+/// `xcron calendar import`: replaces the stored dates in the range that the file covers.
+async fn import_file(
+    api: &Api,
+    show: Show,
+    change: &Change,
+    file: &Path,
+    flags: &entry::ImportFlags,
+) -> anyhow::Result<()> {
+    let (stored, base) = change.stored(api).await?;
+    let defaults = CalendarDefinition {
+        weekend: change.weekend().or(base.weekend.clone()),
+        valid_until: change.valid_until,
+        ..CalendarDefinition::default()
+    };
+
+    let dates =
+        read(file, flags, &defaults).map_err(|reason| usage(format!("cannot import {}: {reason}", file.display())))?;
+    for skipped in &dates.skipped {
+        complain(&format!("not imported: {}", escaped(skipped)));
+    }
+
+    let dates = dates.replacing_span(&base);
+    let new = change.applied(&dates, &base);
+    for line in dates.differences(&stored, &new) {
+        // Keep standard output clean if it carries JSON, YAML or a curl command.
+        if show.is_for_people() && !api.only_prints() {
+            print(&(line + "\n"))?;
+        } else {
+            complain(&line);
+        }
+    }
+
+    change.write(api, show, &new, &dates, Vec::new()).await
+}
+
+fn read(file: &Path, flags: &entry::ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
     let bytes = if file == Path::new("-") {
         text_file::bytes_of(io::stdin())
     } else {
         text_file::bytes_at(file)
     };
-    import::parse(&bytes.map_err(|error| error.to_string())?, reading, given)
+    import::parse(&bytes.map_err(|error| error.to_string())?, flags, given)
 }
 
 impl Change {
     fn weekend(&self) -> Option<Vec<String>> {
-        Some(
-            self.weekend
-                .as_ref()?
-                .iter()
-                .filter(|day| *day != "none")
-                .cloned()
-                .collect(),
-        )
+        let days = self.weekend.as_ref()?;
+        Some(days.iter().filter(|day| *day != "none").cloned().collect())
     }
 
     /// Returns the stored calendar, and the calendar to apply the change to: a copy, or an empty one with `--replace`.
     async fn stored(&self, api: &Api) -> anyhow::Result<(CalendarDefinition, CalendarDefinition)> {
-        match api
-            .lookup()
-            .get_calendar(segment(&self.name, "calendar")?)
-            .await
-            .map_err(anyhow::Error::new)
-        {
+        let request = api.lookup().get_calendar(segment(&self.name, "calendar")?);
+        match request.await.map_err(anyhow::Error::new) {
             Ok(calendar) if self.replace => Ok((calendar.definition, CalendarDefinition::default())),
             Ok(calendar) => Ok((calendar.definition.clone(), calendar.definition)),
-            Err(error) if Exit::of_error(&error) != Exit::NotFound => Err(error),
-            Err(_) => Ok(Default::default()),
+            Err(error) if Exit::of_error(&error) == Exit::NotFound => Ok(Default::default()),
+            Err(error) => Err(error),
         }
     }
 
@@ -289,61 +297,59 @@ impl Change {
             api.sdk().put_calendar(name, new)
         };
         let response = request.send().await?;
-        let Calendar {
-            warning,
-            unconfirmed_groups,
-            effect,
-            ..
-        } = response.value;
+        let calendar = response.value;
+
         lines.extend(dates.business_days(new));
-        lines.extend(effect.map(|effect| in_words(name, effect)));
+        lines.extend(calendar.effect.map(|effect| describe_dry_run(name, effect)));
         if !self.dry_run {
-            let until = new
-                .valid_until
-                .map_or(String::new(), |until| format!(", valid until {until}"));
-            lines.push(format!(
-                "saved {name} (holidays: {}, workdays: {}{until})",
-                new.holidays.len(),
-                new.workdays.len()
-            ));
+            lines.push(describe_saved(name, new));
         }
         if show.is_for_people() {
             print(&(lines.join("\n") + "\n"))?;
         } else {
             show.one(&response.body, "name")?;
         }
-        let waiting = (!unconfirmed_groups.is_empty()).then(|| {
-            format!("the tasks of groups {unconfirmed_groups:?} follow the old calendar until their group has a leader")
-        });
-        for warning in [warning, waiting]
-            .into_iter()
-            .flatten()
-            .chain(dates.doubts(new))
-            .chain(serde_json::from_slice::<xcron_types::widened::Notes>(&response.body)?.notes)
-        {
+
+        let mut warnings = Vec::from_iter(calendar.warning);
+        let groups = calendar.unconfirmed_groups;
+        if !groups.is_empty() {
+            warnings.push(format!(
+                "the tasks of groups {groups:?} follow the old calendar until their group has a leader"
+            ));
+        }
+        warnings.extend(dates.doubts(new));
+        warnings.extend(serde_json::from_slice::<Notes>(&response.body)?.notes);
+
+        for warning in warnings {
             complain(&format!("warning: {warning}"));
         }
         Ok(())
     }
 }
 
-fn in_words(
-    name: &str,
-    CalendarEffect {
-        tasks,
-        changes,
-        truncated,
-    }: CalendarEffect,
-) -> String {
-    let table = if changes.is_empty() {
+fn describe_saved(name: &str, calendar: &CalendarDefinition) -> String {
+    let holidays = calendar.holidays.len();
+    let workdays = calendar.workdays.len();
+    let validity = match calendar.valid_until {
+        Some(until) => format!(", valid until {until}"),
+        None => String::new(),
+    };
+
+    format!("saved {name} (holidays: {holidays}, workdays: {workdays}{validity})")
+}
+
+fn describe_dry_run(name: &str, effect: CalendarEffect) -> String {
+    let table = if effect.changes.is_empty() {
         format!("{}\n", RUNS.if_empty)
     } else {
-        RUNS.render(changes, false)
+        RUNS.render(effect.changes, false)
     };
-    let rest = if truncated {
+
+    let tasks = effect.tasks;
+    let caveat = if effect.truncated {
         "; there are more tasks or changes than are listed"
     } else {
         ""
     };
-    format!("{table}dry run: {name} was not changed (tasks examined: {tasks}{rest})")
+    format!("{table}dry run: {name} was not changed (tasks examined: {tasks}{caveat})")
 }

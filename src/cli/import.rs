@@ -22,6 +22,7 @@ use crate::{complain, print};
 use xcron_client::Client;
 use xcron_core::directory::resource::RESOURCES;
 use xcron_core::export::{Loss, Overdue, QuotaLine};
+use xcron_core::form::schedule::ScheduleEnd;
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::QUOTAS_MAX;
 use xcron_types::problem::{Code, Problem};
@@ -208,7 +209,7 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
         for (name, result) in tasks {
             if result
                 .as_ref()
-                .is_err_and(|refused| refused.code == Code::BadSchedule && refused.detail.contains("future run"))
+                .is_err_and(|refused| ScheduleEnd::of_problem(&refused.code, &refused.detail).is_some())
             {
                 let warning = format!(
                     "warning: {name} is not imported, because its schedule has ended; runs that were due since the export are not sent"

@@ -22,52 +22,62 @@ const FORMATS: [&str; 8] = [
 /// Whether a cell looks like a date, even one that cannot be parsed: it starts with a digit and has several numbers, or
 /// it has a month's name and two numbers.
 pub(super) fn is_meant_as_date(cell: &str) -> bool {
-    let numbers = cell
-        .split(|c: char| !c.is_numeric())
-        .filter(|number| !number.is_empty())
-        .count();
-    let has_month = || {
-        cell.split(|c: char| !c.is_alphabetic()).any(|word| {
-            words::is_in(
-                "jan feb mar apr may jun jul aug sep oct nov dec",
-                word.get(..3).unwrap_or("-"),
-            )
-        })
-    };
-    let has_three = numbers >= 3 || numbers == 2 && cell.contains(['/', '月']);
-    cell.parse::<Date>().is_ok()
-        || cell.starts_with(char::is_numeric) && has_three
-        || numbers == 2 && cell.len() < 32 && has_month()
+    if cell.parse::<Date>().is_ok() {
+        return true;
+    }
+
+    let numbers = cell.split(|c: char| !c.is_numeric()).filter(|part| !part.is_empty());
+    let starts_with_digit = cell.starts_with(char::is_numeric);
+    match numbers.count() {
+        0 | 1 => false,
+        2 if starts_with_digit && cell.contains(['/', '月']) => true,
+        2 => cell.len() < 32 && has_month_name(cell),
+        _ => starts_with_digit,
+    }
+}
+
+fn has_month_name(cell: &str) -> bool {
+    cell.split(|c: char| !c.is_alphabetic())
+        .filter_map(|word| word.get(..3))
+        .any(|start| words::is_in("jan feb mar apr may jun jul aug sep oct nov dec", start))
 }
 
 /// Returns `--date-format`, or else the only format that fits all cells. `None` if no cell needs a format. Fails if the
 /// format is ambiguous.
-pub(super) fn date_format<'r>(rows: &[Row], reading: &'r ImportFlags) -> Result<Option<&'r str>, String> {
-    if reading.date_format.is_some() {
-        return Ok(reading.date_format.as_deref());
+pub(super) fn date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Option<&'r str>, String> {
+    if flags.date_format.is_some() {
+        return Ok(flags.date_format.as_deref());
     }
-    let (mut fitting, mut example) = (FORMATS.to_vec(), None);
+
+    let mut candidates = FORMATS.to_vec();
+    let mut example = None;
     for (place, cells) in rows {
-        for (heading, cell) in cells
-            .iter()
-            .filter(|(_, cell)| cell.starts_with(char::is_numeric) && cell.parse::<Date>().is_err())
-        {
+        for (heading, cell) in cells {
+            let needs_format = cell.starts_with(char::is_numeric) && cell.parse::<Date>().is_err();
+            if !needs_format || assigned(&flags.columns, heading) == Some(Column::Ignored) {
+                continue;
+            }
+
+            // A cell that fits no format is not a date, so it rules out none of them.
             let fits = |format: &&str| read_date(cell, Some(format)).is_some();
-            if FORMATS.iter().any(fits) && assigned(&reading.columns, heading) != Some(Column::Ignored) {
-                fitting.retain(fits);
+            if FORMATS.iter().any(fits) {
+                candidates.retain(fits);
                 example.get_or_insert((place, cell));
             }
         }
     }
-    match (example, &fitting[..]) {
-        (None, _) => Ok(None),
-        (_, [only @ ("dmy" | "mdy")]) => Ok(Some(only)),
-        (Some((place, cell)), []) => Err(format!(
+
+    let Some((place, cell)) = example else {
+        return Ok(None);
+    };
+    match candidates[..] {
+        [only @ ("dmy" | "mdy")] => Ok(Some(only)),
+        [] => Err(format!(
             "{place}: {cell:?} has another format than later dates: write them all alike"
         )),
-        (Some((place, cell)), _) => Err(format!(
+        _ => Err(format!(
             "{place}: {cell:?} is ambiguous: pass --date-format with {}",
-            fitting.join(" or ")
+            candidates.join(" or ")
         )),
     }
 }
@@ -113,76 +123,124 @@ fn has_dates(cells: &[Cell<'_>], format: Option<&str>) -> bool {
     })
 }
 
+/// The content of an unrecognised column that could affect the dates, so that the user must state its role.
+#[derive(Clone, Copy)]
+enum UnclearContent {
+    Dates,
+    YesOrNo,
+    Durations,
+    UnreadableDates,
+}
+
+impl UnclearContent {
+    /// The error that asks for the role of the column `heading`.
+    fn question(self, heading: &str, example: &Cell<'_>) -> String {
+        let (content, choices) = match self {
+            Self::Dates => ("further dates", "end, observed (instead of the date), holiday, workday"),
+            Self::YesOrNo => ("yes and no", "holiday, workday, kind"),
+            Self::Durations => ("numbers that may be durations", "days, kind"),
+            Self::UnreadableDates => ("further dates in another format", "name"),
+        };
+
+        let Cell { text, place, .. } = example;
+        format!(
+            "{place}: the column {heading:?} has {content}, such as {text:?}: pass --column HEADING=ROLE, where the role is {choices} or ignore"
+        )
+    }
+}
+
+/// Maps each heading to its column's role. Fails if a column with an unknown role could affect the dates.
 pub(super) fn roles<'r>(
     rows: &'r [Row],
-    reading: &ImportFlags,
+    flags: &ImportFlags,
     format: Option<&str>,
 ) -> Result<BTreeMap<&'r str, Column>, String> {
-    let columns = by_heading(rows, format);
+    let mut columns = by_heading(rows, format);
     if columns.len() > COLUMNS_MAX {
         return Err(format!("it has more than {COLUMNS_MAX} columns"));
     }
+
     let mut roles = BTreeMap::new();
     for (&heading, cells) in &columns {
         let role = match words::column(heading) {
+            // Some tables use the date as the row's id.
             Column::Ignored if words::is_in("id index", heading) && has_dates(cells, format) => Column::Other,
             role => role,
         };
-        roles.insert(heading, assigned(&reading.columns, heading).unwrap_or(role));
+        roles.insert(heading, assigned(&flags.columns, heading).unwrap_or(role));
     }
-    // Choose the column of start dates: prefer a recognised heading, then the most cells, then the earliest first date.
-    let dated = columns.iter().filter(|(heading, cells)| {
-        matches!(roles[*heading], Column::Other | Column::Of(Mark::Off | Mark::Listed)) && has_dates(cells, format)
-    });
-    let start = dated
-        .min_by_key(|(heading, cells)| {
-            (
-                roles[*heading] == Column::Other,
-                rows.len().saturating_sub(cells.len()),
-                read_date(cells[0].text, format),
-            )
-        })
-        .map(|(heading, _)| *heading);
-    for (&heading, cells) in columns.iter().filter(|(heading, _)| Some(**heading) != start) {
-        let (what, choices) = match roles[heading] {
-            Column::Other | Column::Remark if has_dates(cells, format) => {
-                ("further dates", "end, observed (instead of the date), holiday, workday")
-            }
+
+    // Set the start dates aside, and judge the other columns by their content.
+    let start = start_column(&columns, &roles, rows.len(), format);
+    if let Some(heading) = start {
+        columns.remove(heading);
+    }
+    for (&heading, cells) in &columns {
+        let content = match roles[heading] {
+            Column::Other | Column::Remark if has_dates(cells, format) => UnclearContent::Dates,
             Column::Other if cells.len() == rows.len() && is_redundant(cells) => {
                 roles.insert(heading, Column::Ignored);
                 continue;
             }
             Column::Other if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) => {
-                ("yes and no", "holiday, workday, kind")
+                // For compatibility, accept this column if `--as` already says what the dates are.
+                if flags.meaning.is_some() {
+                    continue;
+                }
+                UnclearContent::YesOrNo
             }
-            Column::Other | Column::Remark if cells.iter().all(is_length) => {
-                ("numbers that may be durations", "days, kind")
-            }
+            Column::Other | Column::Remark if cells.iter().all(is_length) => UnclearContent::Durations,
             Column::Other if start.is_some() && cells.iter().all(|cell| is_meant_as_date(cell.text)) => {
-                ("further dates in another format", "name")
+                UnclearContent::UnreadableDates
             }
             _ => continue,
         };
-        // Fail and ask the user for the column's role. For compatibility, a column of yes/no values is let through if
-        // `--as` already says what the dates are.
-        if reading.meaning.is_none() || what != "yes and no" {
-            let Cell { text, place, .. } = cells[0];
-            return Err(format!(
-                "{place}: the column {heading:?} has {what}, such as {text:?}: pass --column HEADING=ROLE, where the role is {choices} or ignore"
-            ));
-        }
+        return Err(content.question(heading, &cells[0]));
     }
-    // If no heading identifies the holiday names, take the column with the most distinct texts.
-    let others = columns
-        .iter()
-        .rev()
-        .filter(|(heading, cells)| Some(**heading) != start && roles[*heading] == Column::Other && variety(cells) > 0);
-    if let Some((heading, _)) = others.max_by_key(|(_, cells)| variety(cells))
-        && !roles.values().any(|role| *role == Column::Name)
-    {
+
+    let has_names = roles.values().any(|role| *role == Column::Name);
+    if !has_names && let Some(heading) = guess_name_column(&columns, &roles) {
         roles.insert(heading, Column::Name);
     }
     Ok(roles)
+}
+
+/// Chooses the column of start dates. Prefers a recognised heading, then the most cells, then the earliest first date.
+fn start_column<'r>(
+    columns: &BTreeMap<&'r str, Vec<Cell<'r>>>,
+    roles: &BTreeMap<&str, Column>,
+    row_count: usize,
+    format: Option<&str>,
+) -> Option<&'r str> {
+    let candidates = columns.iter().filter(|(heading, cells)| {
+        let may_hold_starts = matches!(roles[*heading], Column::Other | Column::Of(Mark::Off | Mark::Listed));
+        may_hold_starts && has_dates(cells, format)
+    });
+
+    let (heading, _) = candidates.min_by_key(|(heading, cells)| {
+        let is_unrecognised = roles[*heading] == Column::Other;
+        let empty_cells = row_count.saturating_sub(cells.len());
+        let first_date = read_date(cells[0].text, format);
+        (is_unrecognised, empty_cells, first_date)
+    })?;
+    Some(heading)
+}
+
+/// Finds the unrecognised column with the most distinct texts, which probably has the holidays' names.
+fn guess_name_column<'r>(
+    columns: &BTreeMap<&'r str, Vec<Cell<'r>>>,
+    roles: &BTreeMap<&str, Column>,
+) -> Option<&'r str> {
+    let mut best_heading = None;
+    let mut best_variety = 0;
+    for (&heading, cells) in columns {
+        let variety = variety(cells);
+        if roles[heading] == Column::Other && variety > best_variety {
+            best_heading = Some(heading);
+            best_variety = variety;
+        }
+    }
+    best_heading
 }
 
 /// Reads a number of days, such as `3`, `3 days` or `P3D`.
@@ -200,25 +258,37 @@ pub(super) fn length(text: &str) -> Option<u16> {
 
 /// Whether a column only numbers the rows, or repeats a part of each date, such as its day of the week in any language.
 fn is_redundant(cells: &[Cell<'_>]) -> bool {
-    let repeats = |format: &str| {
-        let part = |cell: &Cell<'_>| {
-            cell.date
-                .map(|date| date.0.strftime(format).to_string())
-                .unwrap_or_default()
-        };
-        let pairs: BTreeSet<_> = cells.iter().map(|cell| (part(cell), cell.text)).collect();
-        let (parts, texts): (BTreeSet<_>, BTreeSet<_>) = pairs.iter().cloned().unzip();
-        let is_one_to_one = format == "%A"
-            && (4..cells.len().saturating_sub(1)).contains(&pairs.len())
-            && [parts.len(), texts.len()] == [pairs.len(); 2];
-        is_one_to_one
-            || pairs
-                .iter()
-                .all(|(part, text)| part.eq_ignore_ascii_case(text.trim_start_matches('0')))
-    };
-    let counts_rows = cells.len() > 3
-        && (1..)
-            .zip(cells)
-            .all(|(number, cell)| cell.text.parse::<u32>() == Ok(number));
-    counts_rows || ["%A", "%a", "%Y", "%-m", "%B", "%b", "%-d"].into_iter().any(repeats)
+    const DATE_PARTS: [&str; 7] = ["%A", "%a", "%Y", "%-m", "%B", "%b", "%-d"];
+
+    let counts_up = cells
+        .iter()
+        .zip(1_u32..)
+        .all(|(cell, number)| cell.text.parse() == Ok(number));
+    let numbers_rows = cells.len() > 3 && counts_up;
+
+    numbers_rows || names_weekdays(cells) || DATE_PARTS.iter().any(|format| repeats_date_part(cells, format))
+}
+
+/// Whether the cells' texts correspond one to one to the weekdays of their rows' dates.
+fn names_weekdays(cells: &[Cell<'_>]) -> bool {
+    let pairs: BTreeSet<_> = cells.iter().map(|cell| (date_part(cell, "%A"), cell.text)).collect();
+    let (weekdays, texts): (BTreeSet<_>, BTreeSet<_>) = pairs.iter().cloned().unzip();
+
+    // With few weekdays or hardly any repetition, the correspondence could be a coincidence.
+    let has_evidence = pairs.len() >= 4 && cells.len() >= pairs.len() + 2;
+    has_evidence && weekdays.len() == pairs.len() && texts.len() == pairs.len()
+}
+
+fn repeats_date_part(cells: &[Cell<'_>], format: &str) -> bool {
+    cells
+        .iter()
+        .all(|cell| date_part(cell, format).eq_ignore_ascii_case(cell.text.trim_start_matches('0')))
+}
+
+/// The date of the cell's row in a strftime `format`. Empty if the row has no date.
+fn date_part(cell: &Cell<'_>, format: &str) -> String {
+    match cell.date {
+        Some(date) => date.0.strftime(format).to_string(),
+        None => String::new(),
+    }
 }

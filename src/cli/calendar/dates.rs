@@ -64,30 +64,15 @@ impl Dates {
 
     /// A summary line with the number of business days that `new` has in each year of the input, up to `valid_until`.
     pub(super) fn business_days(&self, new: &CalendarDefinition) -> Option<String> {
-        let ((first, last), weekend) = (self.span()?, weekend_of(new.weekend.as_ref()).ok()?);
-        let is_worked = |date: &Date| {
-            new.workdays.binary_search(date).is_ok()
-                || !weekend.contains(&date.0.weekday()) && new.holidays.binary_search(date).is_err()
-        };
-        let year = |start: jiff::civil::Date| {
-            let end = Date(start.last_of_year());
-            let until = new.valid_until.filter(|until| *until < end && until.0 >= start);
-            let count = between(Date(start), until.unwrap_or(end)).filter(is_worked).count();
-            format!(
-                "{count} in {}{}",
-                start.year(),
-                until.map_or(String::new(), |until| format!(" (until {until})"))
-            )
-        };
-        let years = first
-            .0
-            .first_of_year()
-            .series(1.year())
-            .take_while(|start| *start <= last.0);
-        Some(format!(
-            "business days: {}",
-            years.map(year).collect::<Vec<_>>().join(", ")
-        ))
+        let (first, last) = self.span()?;
+        let weekend = weekend_of(new.weekend.as_ref()).ok()?;
+
+        let year_starts = first.0.first_of_year().series(1.year()).map(Date);
+        let years: Vec<String> = year_starts
+            .take_while(|start| *start <= last)
+            .map(|start| describe_year(new, &weekend, start))
+            .collect();
+        Some(format!("business days: {}", years.join(", ")))
     }
 
     pub(super) fn of_lists(holidays: &[Date], workdays: &[Date]) -> Result<Self, String> {
@@ -105,98 +90,131 @@ impl Dates {
     /// and a file of workdays leaves the holidays alone.
     pub(super) fn replacing_span(mut self, stored: &CalendarDefinition) -> Self {
         let Some((first, last)) = self.span() else { return self };
-        let [has_holidays, has_workdays] =
-            [Kind::Holiday, Kind::Workday].map(|kind| self.covers.is_some() || self.of(kind).next().is_some());
-        let replaced = stored
-            .holidays
-            .iter()
-            .filter(|_| has_holidays)
-            .chain(stored.workdays.iter().filter(|_| has_workdays));
-        self.removed = replaced
-            .filter(|date| (first..=last).contains(date) && !self.days.contains_key(date))
-            .copied()
-            .collect();
-        // Assume that the file is complete up to the end of its last date's year. A last date in January does not count
-        // for that year, because files often end with the next New Year's Day.
-        let year_end = Date(last.0.saturating_sub(1.month()).last_of_year());
-        let end = if self.covers.is_some() {
-            last
+        let has_holidays = self.covers.is_some() || self.of(Kind::Holiday).next().is_some();
+        let has_workdays = self.covers.is_some() || self.of(Kind::Workday).next().is_some();
+
+        let mut removed: Vec<Date> = Vec::new();
+        if has_holidays {
+            removed.extend(&stored.holidays);
+        }
+        if has_workdays {
+            removed.extend(&stored.workdays);
+        }
+        removed.retain(|date| (first..=last).contains(date) && !self.days.contains_key(date));
+        self.removed = removed;
+
+        // A file of workdays alone does not show that the stored holidays are complete for any longer.
+        let inferred_end = if has_holidays || stored.holidays.is_empty() {
+            Some(self.infer_valid_until(last, stored))
         } else {
-            last.max(year_end)
+            stored.valid_until
         };
-        // Without `valid_until`, all stored dates are in effect, so the new `valid_until` must not cut any of them off.
-        let counted = stored
-            .holidays
-            .iter()
-            .chain(&stored.workdays)
-            .filter(|_| stored.valid_until.is_none());
-        let end = counted.copied().fold(end, Date::max);
-        self.valid_until = self.valid_until.or(stored
-            .valid_until
-            .max(Some(end).filter(|_| has_holidays || stored.holidays.is_empty())));
+        self.valid_until = self.valid_until.or(inferred_end);
         self
     }
 
-    pub(super) fn applied_to(&self, stored: &CalendarDefinition) -> CalendarDefinition {
-        let list = |stored: &[Date], wanted: Kind| {
-            let kept = stored
-                .iter()
-                .filter(|date| !self.days.contains_key(date) && !self.removed.contains(date));
+    /// The date up to which `stored` is complete after the import of a file that ends on `last`.
+    fn infer_valid_until(&self, last: Date, stored: &CalendarDefinition) -> Date {
+        let mut end = last;
+        if self.covers.is_none() {
+            // Assume that the file is complete up to the end of its last date's year. A last date in January does not
+            // count for that year, because files often end with the next New Year's Day.
+            let year_end = Date(last.0.saturating_sub(1.month()).last_of_year());
+            end = end.max(year_end);
+        }
 
-            let mut dates: Vec<Date> = kept.copied().chain(self.of(wanted)).collect();
-            dates.sort_unstable();
-            dates
-        };
+        if let Some(stored_end) = stored.valid_until {
+            return end.max(stored_end);
+        }
+
+        // Without `valid_until`, all stored dates are in effect, so the new `valid_until` must not cut any of them off.
+        let stored_dates = stored.holidays.iter().chain(&stored.workdays);
+        stored_dates.copied().fold(end, Date::max)
+    }
+
+    pub(super) fn applied_to(&self, stored: &CalendarDefinition) -> CalendarDefinition {
         CalendarDefinition {
             weekend: self.weekend.clone().or_else(|| stored.weekend.clone()),
-            holidays: list(&stored.holidays, Kind::Holiday),
-            workdays: list(&stored.workdays, Kind::Workday),
+            holidays: self.merged(&stored.holidays, Kind::Holiday),
+            workdays: self.merged(&stored.workdays, Kind::Workday),
             valid_until: self.valid_until.or(stored.valid_until),
         }
     }
 
+    /// The sorted dates of one kind: those of the input, and the stored ones that it neither mentions nor removes.
+    fn merged(&self, stored: &[Date], kind: Kind) -> Vec<Date> {
+        let mut dates = stored.to_vec();
+        dates.retain(|date| !self.days.contains_key(date) && !self.removed.contains(date));
+        dates.extend(self.of(kind));
+        dates.sort_unstable();
+        dates
+    }
+
     /// Warnings about likely mistakes in the input, about dates after `valid_until`, and about a year without holidays.
     pub(super) fn doubts(&self, new: &CalendarDefinition) -> Vec<String> {
-        let mut doubts = self.warnings.clone();
-        if let Some((last, until)) = self
-            .days
-            .keys()
-            .next_back()
-            .zip(new.valid_until)
-            .filter(|(last, until)| *last > until)
+        let mut warnings = self.warnings.clone();
+        if let Some(last) = self.days.keys().next_back()
+            && let Some(until) = new.valid_until
+            && *last > until
         {
-            doubts.push(format!(
+            warnings.push(format!(
                 "dates after {until}, such as {last}, do not count: raise --valid-until"
             ));
         }
 
-        let years: BTreeSet<i16> = new.holidays.iter().map(|date| date.0.year()).collect();
-        let given = self.days.keys().map(|date| date.0.year() - 1);
-        let gap = given
-            .filter(|year| !years.contains(year) && years.first() < Some(year) && !years.is_empty())
-            .min();
-        doubts.extend(gap.map(|year| format!("the calendar has no holidays in {year}, but counts as valid then")));
-        doubts
+        // Detect a skipped year, as when 2029 is imported into a calendar that ends with 2027.
+        let holiday_years: BTreeSet<i16> = new.holidays.iter().map(|date| date.0.year()).collect();
+        let mut preceding_years = self.days.keys().map(|date| date.0.year() - 1);
+        if let Some(first_year) = holiday_years.first()
+            && let Some(year) = preceding_years.find(|year| year > first_year && !holiday_years.contains(year))
+        {
+            warnings.push(format!(
+                "the calendar has no holidays in {year}, but counts as valid then"
+            ));
+        }
+        warnings
     }
 
     /// A line for each date that `new` adds to the `old` calendar, and for each that it removes.
     pub(super) fn differences(&self, old: &CalendarDefinition, new: &CalendarDefinition) -> Vec<String> {
-        let [old, new] = [old, new].map(|calendar| {
-            Self::of_lists(&calendar.holidays, &calendar.workdays)
-                .unwrap_or_default()
-                .days
-        });
-        let added = new
-            .iter()
-            .filter(|(date, day)| old.get(date) != Some(day))
-            .map(|(date, (kind, _))| {
+        let old_days = Self::of_lists(&old.holidays, &old.workdays).unwrap_or_default().days;
+        let new_days = Self::of_lists(&new.holidays, &new.workdays).unwrap_or_default().days;
+
+        let mut lines = Vec::new();
+        for (date, (kind, _)) in &new_days {
+            let is_unchanged = old_days.get(date).is_some_and(|(old_kind, _)| old_kind == kind);
+            if !is_unchanged {
+                // Only the input has the names of dates.
                 let name = self.days.get(date).map_or("", |(_, name)| name);
-                format!("+ {date} {} {}", kind.word(), escaped(name))
-                    .trim_end()
-                    .to_owned()
-            });
-        let removed = old.keys().filter(|date| !new.contains_key(date));
-        added.chain(removed.map(|date| format!("- {date}"))).collect()
+                let line = format!("+ {date} {} {}", kind.word(), escaped(name));
+                lines.push(line.trim_end().to_owned());
+            }
+        }
+
+        let removed = old_days.keys().filter(|date| !new_days.contains_key(date));
+        lines.extend(removed.map(|date| format!("- {date}")));
+        lines
+    }
+}
+
+/// Counts the business days of the year that begins on `start`, as in `250 in 2027`.
+fn describe_year(calendar: &CalendarDefinition, weekend: &[Weekday], start: Date) -> String {
+    let is_business_day = |date: &Date| {
+        let is_workday = calendar.workdays.binary_search(date).is_ok();
+        let is_off = weekend.contains(&date.0.weekday()) || calendar.holidays.binary_search(date).is_ok();
+        is_workday || !is_off
+    };
+
+    let year_end = Date(start.0.last_of_year());
+    let early_end = calendar.valid_until.filter(|until| (start..year_end).contains(until));
+    let count = between(start, early_end.unwrap_or(year_end))
+        .filter(is_business_day)
+        .count();
+
+    let year = start.0.year();
+    match early_end {
+        Some(until) => format!("{count} in {year} (until {until})"),
+        None => format!("{count} in {year}"),
     }
 }
 
@@ -207,17 +225,21 @@ pub(super) fn between(first: Date, last: Date) -> impl Iterator<Item = Date> {
 
 /// Parses the names of weekend days by the API's rules. `None` gives the default weekend.
 pub(super) fn weekend_of(names: Option<&Vec<String>>) -> Result<Vec<Weekday>, String> {
-    let days = calendar::read(&CalendarDefinition {
+    const NAMES: [&str; 7] = ["MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"];
+
+    // A round trip through the API's form validates the names, and normalises their spelling.
+    let definition = CalendarDefinition {
         weekend: names.cloned(),
         ..CalendarDefinition::default()
-    })
-    .map_err(|invalid| invalid.message)?;
-    let names = calendar::show(&days).weekend.unwrap_or_default();
-    let week = Weekday::Monday
-        .cycle_forward()
-        .zip(["MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"]);
-    Ok(week
-        .filter(|(_, name)| names.iter().any(|own| own == name))
-        .map(|(day, _)| day)
-        .collect())
+    };
+    let parsed = calendar::read(&definition).map_err(|invalid| invalid.message)?;
+    let weekend_names = calendar::show(&parsed).weekend.unwrap_or_default();
+
+    let mut weekend = Vec::new();
+    for (day, name) in Weekday::Monday.cycle_forward().zip(NAMES) {
+        if weekend_names.iter().any(|weekend_name| weekend_name == name) {
+            weekend.push(day);
+        }
+    }
+    Ok(weekend)
 }

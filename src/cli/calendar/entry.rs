@@ -52,13 +52,12 @@ const ROLES: [(&str, Column); 9] = [
 /// Parses a flag value `NAME=CHOICE` into the lowercase name and the matching value from `choices`.
 fn assignment<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<(String, T), String> {
     let (name, choice) = text.rsplit_once('=').unwrap_or_default();
-    let found = choices.iter().find(|(word, _)| *word == choice.trim());
-    found
-        .map(|(_, value)| (name.trim().to_lowercase(), *value))
-        .ok_or_else(|| {
-            let words: Vec<_> = choices.iter().map(|(word, _)| *word).collect();
-            format!("must end with = and one of {}", words.join(", "))
-        })
+    if let Some((_, value)) = choices.iter().find(|(word, _)| *word == choice.trim()) {
+        return Ok((name.trim().to_lowercase(), *value));
+    }
+
+    let words: Vec<_> = choices.iter().map(|(word, _)| *word).collect();
+    Err(format!("must end with = and one of {}", words.join(", ")))
 }
 
 /// Looks up `name`, ignoring case, among the `NAME=CHOICE` values of a repeated flag. The last one wins.
@@ -100,16 +99,18 @@ pub(super) fn read_date(text: &str, format: Option<&str>) -> Option<Date> {
     let Some(format) = format else {
         return text.parse().ok();
     };
-    let (format, written) = match &*format.to_ascii_lowercase() {
-        "dmy" => ("%d/%m/%Y", text.replace(['.', '-'], "/")),
-        "mdy" => ("%m/%d/%Y", text.replace(['.', '-'], "/")),
-        _ => (format, text.to_owned()),
+
+    let parsed = match format.to_ascii_lowercase().as_str() {
+        "dmy" => jiff::civil::Date::strptime("%d/%m/%Y", text.replace(['.', '-'], "/")),
+        "mdy" => jiff::civil::Date::strptime("%m/%d/%Y", text.replace(['.', '-'], "/")),
+        _ => jiff::civil::Date::strptime(format, text),
     };
-    // Require a four-digit year, because `%Y` would read 24.12.27 as the year 27.
-    let date = jiff::civil::Date::strptime(format, written)
-        .ok()
-        .filter(|date| date.year() >= 1000);
-    date.map(Date).or_else(|| text.parse().ok())
+
+    match parsed {
+        // Require a four-digit year, because `%Y` would read 24.12.27 as the year 27.
+        Ok(date) if date.year() >= 1000 => Some(Date(date)),
+        _ => text.parse().ok(),
+    }
 }
 
 /// The part of a row in which an unrecognised text was found.
@@ -154,9 +155,13 @@ pub(super) struct Entry {
 impl Entry {
     /// Flags the row as ambiguous, with `kind` as the label to use in `--kind`. Later calls keep the first label.
     pub(super) fn mark_unclear(&mut self, kind: &str) {
-        if !std::mem::replace(&mut self.is_unclear, true) {
-            self.kind = Some(kind.chars().take(60).collect::<String>().trim().to_owned());
+        if self.is_unclear {
+            return;
         }
+
+        let label: String = kind.chars().take(60).collect();
+        self.kind = Some(label.trim().to_owned());
+        self.is_unclear = true;
     }
 
     /// The row's position, first date and name, for an error message.
@@ -173,21 +178,25 @@ impl Entry {
         )
     }
 
-    pub(super) fn add_regions(&mut self, list: &str) {
-        let excluded = list
-            .split_at_checked("all except ".len())
-            .filter(|(start, _)| start.eq_ignore_ascii_case("all except "));
-        self.excludes_regions |= excluded.is_some();
-        let regions = excluded
-            .map_or(list, |(_, rest)| rest)
+    /// Adds the regions of a list such as `BW, BY` or `all except TI`. A list that says "nationwide" adds none.
+    pub(super) fn add_regions(&mut self, mut list: &str) {
+        const EXCEPT: &str = "all except ";
+        const NATIONWIDE: &str = "all nat national nationwide bundesweit 全国";
+
+        if let Some((start, rest)) = list.split_at_checked(EXCEPT.len())
+            && start.eq_ignore_ascii_case(EXCEPT)
+        {
+            self.excludes_regions = true;
+            list = rest;
+        }
+
+        let regions = list
             .split([',', ';', '|'])
             .map(str::trim)
             .filter(|region| !region.is_empty());
-
-        let (nationwide, named): (Vec<_>, Vec<_>) =
-            regions.partition(|region| words::is_in("all nat national nationwide bundesweit 全国", region));
-        if nationwide.is_empty() {
-            self.regions.extend(named.into_iter().map(str::to_owned));
+        let is_nationwide = regions.clone().any(|region| words::is_in(NATIONWIDE, region));
+        if !is_nationwide {
+            self.regions.extend(regions.map(str::to_owned));
         }
     }
 
@@ -197,51 +206,58 @@ impl Entry {
         let is_weekend = self
             .spans
             .iter()
-            .all(|(first, last)| [first, last].iter().all(|date| weekend.contains(&date.0.weekday())));
-        let whole = self.names.iter().find_map(|name| words::mark(name));
-        let named = whole.or_else(|| self.names.iter().find_map(|name| words::mark_in_name(name, is_weekend)));
-        self.is_typed |= whole.is_none()
-            && named.is_some()
-            && self
+            .flat_map(|(first, last)| [first, last])
+            .all(|date| weekend.contains(&date.0.weekday()));
+
+        // Prefer a name that is a marker as a whole to a marker within a name.
+        let mut name_mark = self.names.iter().find_map(|name| words::mark(name));
+        if name_mark.is_none() {
+            name_mark = self.names.iter().find_map(|name| words::mark_in_name(name, is_weekend));
+
+            // Chinese calendars tag their days off with 休 ("rest"), which serves as a type column.
+            let has_rest_tag = self
                 .names
                 .iter()
-                .any(|name| words::parts(name).any(|part| part == "休"));
-        self.mark = match (self.mark, named) {
+                .flat_map(|name| words::parts(name))
+                .any(|part| part == "休");
+            self.is_typed |= name_mark.is_some() && has_rest_tag;
+        }
+
+        // A name can restrict a stated holiday, or turn an ordinary day into a workday.
+        self.mark = match (self.mark, name_mark) {
             (Some(Mark::Off), Some(Mark::Regional | Mark::Ordinary))
             | (Some(Mark::Ordinary), Some(Mark::Worked))
-            | (None, _) => named,
+            | (None, _) => name_mark,
             (stated, _) => stated,
         };
-        if self.mark.is_none()
-            && let Some(name) = self
-                .names
-                .iter()
-                .find(|name| words::is_doubtful(name, is_weekend))
-                .cloned()
-        {
-            self.mark_unclear(&name);
-        }
-        // In a name such as "Short day (New Year)", either part may give the kind of day, in any language.
-        if let Some((before, within)) = self
-            .names
-            .first()
-            .and_then(|name| name.split_once(['(', '（', '[', ':']))
-        {
-            let parts = [
-                ("prefix", before),
-                ("suffix", within.trim_end_matches([')', '）', ']'])),
-            ];
-            // Decide whether the second part is a remark, such as "(afternoon)" or "(3 days)", which may change the
-            // kind of day. If it starts with a capital letter, it is probably just another name of the holiday.
-            let remark = parts[1].1.trim().to_owned();
-            let is_remark = remark
-                .starts_with(|c: char| c.is_lowercase() || c.is_ascii_digit() && remark.contains(' '))
-                || remark.ends_with(" only");
-            self.unread
-                .extend(parts.map(|(field, text)| (Field::Prose(field.to_owned()), text.trim().to_owned())));
-            if is_remark && self.mark.is_none() && !words::is_in(words::NEUTRAL, &remark) {
-                self.mark_unclear(&remark);
+
+        if self.mark.is_none() {
+            let doubtful_name = self.names.iter().find(|name| words::is_doubtful(name, is_weekend));
+            if let Some(name) = doubtful_name.cloned() {
+                self.mark_unclear(&name);
             }
         }
+        self.read_name_parts();
+    }
+
+    /// Records both parts of a name such as "Short day (New Year)", because either may give the kind of day.
+    fn read_name_parts(&mut self) {
+        let Some(name) = self.names.first() else { return };
+        let Some((prefix, suffix)) = name.split_once(['(', '（', '[', ':']) else {
+            return;
+        };
+        let prefix = prefix.trim().to_owned();
+        let suffix = suffix.trim_end_matches([')', '）', ']']).trim().to_owned();
+
+        // Decide whether the second part is a remark, such as "(afternoon)" or "(3 days)", which may change the kind of
+        // day. If it starts with a capital letter, it is probably just another name of the holiday.
+        let is_quantity = suffix.starts_with(|c: char| c.is_ascii_digit()) && suffix.contains(' ');
+        let is_remark = is_quantity || suffix.starts_with(char::is_lowercase) || suffix.ends_with(" only");
+        if is_remark && self.mark.is_none() && !words::is_in(words::NEUTRAL, &suffix) {
+            self.mark_unclear(&suffix);
+        }
+
+        self.unread.push((Field::Prose("prefix".to_owned()), prefix));
+        self.unread.push((Field::Prose("suffix".to_owned()), suffix));
     }
 }

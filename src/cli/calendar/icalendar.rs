@@ -29,27 +29,30 @@ struct Event {
 /// Repairs iCalendar lines that were folded in the middle of a UTF-8 character, as some programs do, by moving the fold
 /// before that character.
 pub(super) fn with_whole_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let is_inner = |byte: &u8| (0x80..0xc0).contains(byte);
-    if !bytes.windows(15).take(8).any(|start| start == b"BEGIN:VCALENDAR") {
+    const HEADER: &[u8] = b"BEGIN:VCALENDAR";
+
+    // A byte order mark or blank lines may precede the header.
+    let is_icalendar = bytes.windows(HEADER.len()).take(8).any(|start| start == HEADER);
+    if !is_icalendar {
         return bytes.into();
     }
-    let mut whole = bytes.to_vec();
-    for at in 0..whole.len() {
-        if let [b'\r', b'\n', b' ' | b'\t', next, ..] | [b'\n', b' ' | b'\t', next, ..] = &whole[at..]
-            && is_inner(next)
-        {
-            let fold = if whole[at] == b'\r' { 3 } else { 2 };
-            let begun = whole[..at]
-                .iter()
-                .rev()
-                .take(2)
-                .take_while(|byte| is_inner(byte))
-                .count()
-                + 1;
-            whole[at.saturating_sub(begun)..at + fold].rotate_right(fold);
-        }
+
+    let is_continuation = |byte: &u8| (0x80..0xc0).contains(byte);
+    let mut repaired = bytes.to_vec();
+    for at in 0..repaired.len() {
+        let fold_length = match &repaired[at..] {
+            [b'\r', b'\n', b' ' | b'\t', next, ..] if is_continuation(next) => 3,
+            [b'\n', b' ' | b'\t', next, ..] if is_continuation(next) => 2,
+            _ => continue,
+        };
+
+        // Before the fold are the character's first byte, and up to two continuation bytes.
+        let preceding = repaired[..at].iter().rev().take(2);
+        let continuations = preceding.take_while(|byte| is_continuation(byte)).count();
+        let character_start = at.saturating_sub(continuations + 1);
+        repaired[character_start..at + fold_length].rotate_right(fold_length);
     }
-    whole.into()
+    repaired.into()
 }
 
 /// Parses the events of an iCalendar file. Events that repeat forever are expanded up to `until`, and cancelled events
@@ -57,70 +60,84 @@ pub(super) fn with_whole_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
 pub(super) fn read(
     text: &str,
     until: Option<Date>,
-    reading: &ImportFlags,
+    flags: &ImportFlags,
     skipped: &mut Vec<String>,
 ) -> Result<Vec<Entry>, String> {
-    let (events, mut entries) = (events(text)?, Vec::new());
-    // RFC 5545 makes `DTEND` exclusive. If some event ends on its start date, the publisher may mean all ends to be
-    // inclusive, so ask the user.
-    let date = |event: &Event, name| event.get(name)?.parse::<Date>().ok();
-    let mut spans = events
-        .iter()
-        .filter_map(|event| Some((event.line, date(event, "DTSTART")?, date(event, "DTEND")?)));
-    if reading.end.is_none()
-        && spans.clone().any(|(_, first, end)| first == end)
-        && let Some((line, first, end)) = spans.find(|(_, first, end)| first < end)
-    {
-        return Err(end_question(&format!("line {line}"), first, end));
+    let events = parse_events(text)?;
+    if flags.end.is_none() {
+        check_ends_are_exclusive(&events)?;
     }
-    let is_apples = text.contains(APPLE);
+
+    let is_apple_file = text.contains(APPLE);
+    let mut entries = Vec::new();
     for event in &events {
-        if event
-            .get("STATUS")
-            .is_some_and(|status| status.eq_ignore_ascii_case("CANCELLED"))
-        {
-            skipped.push(format!(
-                "line {}: {:?}: it is cancelled",
-                event.line,
-                event.text("SUMMARY")
-            ));
-        } else {
-            entries.push(
-                event
-                    .entry(until, reading, is_apples)
-                    .map_err(|why| format!("the event in line {}: {why}", event.line))?,
-            );
+        let line = event.line;
+        let status = event.get("STATUS").unwrap_or_default();
+        if status.eq_ignore_ascii_case("CANCELLED") {
+            skipped.push(format!("line {line}: {:?}: it is cancelled", event.text("SUMMARY")));
+            continue;
         }
+
+        let entry = event
+            .entry(until, flags, is_apple_file)
+            .map_err(|reason| format!("the event in line {line}: {reason}"))?;
+        entries.push(entry);
     }
     Ok(entries)
 }
 
-fn events(text: &str) -> Result<Vec<Event>, String> {
-    let (mut events, mut open, mut event) = (Vec::new(), Vec::new(), Event::default());
+/// RFC 5545 makes `DTEND` exclusive. If some event ends on its start date, the publisher may mean all ends to be
+/// inclusive, so this fails and asks the user about the first longer event.
+fn check_ends_are_exclusive(events: &[Event]) -> Result<(), String> {
+    let mut spans = events.iter().filter_map(|event| {
+        let start: Date = event.get("DTSTART")?.parse().ok()?;
+        let end: Date = event.get("DTEND")?.parse().ok()?;
+        Some((event.line, start, end))
+    });
+
+    let has_inclusive_end = spans.clone().any(|(_, start, end)| start == end);
+    if has_inclusive_end && let Some((line, start, end)) = spans.find(|(_, start, end)| start < end) {
+        return Err(end_question(&format!("line {line}"), start, end));
+    }
+    Ok(())
+}
+
+/// Collects the properties of each `VEVENT`, without those of nested components such as alarms.
+fn parse_events(text: &str) -> Result<Vec<Event>, String> {
+    let mut events = Vec::new();
+    let mut event = Event::default();
+    let mut open_components = Vec::new();
+
     for (line, content) in unfolded(text) {
         let (name, value) = split(&content).ok_or_else(|| format!("line {line}: it is not of the form NAME:value"))?;
-        match (name.as_str(), value.to_ascii_uppercase()) {
-            ("BEGIN", component) => {
+        match name.as_str() {
+            "BEGIN" => {
+                let component = value.to_ascii_uppercase();
                 if component == "VEVENT" {
                     event = Event {
                         line,
                         ..Event::default()
                     };
                 }
-                open.push(component);
+                open_components.push(component);
             }
-            ("END", component) if open.pop().as_ref() != Some(&component) => {
-                return Err(format!("line {line}: this END has no BEGIN"));
+            "END" => {
+                let component = value.to_ascii_uppercase();
+                if open_components.pop().as_ref() != Some(&component) {
+                    return Err(format!("line {line}: this END has no BEGIN"));
+                }
+                if component == "VEVENT" {
+                    events.push(std::mem::take(&mut event));
+                }
             }
-            ("END", component) if component == "VEVENT" => events.push(std::mem::take(&mut event)),
-            ("END", _) => {}
-            _ if open.last().is_some_and(|component| component == "VEVENT") => {
+            _ if open_components.last().is_some_and(|component| component == "VEVENT") => {
                 event.properties.entry(name).or_default().push(value.to_owned());
             }
             _ => {}
         }
     }
-    match open.last() {
+
+    match open_components.last() {
         Some(component) => Err(format!("the file is cut off: it has no END:{component}")),
         None => Ok(events),
     }
@@ -170,16 +187,23 @@ impl Event {
     /// The regions of an event in one of Thunderbird's calendars, whose ids have the form `HASH-YEAR-REGIONS`.
     fn thunderbird_regions(&self) -> Option<String> {
         let (hash, rest) = self.get("UID")?.split_once('-')?;
-        let regions = rest.strip_prefix(self.get("DTSTART")?.get(..4)?)?.strip_prefix('-')?;
+        if hash.len() != 32 || self.get("CATEGORIES") != Some("Holidays") {
+            return None;
+        }
+        let year = self.get("DTSTART")?.get(..4)?;
+        let regions = rest.strip_prefix(year)?.strip_prefix('-')?;
+
         // Prefer the list in the name, as in "Epiphany (BW, BY)", because the id has no separators between regions. The
         // code of a single region appears only in the id.
         let name = self.text("SUMMARY");
-        let mut lists = name
-            .match_indices('(')
-            .take(8)
-            .filter_map(|(at, _)| name[at + 1..].strip_suffix(')'));
-        let list = lists.find(|list| words::normal(list) == words::normal(regions));
-        (hash.len() == 32 && self.get("CATEGORIES") == Some("Holidays")).then(|| list.unwrap_or(regions).to_uppercase())
+        for (bracket, _) in name.match_indices('(').take(8) {
+            if let Some(list) = name[bracket + 1..].strip_suffix(')')
+                && words::normal(list) == words::normal(regions)
+            {
+                return Some(list.to_uppercase());
+            }
+        }
+        Some(regions.to_uppercase())
     }
 
     fn dates(&self, name: &str) -> Result<Vec<civil::Date>, String> {
@@ -192,182 +216,240 @@ impl Event {
         values.map(|value| Ok(date_of(value)?.0)).collect()
     }
 
-    /// Returns the number of days that the event spans, and whether it is an all-day event.
-    fn days(&self, (start, is_midnight): (civil::Date, bool), rule: Option<End>) -> Result<(i64, bool), String> {
-        let (days, is_whole) = match (self.get("DTEND").map(date_of).transpose()?, self.get("DURATION")) {
-            (Some((end, is_whole)), _) => {
-                // A start without a time makes this an all-day event, even if its end has a time.
-                let is_whole = is_whole || self.get("DTSTART").is_some_and(|start| start.len() == 8);
-                let ends_at_midnight = is_whole || self.text("DTEND").ends_with("T000000Z");
-                let is_included = rule.map_or(!ends_at_midnight, |rule| rule == End::Inclusive);
-                (
-                    end.duration_since(start).as_hours() / 24 + i64::from(is_included),
-                    is_whole,
-                )
-            }
-            (None, Some(duration)) => {
-                let ms = read_duration(duration).map_err(|why| format!("DURATION {why}"))?;
-                (ms.div_ceil(DAY_MS).cast_signed(), ms.is_multiple_of(DAY_MS))
-            }
-            (None, None) => (1, true),
+    /// Returns the number of days that the event spans, and whether it ends with a whole day. `rule` is `--end`.
+    fn length(&self, start: civil::Date, rule: Option<End>) -> Result<(i64, bool), String> {
+        if let Some(end_text) = self.get("DTEND") {
+            let (end, is_local_midnight) = date_of(end_text)?;
+            // A start without a time makes this an all-day event, even if its end has a time.
+            let starts_without_time = self.get("DTSTART").is_some_and(|start| start.len() == "YYYYMMDD".len());
+            let is_whole = is_local_midnight || starts_without_time;
+
+            let includes_end = match rule {
+                Some(rule) => rule == End::Inclusive,
+                None => !is_whole && !end_text.ends_with("T000000Z"),
+            };
+            let days = end.duration_since(start).as_hours() / 24 + i64::from(includes_end);
+            return Ok((days, is_whole));
+        }
+
+        let Some(duration) = self.get("DURATION") else {
+            return Ok((1, true));
         };
-        // Count zero days as one: many files give a one-day event the same start and end, although the end is
-        // exclusive.
-        Ok((if days == 0 { 1 } else { days }, is_whole && is_midnight))
+        let ms = read_duration(duration).map_err(|reason| format!("DURATION {reason}"))?;
+        Ok((ms.div_ceil(DAY_MS).cast_signed(), ms.is_multiple_of(DAY_MS)))
     }
 
     /// Builds an entry with the event's name, kind of day and regions, but no dates. Publishers put the kind of day at
     /// the start of the description.
-    fn described(&self, is_apples: bool) -> Entry {
-        let (description, codes) = (self.text("DESCRIPTION"), self.thunderbird_regions());
-        let line = description.split("\\n").next().unwrap_or_default();
-        let first = line.split(" -").next().unwrap_or_default();
-        let regions = ["Public holiday in", "Gesetzlicher Feiertag in", "Feiertag in"]
-            .iter()
-            .find_map(|start| first.strip_prefix(start)?.strip_prefix([':', ' ']));
+    fn described(&self, is_apple_file: bool) -> Entry {
+        let description = self.text("DESCRIPTION");
+        let first_line = description.split("\\n").next().unwrap_or_default();
+        let headline = first_line.split(" -").next().unwrap_or_default();
+        let stated_regions = regions_in_headline(headline);
+        let thunderbird_regions = self.thunderbird_regions();
+        let is_thunderbird = thunderbird_regions.is_some();
+
         // Ignore categories that mean a day off, because some files put "Holiday" on every event.
         let categories = self.text("CATEGORIES");
         let category = categories
             .split(',')
             .find(|word| words::mark(word).is_some_and(|mark| mark != Mark::Off));
-        let kind = category.unwrap_or(first);
+        let kind = category.unwrap_or(headline);
+
+        // Google's Chinese calendars label observances with a word that means "holiday" in other files, so recognise
+        // them by Google's hint on how to hide them ("如需隐藏") instead.
+        let is_observance = description.contains("\\n如需隐藏") || headline.starts_with("Observance");
         let mark = match self.get(APPLE) {
             Some("WORK-HOLIDAY") => Some(Mark::Off),
             Some("ALTERNATE-WORKDAY") => Some(Mark::Worked),
-            // Treat observances as ordinary days. Google's Chinese calendars label them with a word that means
-            // "holiday" in other files, so recognise them by Google's hint on how to hide them ("如需隐藏") instead.
-            _ if is_apples || description.contains("\\n如需隐藏") || first.starts_with("Observance") => {
-                Some(Mark::Ordinary)
-            }
-            // Treat a religious feast in one of Thunderbird's calendars as a day off, because they list a feast only
-            // where it is a public holiday.
-            _ if codes.is_some() && words::is_in("christian orthodox muslim hebrew hinduism", kind) => Some(Mark::Off),
-            _ if regions.is_some() && category.is_none() => Some(Mark::Regional),
+            _ if is_apple_file || is_observance => Some(Mark::Ordinary),
+            // Thunderbird's calendars list a religious feast only where it is a public holiday.
+            _ if is_thunderbird && words::is_in("christian orthodox muslim hebrew hinduism", kind) => Some(Mark::Off),
+            _ if stated_regions.is_some() && category.is_none() => Some(Mark::Regional),
             _ => words::mark_of_list(kind),
         };
-        let unread = vec![
-            (Field::Prose("description".to_owned()), first.to_owned()),
-            (Field::Prose("categories".to_owned()), categories.clone()),
-        ];
+
         let mut entry = Entry {
             place: format!("line {}", self.line),
             names: vec![self.text("SUMMARY")],
             mark,
             is_typed: mark.is_some(),
-            kind: (mark.is_some() || codes.is_some()).then(|| kind.to_owned()),
-            unread,
+            kind: (mark.is_some() || is_thunderbird).then(|| kind.to_owned()),
+            unread: vec![
+                (Field::Prose("description".to_owned()), headline.to_owned()),
+                (Field::Prose("categories".to_owned()), categories.clone()),
+            ],
             ..Entry::default()
         };
-        match regions.or(codes.as_deref()).unwrap_or_default() {
+
+        let regions = stated_regions.or(thunderbird_regions.as_deref()).unwrap_or_default();
+        if regions.starts_with(char::is_numeric) && mark != Some(Mark::Ordinary) {
             // A count such as "15 states" makes the holiday regional without naming the regions.
-            list if list.starts_with(char::is_numeric) && mark != Some(Mark::Ordinary) => {
-                (entry.mark, entry.kind) = (Some(Mark::Regional), Some(self.text("SUMMARY")));
-            }
-            list => entry.add_regions(list),
+            entry.mark = Some(Mark::Regional);
+            entry.kind = Some(self.text("SUMMARY"));
+        } else {
+            entry.add_regions(regions);
         }
-        let restriction = [
-            "not a public holiday",
-            "not a national holiday",
-            "regional holiday",
-            "nur in ",
-            "nicht arbeitsfrei",
-        ]
-        .into_iter()
-        .find(|words| description.to_lowercase().contains(words));
-        if let Some(words) = restriction.filter(|_| mark.is_none()) {
-            entry.mark_unclear(words);
+
+        if mark.is_none()
+            && let Some(phrase) = restriction_in(&description)
+        {
+            entry.mark_unclear(phrase);
         }
         entry
     }
 
-    fn entry(&self, until: Option<Date>, reading: &ImportFlags, is_apples: bool) -> Result<Entry, String> {
-        let (mut entry, start) = (
-            self.described(is_apples),
-            date_of(self.get("DTSTART").ok_or("it has no DTSTART")?)?,
-        );
-
+    /// Converts the event to an entry, with one span of dates for each occurrence.
+    fn entry(&self, until: Option<Date>, flags: &ImportFlags, is_apple_file: bool) -> Result<Entry, String> {
+        let mut entry = self.described(is_apple_file);
         let location = self.text("LOCATION");
-        match assigned(&reading.columns, LOCATION) {
+        match assigned(&flags.columns, LOCATION) {
             Some(Column::Region) => entry.add_regions(&location),
             Some(Column::Ignored) => {}
             _ => entry.unread.push((Field::Column(LOCATION.to_owned()), location)),
         }
 
-        let (days, is_all_day) = self.days(start, reading.end)?;
-        let days = jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?;
+        let (start, starts_at_midnight) = date_of(self.get("DTSTART").ok_or("it has no DTSTART")?)?;
+        let (days, ends_with_whole_day) = self.length(start, flags.end)?;
+        // Count zero days as one: many files give a one-day event the same start and end, although the end is
+        // exclusive.
+        let days = if days == 0 { 1 } else { days };
+        let to_last_day = jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?;
+
         // An event with a time of day is ambiguous, unless it is a working day: those often list their office hours.
-        if !is_all_day
-            && !matches!(
-                entry.mark.or(words::mark_in_name(&entry.names[0], true)),
-                Some(Mark::Worked | Mark::Ordinary)
-            )
-        {
-            entry.mark = Some(Mark::Ordinary);
-            entry.mark_unclear(TIMED);
+        let is_all_day = starts_at_midnight && ends_with_whole_day;
+        if !is_all_day {
+            let mark = entry.mark.or(words::mark_in_name(&entry.names[0], true));
+            if !matches!(mark, Some(Mark::Worked | Mark::Ordinary)) {
+                entry.mark = Some(Mark::Ordinary);
+                entry.mark_unclear(TIMED);
+            }
         }
+
+        for first in self.occurrences(start, until)? {
+            entry.spans.push((Date(first), Date(first.saturating_add(to_last_day))));
+        }
+        Ok(entry)
+    }
+
+    /// The start date of each occurrence of the event. An endless series stops at `until`.
+    fn occurrences(&self, start: civil::Date, until: Option<Date>) -> Result<Vec<civil::Date>, String> {
         if self.get("RECURRENCE-ID").is_some() {
             return Err("it changes one date of a series (RECURRENCE-ID): list the dates as single events".to_owned());
         }
-        let mut starts = self
-            .get("RRULE")
-            .filter(|rule| !rule.is_empty())
-            .map_or(Ok(vec![start.0]), |rule| yearly(rule, start.0, until))?;
+
+        let mut starts = match self.get("RRULE") {
+            None | Some("") => vec![start],
+            Some(rule) => YearlyRule::parse(rule)?.expand(start, until)?,
+        };
         starts.extend(self.dates("RDATE")?);
+
         let excluded = self.dates("EXDATE")?;
-        let starts = starts.into_iter().filter(|start| !excluded.contains(start));
-        Ok(Entry {
-            spans: starts
-                .map(|start| (Date(start), Date(start.saturating_add(days))))
-                .collect(),
-            ..entry
-        })
+        starts.retain(|start| !excluded.contains(start));
+        Ok(starts)
     }
 }
 
-/// Expands an `RRULE` for one day each year, such as 1 May or the last Monday of May. Other rules are an error.
-fn yearly(rule: &str, start: civil::Date, until: Option<Date>) -> Result<Vec<civil::Date>, String> {
-    let unsupported = || {
-        format!(
-            "the rule {rule:?} is not supported: only one that repeats one day each year is; list its dates as single events"
-        )
-    };
-    let (mut month, mut day, mut weekday) = (None, start.day(), None);
-    let (mut is_yearly, mut count, mut last) = (false, None, None);
-    for part in rule.to_ascii_uppercase().split(';').filter(|part| !part.is_empty()) {
-        match part.split_once('=').ok_or_else(unsupported)? {
-            ("FREQ", "YEARLY") => is_yearly = true,
-            ("INTERVAL", "1") | ("WKST", _) => {}
-            ("COUNT", value) => count = Some(value.parse::<usize>().map_err(|_| unsupported())?),
-            ("UNTIL", value) => last = Some(date_of(value)?.0),
-            ("BYMONTH", value) => month = Some(value.parse::<i8>().map_err(|_| unsupported())?),
-            ("BYMONTHDAY", value) => day = value.parse().ok().filter(|day| *day > 0).ok_or_else(unsupported)?,
-            ("BYDAY", value) => weekday = Some(nth_weekday(value).ok_or_else(unsupported)?),
-            _ => return Err(unsupported()),
+/// The list of regions in a description such as "Public holiday in Bavaria, Saxony".
+fn regions_in_headline(headline: &str) -> Option<&str> {
+    ["Public holiday in", "Gesetzlicher Feiertag in", "Feiertag in"]
+        .iter()
+        .find_map(|start| headline.strip_prefix(start)?.strip_prefix([':', ' ']))
+}
+
+/// Finds a phrase which suggests that an event is not a day off everywhere.
+fn restriction_in(description: &str) -> Option<&'static str> {
+    let description = description.to_lowercase();
+    let phrases = [
+        "not a public holiday",
+        "not a national holiday",
+        "regional holiday",
+        "nur in ",
+        "nicht arbeitsfrei",
+    ];
+    phrases.into_iter().find(|phrase| description.contains(phrase))
+}
+
+/// An `RRULE` for one day each year, such as 1 May or the last Monday of May.
+#[derive(Default)]
+struct YearlyRule {
+    month: Option<i8>,
+    day: Option<i8>,
+    /// A weekday with its ordinal in the month, where -1 is the last. It takes precedence over `day`.
+    weekday: Option<(i8, Weekday)>,
+    count: Option<usize>,
+    until: Option<civil::Date>,
+}
+
+impl YearlyRule {
+    /// Parses the value of an `RRULE`. Any other kind of rule is an error.
+    fn parse(text: &str) -> Result<Self, String> {
+        let unsupported = || {
+            format!(
+                "the rule {text:?} is not supported: only one that repeats one day each year is; list its dates as single events"
+            )
+        };
+
+        let mut rule = Self::default();
+        let mut is_yearly = false;
+        let uppercase = text.to_ascii_uppercase();
+        for part in uppercase.split(';').filter(|part| !part.is_empty()) {
+            match part.split_once('=').ok_or_else(unsupported)? {
+                ("FREQ", "YEARLY") => is_yearly = true,
+                ("INTERVAL", "1") | ("WKST", _) => {}
+                ("COUNT", value) => rule.count = Some(value.parse().map_err(|_| unsupported())?),
+                ("UNTIL", value) => rule.until = Some(date_of(value)?.0),
+                ("BYMONTH", value) => rule.month = Some(value.parse().map_err(|_| unsupported())?),
+                ("BYMONTHDAY", value) => match value.parse::<i8>() {
+                    Ok(day @ 1..) => rule.day = Some(day),
+                    _ => return Err(unsupported()),
+                },
+                ("BYDAY", value) => rule.weekday = Some(nth_weekday(value).ok_or_else(unsupported)?),
+                _ => return Err(unsupported()),
+            }
         }
+
+        // Without `BYMONTH`, the other `BY` parts apply to the whole year, which is not supported.
+        let spans_whole_year = rule.month.is_none() && uppercase.contains("BY");
+        if !is_yearly || spans_whole_year {
+            return Err(unsupported());
+        }
+        Ok(rule)
     }
-    // Without `BYMONTH`, the other `BY` parts apply to the whole year, which is not supported.
-    if !is_yearly || month.is_none() && rule.to_ascii_uppercase().contains("BY") {
-        return Err(unsupported());
+
+    /// Lists the occurrences from `start` on. A rule without an end stops at `valid_until`.
+    fn expand(&self, start: civil::Date, valid_until: Option<Date>) -> Result<Vec<civil::Date>, String> {
+        let last = match (self.until, valid_until) {
+            (Some(until), _) => until,
+            _ if self.count.is_some() => civil::Date::MAX,
+            (None, Some(valid_until)) => valid_until.0,
+            (None, None) => {
+                return Err(
+                    "it repeats without an end: pass --valid-until with the last date that you need".to_owned(),
+                );
+            }
+        };
+
+        let repeats = (start.year()..=CALENDAR_YEAR_MAX)
+            .filter_map(|year| self.date_in(year, start))
+            .filter(|date| *date > start);
+        let dates = std::iter::once(start)
+            .chain(repeats)
+            .take(self.count.unwrap_or(usize::MAX));
+
+        // Drop occurrences before 1970, the first year that a calendar can hold.
+        Ok(dates.filter(|date| date.year() >= 1970 && *date <= last).collect())
     }
-    let last = last.or(until.filter(|_| count.is_none()).map(|until| until.0));
-    if count.is_none() && last.is_none() {
-        return Err("it repeats without an end: pass --valid-until with the last date that you need".to_owned());
+
+    /// The occurrence in `year`, if that year has the date. The month and the day default to those of `start`.
+    fn date_in(&self, year: i16, start: civil::Date) -> Option<civil::Date> {
+        let month = self.month.unwrap_or(start.month());
+        if let Some((nth, weekday)) = self.weekday {
+            let first_of_month = civil::Date::new(year, month, 1).ok()?;
+            return first_of_month.nth_weekday_of_month(nth, weekday).ok();
+        }
+        civil::Date::new(year, month, self.day.unwrap_or(start.day())).ok()
     }
-    let in_year = |year| match (month.unwrap_or(start.month()), weekday) {
-        (month, Some((nth, weekday))) => civil::Date::new(year, month, 1)
-            .ok()?
-            .nth_weekday_of_month(nth, weekday)
-            .ok(),
-        (month, None) => civil::Date::new(year, month, day).ok(),
-    };
-    let later = (start.year()..=CALENDAR_YEAR_MAX)
-        .filter_map(in_year)
-        .filter(|date| *date > start);
-    let dates = std::iter::once(start).chain(later).take(count.unwrap_or(usize::MAX));
-    // Drop occurrences before 1970, the first year that a calendar can hold.
-    Ok(dates
-        .filter(|date| date.year() >= 1970 && last.is_none_or(|last| *date <= last))
-        .collect())
 }
 
 /// Parses a `BYDAY` value such as `-1MO` (the last Monday) into its ordinal and weekday.

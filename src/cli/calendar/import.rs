@@ -27,56 +27,29 @@ const EXPANDED_MAX: usize = 1 << 20;
 
 /// Parses an iCalendar, JSON or CSV file, detecting the format from its content. `given` supplies the weekend days, and
 /// the `valid_until` at which endlessly repeating events stop.
-pub(super) fn parse(bytes: &[u8], reading: &ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
-    let (text, mut dates) = (decode(bytes, reading.encoding.as_deref())?, Dates::default());
-    let mut entries = read_entries(&text, reading, given, &mut dates)?;
+pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
+    let text = decode(bytes, flags.encoding.as_deref())?;
+    let mut dates = Dates::default();
+    let mut entries = read_entries(&text, flags, given, &mut dates)?;
     let weekend = weekend_of(dates.weekend.as_ref().or(given.weekend.as_ref()))?;
+
+    // Decide which entries apply, and which kind of day each is.
     for entry in &mut entries {
         entry.read_names(&weekend);
     }
-    regions::select(&mut entries, reading, &mut dates)?;
+    regions::select(&mut entries, flags, &mut dates)?;
     kinds::find_unclear(&mut entries, &weekend);
-    kinds::settle(&mut entries, reading)?;
-    let is_list = add(&mut dates, &entries, reading.meaning)?;
-    if dates.of(Kind::Workday).next().is_none()
-        && reading.meaning.is_none()
-        && let Some((entry, remark)) = entries.iter().find_map(|entry| Some((entry, entry.remark.as_ref()?)))
-    {
-        return Err(format!(
-            "{}: no dates are read from {remark:?}: add a row for each, or pass --as holidays if the rows are complete",
-            entry.place
-        ));
+    kinds::settle(&mut entries, flags)?;
+
+    add_entries(&mut dates, &entries, flags.meaning)?;
+    let has_workdays = dates.of(Kind::Workday).next().is_some();
+    if !has_workdays && flags.meaning.is_none() {
+        refuse_remarks(&entries)?;
     }
 
     // A file with `weekend` is in xcron's own API format, so it needs no inference or plausibility checks.
     if dates.weekend.is_none() {
-        if dates.days.is_empty() {
-            let first = dates
-                .skipped
-                .first()
-                .map_or(String::new(), |first| format!(" (not read: {first})"));
-            return Err(format!(
-                "it has no dates that can be used{first}; 'xcron calendar import --help' lists the formats"
-            ));
-        }
-        add_worked_weekends(&mut dates, reading.meaning, &weekend)?;
-        let doubt = complete(&mut dates, is_list, &weekend).or_else(|| too_many(&dates, &weekend));
-        match (doubt, reading.meaning) {
-            (Some(doubt), None) => {
-                return Err(format!(
-                    "{doubt}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
-                ));
-            }
-            (Some(doubt), Some(Meaning::BusinessDays)) => {
-                dates
-                    .warnings
-                    .push(format!("check that the file lists every business day: {doubt}"));
-            }
-            _ => {}
-        }
-
-        let warnings = warnings::find(&entries, &dates, reading.meaning, &weekend);
-        dates.warnings.extend(warnings);
+        infer_and_check(&mut dates, &entries, flags.meaning, &weekend)?;
     }
 
     if dates.days.len() > CALENDAR_DATES_MAX {
@@ -85,10 +58,62 @@ pub(super) fn parse(bytes: &[u8], reading: &ImportFlags, given: &CalendarDefinit
     Ok(dates)
 }
 
+/// Fails if a remark mentions further days, such as a make-up workday, which the import would miss.
+fn refuse_remarks(entries: &[Entry]) -> Result<(), String> {
+    for Entry { place, remark, .. } in entries {
+        if let Some(remark) = remark {
+            return Err(format!(
+                "{place}: no dates are read from {remark:?}: add a row for each, or pass --as holidays if the rows are complete"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Adds the dates that the file implies by omitting them, and fails or warns if the result is implausible.
+fn infer_and_check(
+    dates: &mut Dates,
+    entries: &[Entry],
+    meaning: Option<Meaning>,
+    weekend: &[Weekday],
+) -> Result<(), String> {
+    if dates.days.is_empty() {
+        let example = match dates.skipped.first() {
+            Some(skipped) => format!(" (not read: {skipped})"),
+            None => String::new(),
+        };
+        return Err(format!(
+            "it has no dates that can be used{example}; 'xcron calendar import --help' lists the formats"
+        ));
+    }
+
+    add_worked_weekends(dates, meaning, weekend)?;
+    let is_list = lists_business_days(entries, meaning);
+    let doubt = reduce_to_exceptions(dates, is_list, weekend).or_else(|| excess_holidays(dates, weekend));
+
+    // With `--as`, the user has confirmed the meaning of the dates.
+    match (doubt, meaning) {
+        (Some(doubt), None) => {
+            return Err(format!(
+                "{doubt}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
+            ));
+        }
+        (Some(doubt), Some(Meaning::BusinessDays)) => {
+            let warning = format!("check that the file lists every business day: {doubt}");
+            dates.warnings.push(warning);
+        }
+        _ => {}
+    }
+
+    let warnings = warnings::find(entries, dates, meaning, weekend);
+    dates.warnings.extend(warnings);
+    Ok(())
+}
+
 /// Reads the rows or events of a file in any format. Notes on skipped parts and unused flags go into `dates`.
 fn read_entries(
     text: &str,
-    reading: &ImportFlags,
+    flags: &ImportFlags,
     given: &CalendarDefinition,
     dates: &mut Dates,
 ) -> Result<Vec<Entry>, String> {
@@ -96,65 +121,67 @@ fn read_entries(
     if start.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:")) {
         dates
             .warnings
-            .extend(warnings::unused_columns(reading, [icalendar::LOCATION]));
-        return icalendar::read(text, given.valid_until, reading, &mut dates.skipped);
+            .extend(warnings::unused_columns(flags, [icalendar::LOCATION]));
+        return icalendar::read(text, given.valid_until, flags, &mut dates.skipped);
     }
 
     let rows = if start.starts_with(['{', '[']) {
         json::read(text, dates)?
     } else {
-        spreadsheet::read(text, reading, &mut dates.skipped)?
+        spreadsheet::read(text, flags, &mut dates.skipped)?
     };
     let headings = rows
         .iter()
         .flat_map(|(_, cells)| cells)
         .map(|(heading, _)| heading.as_str());
-    dates.warnings.extend(warnings::unused_columns(reading, headings));
+    dates.warnings.extend(warnings::unused_columns(flags, headings));
 
-    table::read(&rows, reading)
+    table::read(&rows, flags)
 }
 
+/// Decodes a file from the `encoding` that `--encoding` names, or else from the one that its bytes suggest.
 fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
-    for (start, what) in [(b"PK\x03\x04", "xlsx) or a zip archive"), (b"\xd0\xcf\x11\xe0", "xls)")] {
-        if bytes.starts_with(start) {
-            return Err(format!(
-                "it is an Excel workbook ({what}: save its sheet as CSV, and import that"
-            ));
-        }
+    const ADVICE: &str = "save its sheet as CSV, and import that";
+
+    if bytes.starts_with(b"PK\x03\x04") {
+        return Err(format!("it is an Excel workbook (xlsx) or a zip archive: {ADVICE}"));
     }
-    let strictly = |encoding: &'static Encoding| encoding.decode_without_bom_handling_and_without_replacement(bytes);
-    let text = match (
-        encoding,
-        text_file::decode(&icalendar::with_whole_characters(bytes), Comments::Lines),
-    ) {
-        (None, Ok(text)) => return Ok(text),
-        (Some(name), _) => {
-            let encoding =
-                Encoding::for_label(name.as_bytes()).ok_or_else(|| format!("--encoding: {name:?} is unknown"))?;
-            strictly(encoding).ok_or_else(|| format!("it is not in {}: pass another --encoding", encoding.name()))?
-        }
-        (None, Err(error)) => {
-            // Try each East Asian encoding, and choose the one whose result contains a common calendar word. Decoding
-            // one of these words with the wrong encoding never yields another of them.
-            let has_word = |text: &Cow<'_, str>| {
-                [
-                    "日期", "假期", "放假", "元旦", "补班", "国庆", "春节", "祝日", "休日", "元日", "日付",
-                ]
-                .iter()
-                .any(|word| text.contains(word))
-            };
-            let readings: Vec<_> = [GBK, SHIFT_JIS, BIG5]
-                .into_iter()
-                .filter_map(strictly)
-                .filter(has_word)
-                .collect();
-            let [text] = readings
-                .try_into()
-                .map_err(|_| format!("{error}, or pass --encoding, such as gbk, shift-jis or windows-1252"))?;
-            text
+    if bytes.starts_with(b"\xd0\xcf\x11\xe0") {
+        return Err(format!("it is an Excel workbook (xls): {ADVICE}"));
+    }
+
+    let text = if let Some(name) = encoding {
+        let encoding =
+            Encoding::for_label(name.as_bytes()).ok_or_else(|| format!("--encoding: {name:?} is unknown"))?;
+        encoding
+            .decode_without_bom_handling_and_without_replacement(bytes)
+            .ok_or_else(|| format!("it is not in {}: pass another --encoding", encoding.name()))?
+    } else {
+        match text_file::decode(&icalendar::with_whole_characters(bytes), Comments::Lines) {
+            Ok(text) => return Ok(text),
+            Err(error) => decode_east_asian(bytes)
+                .ok_or_else(|| format!("{error}, or pass --encoding, such as gbk, shift-jis or windows-1252"))?,
         }
     };
+
+    // The converted text still needs the clean-up that every text file gets.
     text_file::decode(text.as_bytes(), Comments::Lines).map_err(|error| error.to_string())
+}
+
+/// Tries each East Asian encoding, and returns the only result that contains a common calendar word. Decoding one of
+/// these words with the wrong encoding never yields another of them.
+fn decode_east_asian(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    const WORDS: [&str; 11] = [
+        "日期", "假期", "放假", "元旦", "补班", "国庆", "春节", "祝日", "休日", "元日", "日付",
+    ];
+
+    let mut candidates = [GBK, SHIFT_JIS, BIG5]
+        .into_iter()
+        .filter_map(|encoding| encoding.decode_without_bom_handling_and_without_replacement(bytes))
+        .filter(|text| WORDS.iter().any(|word| text.contains(word)));
+
+    let text = candidates.next()?;
+    if candidates.next().is_some() { None } else { Some(text) }
 }
 
 /// With `--as days-off`, adds the weekend days that the file omits as workdays. Without `--as`, fails if the file lists
@@ -173,124 +200,139 @@ fn add_worked_weekends(dates: &mut Dates, meaning: Option<Meaning>, weekend: &[W
     }
 }
 
-/// Adds the entries' dates to `dates`. Returns whether the file lists all business days, so that unlisted days are off.
-fn add(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -> Result<bool, String> {
-    let is_list = meaning.map_or(
-        entries.iter().any(|entry| entry.mark == Some(Mark::Listed)),
-        |meaning| meaning == Meaning::BusinessDays,
-    );
-    let (mut expanded, mut outside) = (0, 0);
-    for Entry {
-        place,
-        spans,
-        names,
-        mark,
-        ..
-    } in entries
-    {
-        let name = names.join(" ");
-        let kind = match (mark, meaning) {
-            (Some(Mark::Ordinary), ..) if is_list => Kind::Workday,
-            (Some(mark @ (Mark::Ordinary | Mark::Regional)), ..) => {
-                let why = if *mark == Mark::Ordinary {
-                    "it is not a full day off"
-                } else {
-                    "it is regional"
-                };
-                dates.skipped.push(format!("{place}: {name:?}: {why}"));
+/// Whether the file lists all business days, so that unlisted days are off.
+fn lists_business_days(entries: &[Entry], meaning: Option<Meaning>) -> bool {
+    match meaning {
+        Some(meaning) => meaning == Meaning::BusinessDays,
+        None => entries.iter().any(|entry| entry.mark == Some(Mark::Listed)),
+    }
+}
+
+/// Decides whether an entry with this mark is a holiday or a workday. The error says why it is neither.
+fn kind_of(mark: Option<Mark>, meaning: Option<Meaning>, is_list: bool) -> Result<Kind, &'static str> {
+    match (mark, meaning) {
+        (Some(Mark::Ordinary), _) if !is_list => Err("it is not a full day off"),
+        (Some(Mark::Regional), _) => Err("it is regional"),
+        (Some(Mark::Off), _)
+        | (None, None)
+        | (None | Some(Mark::Listed), Some(Meaning::Holidays | Meaning::DaysOff)) => Ok(Kind::Holiday),
+        _ => Ok(Kind::Workday),
+    }
+}
+
+/// Expands the entries' spans into single days, and adds them to `dates`.
+fn add_entries(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -> Result<(), String> {
+    let is_list = lists_business_days(entries, meaning);
+    let mut expanded = 0;
+    let mut too_early = 0;
+
+    for entry in entries {
+        let place = &entry.place;
+        let name = entry.names.join(" ");
+        let kind = match kind_of(entry.mark, meaning, is_list) {
+            Ok(kind) => kind,
+            Err(reason) => {
+                dates.skipped.push(format!("{place}: {name:?}: {reason}"));
                 continue;
             }
-            (Some(Mark::Off), _)
-            | (None, None)
-            | (None | Some(Mark::Listed), Some(Meaning::Holidays | Meaning::DaysOff)) => Kind::Holiday,
-            _ => Kind::Workday,
         };
-        for &(first, last) in spans {
+
+        for &(first, last) in &entry.spans {
             if last < first {
                 return Err(format!("{place}: it ends on {last}, before it begins on {first}"));
             }
+
             for (index, date) in between(first, last).enumerate() {
                 expanded += 1;
                 if expanded > EXPANDED_MAX || index >= CALENDAR_DATES_MAX || date.0.year() > CALENDAR_YEAR_MAX {
                     return Err(format!(
                         "{place}: a calendar can have at most {CALENDAR_DATES_MAX} dates, up to the year {CALENDAR_YEAR_MAX}"
                     ));
-                } else if date.0.year() < 1970 {
-                    outside += 1;
+                }
+
+                if date.0.year() < 1970 {
+                    too_early += 1;
                 } else {
-                    dates.add(date, kind, &name).map_err(|why| format!("{place}: {why}"))?;
+                    dates
+                        .add(date, kind, &name)
+                        .map_err(|reason| format!("{place}: {reason}"))?;
                 }
             }
         }
     }
-    dates
-        .skipped
-        .extend((outside > 0).then(|| format!("dates before 1970: {outside}")));
-    Ok(is_list)
+
+    if too_early > 0 {
+        dates.skipped.push(format!("dates before 1970: {too_early}"));
+    }
+    Ok(())
 }
 
 /// Reduces a file that covers every day to its exceptions: weekday holidays and weekend workdays. With `is_list`,
 /// unlisted days count as days off. Returns a message if the workdays look implausible.
-fn complete(dates: &mut Dates, is_list: bool, weekend: &[Weekday]) -> Option<String> {
-    let is_usual = |date: &Date, kind: Kind| weekend.contains(&date.0.weekday()) == (kind == Kind::Holiday);
+fn reduce_to_exceptions(dates: &mut Dates, is_list: bool, weekend: &[Weekday]) -> Option<String> {
+    let is_weekend = |date: &Date| weekend.contains(&date.0.weekday());
     let (mut first, mut last) = dates.span()?;
-    let (ordinary, on_weekends): (Vec<Date>, Vec<Date>) =
-        dates.of(Kind::Workday).partition(|date| is_usual(date, Kind::Workday));
+    let (worked_weekends, worked_weekdays): (Vec<Date>, Vec<Date>) = dates.of(Kind::Workday).partition(is_weekend);
+
     if is_list {
         // If the file lists about a year of business days, extend its range to 1 January and 31 December. The days off
         // at both ends of the year lie outside the listed dates, and would otherwise not become holidays.
-        if ordinary.len() >= 200 {
-            first = if first.0.day_of_year() <= 10 {
-                Date(first.0.first_of_year())
-            } else {
-                first
-            };
-            last = if last.0.day_of_year() >= 362 {
-                Date(last.0.last_of_year())
-            } else {
-                last
-            };
+        let spans_year = worked_weekdays.len() >= 200;
+        if spans_year && first.0.day_of_year() <= 10 {
+            first = Date(first.0.first_of_year());
         }
+        if spans_year && last.0.day_of_year() >= 362 {
+            last = Date(last.0.last_of_year());
+        }
+
         for date in between(first, last) {
             dates.days.entry(date).or_insert((Kind::Holiday, String::new()));
         }
-    } else if ordinary.len() < EVERY_DAY_MIN {
+    } else if worked_weekdays.len() < EVERY_DAY_MIN {
+        // The file has only exceptions already.
         return None;
     } else if dates.of(Kind::Holiday).next().is_none() {
         return Some(format!(
             "it has no holiday, and {} workdays such as {} that are no weekend",
-            ordinary.len(),
-            ordinary[0]
+            worked_weekdays.len(),
+            worked_weekdays[0]
         ));
     }
+
     dates.covers = Some((first, last));
-    dates.days.retain(|date, (kind, _)| !is_usual(date, *kind));
+    dates.days.retain(|date, (kind, _)| match kind {
+        Kind::Holiday => !is_weekend(date),
+        Kind::Workday => is_weekend(date),
+    });
+
     // Many worked weekends are suspicious: "Holiday: no" on a Sunday may only mean that it is not a named holiday.
-    (on_weekends.len() * 4 > ordinary.len()).then(|| {
-        format!(
+    if worked_weekends.len() * 4 > worked_weekdays.len() {
+        return Some(format!(
             "it makes {} weekend days business days, such as {}",
-            on_weekends.len(),
-            on_weekends[0]
-        )
-    })
+            worked_weekends.len(),
+            worked_weekends[0]
+        ));
+    }
+    None
 }
 
-fn too_many(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
-    let off: Vec<Date> = dates
+/// Describes the first stretch of days with more holidays than [`HOLIDAYS_MAX`] allows, if there is one.
+fn excess_holidays(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
+    let weekday_holidays: Vec<Date> = dates
         .of(Kind::Holiday)
         .filter(|date| !weekend.contains(&date.0.weekday()))
         .collect();
-    HOLIDAYS_MAX.iter().find_map(|&(most, days)| {
-        let run = off
-            .windows(most + 1)
-            .find(|run| run[most].0 < run[0].0.saturating_add(days.days()))?;
-        let count = off
-            .iter()
-            .filter(|date| (run[0].0..run[0].0.saturating_add(days.days())).contains(&date.0))
-            .count();
-        Some(format!(
-            "it makes {count} weekdays holidays in the {days} days from {}",
-            run[0]
-        ))
-    })
+
+    for (limit, days) in HOLIDAYS_MAX {
+        for (index, start) in weekday_holidays.iter().enumerate() {
+            let end = Date(start.0.saturating_add(days.days()));
+            let count = weekday_holidays[index..].partition_point(|date| *date < end);
+            if count > limit {
+                return Some(format!(
+                    "it makes {count} weekdays holidays in the {days} days from {start}"
+                ));
+            }
+        }
+    }
+    None
 }

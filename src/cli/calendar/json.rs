@@ -12,59 +12,74 @@ use crate::calendar::words;
 pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
     let members = match serde_json::from_str(text).map_err(|error| error.to_string())? {
         Value::Object(members) => members,
-        list => return Ok(rows("", &list)),
+        list => return Ok(collect_rows("", &list)),
     };
-    let mut found = Vec::new();
+
+    let mut rows = Vec::new();
     for (name, value) in members {
-        let wrong = |error: serde_json::Error| format!("`{name}`: {error}");
+        let with_name = |error: serde_json::Error| format!("`{name}`: {error}");
         match name.as_str() {
-            "weekend" => dates.weekend = serde_json::from_value(value).map_err(wrong)?,
-            "valid_until" => dates.valid_until = serde_json::from_value(value).map_err(wrong)?,
+            "weekend" => dates.weekend = serde_json::from_value(value).map_err(with_name)?,
+            "valid_until" => dates.valid_until = serde_json::from_value(value).map_err(with_name)?,
+            // Metadata of xcron's API and of gov.uk.
             "name" | "updated_at" | "warning" | "division" => {}
-            _ => match rows(&name, &value) {
-                rows if rows.is_empty() && !value.is_array() => dates.skipped.push(format!("the field {name:?}")),
-                rows => found.extend(rows),
-            },
+            _ => {
+                let field_rows = collect_rows(&name, &value);
+                if field_rows.is_empty() && !value.is_array() {
+                    dates.skipped.push(format!("the field {name:?}"));
+                }
+                rows.extend(field_rows);
+            }
         }
     }
-    Ok(found)
+    Ok(rows)
 }
 
 /// Collects the rows nested at any depth in the JSON field `name`, so that no list of dates is overlooked. Unless the
 /// name is a generic one such as `holidays` or `data`, it is added to each row as the row's region or kind of day.
-fn rows(name: &str, value: &Value) -> Vec<Row> {
+fn collect_rows(name: &str, value: &Value) -> Vec<Row> {
+    // In a map from dates to names, each field is one row.
     if is_meant_as_date(name) {
         let mut cells = cells("name", value);
         cells.retain(|(_, cell)| cell != name);
         cells.insert(0, ("date".to_owned(), name.to_owned()));
         return vec![(name.to_owned(), cells)];
     }
+
     // Truncate the name to bound memory use, because every row gets a copy.
     let name = &format!("{name:.60}");
-    let is_plain = name.is_empty()
-        || name.parse::<u16>().is_ok()
-        || words::is_in("holidays days dates events data years response", name);
-    let mut found: Vec<Row> = match value {
-        Value::Array(items) if is_plain || text(value).split(',').any(is_meant_as_date) => {
+    let is_year = name.parse::<u16>().is_ok();
+    let is_generic = name.is_empty() || is_year || words::is_in("holidays days dates events data years response", name);
+
+    let mut rows = Vec::new();
+    match value {
+        Value::Array(items) if is_generic || text(value).split(',').any(is_meant_as_date) => {
             let list = if name.is_empty() { "the list" } else { name };
-            (1..)
-                .zip(items)
-                .map(|(number, item)| (format!("item {number} of {list}"), cells("date", item)))
-                .collect()
+            for (number, item) in (1..).zip(items) {
+                rows.push((format!("item {number} of {list}"), cells("date", item)));
+            }
         }
-        Value::Object(members) => members.iter().flat_map(|(name, value)| rows(name, value)).collect(),
-        _ => Vec::new(),
-    };
+        Value::Object(members) => {
+            for (member_name, member) in members {
+                rows.extend(collect_rows(member_name, member));
+            }
+        }
+        _ => {}
+    }
+    if is_generic {
+        return rows;
+    }
+
     let (heading, cell) = match name.as_str() {
-        _ if is_plain => return found,
         "workdays" => ("workday", "true"),
+        // gov.uk has a list of `events` for each region.
         name if value["events"].is_array() => ("region", name),
         name => ("kind", name),
     };
-    for (_, cells) in &mut found {
+    for (_, cells) in &mut rows {
         cells.push((heading.to_owned(), cell.to_owned()));
     }
-    found
+    rows
 }
 
 /// Converts a JSON object into pairs of heading and text. Any other value becomes a single cell under `heading`.

@@ -24,31 +24,32 @@ const NATIONWIDE_ROWS_MIN: usize = 3;
 
 /// Removes the entries that do not apply in the regions of `--region`, and reports them in `dates`. Fails if the file
 /// needs that flag and it is missing.
-pub(super) fn select(entries: &mut Vec<Entry>, reading: &ImportFlags, dates: &mut Dates) -> Result<(), String> {
+pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut Dates) -> Result<(), String> {
     forget_single_country(entries);
 
-    if let Some(wanted) = &reading.region {
+    if let Some(wanted) = &flags.region {
         let selection = Selection::new(wanted, entries)?;
         let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(entries)
             .into_iter()
             .partition(|entry| selection.includes(entry));
 
-        check_nationwide_label(&kept, &dropped, reading, dates)?;
+        check_nationwide_label(&kept, &dropped, flags, dates)?;
         dates.warnings.extend(selection.related_labels(&kept, &dropped));
         dates.skipped.extend(describe_dropped(&dropped));
         *entries = kept;
     } else if let Some(entry) = first_regional(entries) {
-        return Err(ask(
+        return Err(region_question(
             &format!("{} applies only in some regions", entry.summary()),
             entries,
         ));
     }
 
+    // A regional holiday that is left applies to the user, unless it does not say which regions it is for.
     for entry in entries.iter_mut().filter(|entry| entry.mark == Some(Mark::Regional)) {
         if labels(entry).next().is_some() {
             entry.mark = Some(Mark::Off);
             entry.is_typed = false;
-        } else if reading.region.as_deref() != Some(NONE) {
+        } else if flags.region.as_deref() != Some(NONE) {
             entry.mark_unclear(&entry.kind.clone().unwrap_or_else(|| "regional".to_owned()));
         }
     }
@@ -98,10 +99,10 @@ fn has_common_days(entries: &[Entry]) -> bool {
 }
 
 /// Builds the error that lists the possible values of `--region`.
-fn ask(why: &str, entries: &[Entry]) -> String {
+fn region_question(reason: &str, entries: &[Entry]) -> String {
     let all: BTreeSet<&str> = entries.iter().flat_map(labels).collect();
     if all.is_empty() {
-        return format!("{why}, nor any other: omit --region, or pass --column HEADING=region");
+        return format!("{reason}, nor any other: omit --region, or pass --column HEADING=region");
     }
 
     let mut choices: Vec<&str> = all.into_iter().collect();
@@ -115,7 +116,7 @@ fn ask(why: &str, entries: &[Entry]) -> String {
         choices.insert(0, NONE);
     }
 
-    format!("{why}: pass --region with one or more of {}", join(&choices))
+    format!("{reason}: pass --region with one or more of {}", join(&choices))
 }
 
 fn join(labels: &[&str]) -> String {
@@ -178,6 +179,7 @@ struct Selection {
 }
 
 impl Selection {
+    /// Resolves the comma-separated names of `--region` against the regions and countries in the file.
     fn new(wanted: &str, entries: &[Entry]) -> Result<Self, String> {
         let names: Vec<&str> = wanted.split(',').map(str::trim).filter(|name| *name != NONE).collect();
         let mut countries = countries_of(entries);
@@ -195,9 +197,10 @@ impl Selection {
             if !rows.is_empty() {
                 regions.push(with_parents(name));
             } else if !is_country {
-                return Err(ask(&format!("the file has no region {name:?}"), entries));
+                return Err(region_question(&format!("the file has no region {name:?}"), entries));
             }
 
+            // Unless the user has named the country, infer it from the rows of the region.
             let candidates = countries_of(rows);
             if is_country || !candidates.is_disjoint(&countries) {
                 continue;
@@ -214,10 +217,8 @@ impl Selection {
     }
 
     fn includes(&self, entry: &Entry) -> bool {
-        if entry
-            .country
-            .as_ref()
-            .is_some_and(|country| !self.countries.contains(&normal(country)))
+        if let Some(country) = &entry.country
+            && !self.countries.contains(&normal(country))
         {
             return false;
         }
@@ -304,23 +305,23 @@ fn count_labels(entries: &[Entry]) -> Vec<(&str, usize)> {
 fn check_nationwide_label(
     kept: &[Entry],
     dropped: &[Entry],
-    reading: &ImportFlags,
+    flags: &ImportFlags,
     dates: &mut Dates,
 ) -> Result<(), String> {
     if kept.is_empty() || kept.iter().any(|entry| entry.regions.is_empty()) {
         return Ok(());
     }
 
-    let lists: Vec<&Entry> = kept
+    let multi_region_rows: Vec<&Entry> = kept
         .iter()
         .chain(dropped)
         .filter(|entry| entry.regions.len() > 1)
         .collect();
     let kept_spans: BTreeSet<_> = kept.iter().flat_map(|entry| &entry.spans).collect();
-    let sharing = dropped
+    let same_date_rows = dropped
         .iter()
         .filter(|entry| entry.spans.iter().any(|span| kept_spans.contains(span)));
-    let real_regions: BTreeSet<&str> = lists.iter().copied().chain(sharing).flat_map(labels).collect();
+    let real_regions: BTreeSet<&str> = multi_region_rows.iter().copied().chain(same_date_rows).flat_map(labels).collect();
 
     let counts = count_labels(dropped);
     let Some(&(label, rows)) = counts.iter().find(|(label, _)| !real_regions.contains(label)) else {
@@ -332,7 +333,7 @@ fn check_nationwide_label(
     if kept_counts.len() > 1
         && kept_counts
             .iter()
-            .any(|(own, count)| *count > rows && !real_regions.contains(own))
+            .any(|(chosen, count)| *count > rows && !real_regions.contains(chosen))
     {
         return Ok(());
     }
@@ -342,8 +343,8 @@ fn check_nationwide_label(
         "--region leaves out {} of {label:?}: if that includes your region, add it to --region",
         counted(rows as u64, "row")
     );
-    let is_likely = !lists.is_empty() && rows >= NATIONWIDE_ROWS_MIN && rows > kept.len();
-    if is_likely && reading.meaning.is_none() {
+    let is_likely = !multi_region_rows.is_empty() && rows >= NATIONWIDE_ROWS_MIN && rows > kept.len();
+    if is_likely && flags.meaning.is_none() {
         return Err(format!("{advice}; if not, pass --as holidays"));
     }
 

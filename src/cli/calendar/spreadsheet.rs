@@ -1,67 +1,89 @@
 //! Finds the headings and the rows of a CSV file. No I/O.
 
+use csv::StringRecord;
+
 use crate::calendar::columns::{Row, is_meant_as_date};
 use crate::calendar::entry::{ImportFlags, read_date};
 use crate::calendar::words::{self, Column};
 
-pub(super) fn read(text: &str, reading: &ImportFlags, skipped: &mut Vec<String>) -> Result<Vec<Row>, String> {
-    let delimiter = [b'\t', b';', b',']
-        .into_iter()
-        .max_by_key(|mark| text.lines().filter(|line| line.as_bytes().contains(mark)).count());
-    let mut reader = csv::ReaderBuilder::new();
-    reader
-        .delimiter(delimiter.unwrap_or(b','))
+/// Reads the data rows of a CSV file. The last line before them gives the headings, and earlier ones are titles.
+pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -> Result<Vec<Row>, String> {
+    let mut reader = csv::ReaderBuilder::new()
+        .delimiter(guess_delimiter(text))
         .has_headers(false)
         .flexible(true)
-        .trim(csv::Trim::All);
-    let (mut rows, mut headings) = (Vec::new(), Vec::<String>::new());
-    for record in reader.from_reader(text.as_bytes()).records() {
+        .trim(csv::Trim::All)
+        .from_reader(text.as_bytes());
+
+    let mut rows = Vec::new();
+    let mut headings = StringRecord::new();
+    for record in reader.records() {
         let record = record.map_err(|error| error.to_string())?;
-        let cells: Vec<&str> = record.iter().collect();
-        // The CSV reader reports the position before any blank lines that it skipped, so add those to the line number.
-        let blank = |from: u64| {
-            text.bytes()
-                .skip(usize::try_from(from).unwrap_or(usize::MAX))
-                .take_while(|byte| *byte == b'\n')
-                .count() as u64
-        };
-        let line = || record.position().map_or(0, |at| at.line() + blank(at.byte()));
-        if cells.iter().all(|cell| cell.is_empty()) || cells[0].starts_with('#') {
+        if record.iter().all(str::is_empty) || record[0].starts_with('#') {
             continue;
         }
-        // After a complete header row, a line without a date is an invalid data row, and not another title.
-        let is_heading = |cell: &str| words::column(cell) != Column::Other || words::is_in("date 日期", cell);
-        let is_row = headings.len() > 1
-            && headings.iter().all(|cell| !cell.is_empty())
-            && headings.iter().any(|cell| is_heading(cell))
-            && !cells.iter().any(|cell| is_heading(cell));
-        if rows.is_empty()
-            && !is_row
-            && !cells
-                .iter()
-                .any(|cell| read_date(cell, reading.date_format.as_deref()).is_some() || is_meant_as_date(cell))
-        {
-            // Report a skipped line that has digits: it may be a data row with an unsupported date format.
-            if cells.iter().any(|cell| cell.contains(char::is_numeric)) {
-                skipped.push(format!(
-                    "line {}: it has no date, such as 2027-01-05 (see --date-format)",
-                    line()
-                ));
-            }
-            headings = cells.iter().map(|cell| (*cell).to_owned()).collect();
+
+        let line = line_number(text, &record);
+        if !rows.is_empty() || is_data_row(&record, &headings, flags) {
+            rows.push((format!("line {line}"), with_headings(&record, &headings)));
             continue;
         }
-        let heading = |at: usize| match headings.get(at) {
-            // pandas and R leave the heading of their row numbers empty.
-            Some(heading) if heading.is_empty() && at == 0 && cells[0].parse::<u32>().is_ok() => "index".to_owned(),
-            Some(heading) if !heading.is_empty() => heading.clone(),
-            _ => format!("column {}", at + 1),
-        };
-        let filled = cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty());
-        rows.push((
-            format!("line {}", line()),
-            filled.map(|(at, cell)| (heading(at), (*cell).to_owned())).collect(),
-        ));
+
+        // Report a skipped line that has digits: it may be a data row with an unsupported date format.
+        if record.iter().any(|cell| cell.contains(char::is_numeric)) {
+            skipped.push(format!(
+                "line {line}: it has no date, such as 2027-01-05 (see --date-format)"
+            ));
+        }
+        headings = record;
     }
     Ok(rows)
+}
+
+/// The delimiter that occurs in the most lines. A comma wins a tie.
+fn guess_delimiter(text: &str) -> u8 {
+    let lines_with = |delimiter: &u8| text.lines().filter(|line| line.as_bytes().contains(delimiter)).count();
+    [b'\t', b';', b','].into_iter().max_by_key(lines_with).unwrap_or(b',')
+}
+
+fn line_number(text: &str, record: &StringRecord) -> u64 {
+    let Some(position) = record.position() else { return 0 };
+
+    // The CSV reader reports the position before any blank lines that it skipped, so add those.
+    let offset = usize::try_from(position.byte()).unwrap_or(usize::MAX);
+    let blank_lines = text.bytes().skip(offset).take_while(|byte| *byte == b'\n').count();
+    position.line() + blank_lines as u64
+}
+
+/// Whether a record holds data, rather than a title or headings.
+fn is_data_row(record: &StringRecord, previous: &StringRecord, flags: &ImportFlags) -> bool {
+    // After a complete header row, a line without a date is an invalid data row, and not another title.
+    let follows_header = previous.len() > 1 && !previous.iter().any(str::is_empty) && previous.iter().any(is_heading);
+    if follows_header && !record.iter().any(is_heading) {
+        return true;
+    }
+
+    let format = flags.date_format.as_deref();
+    record
+        .iter()
+        .any(|cell| read_date(cell, format).is_some() || is_meant_as_date(cell))
+}
+
+fn is_heading(cell: &str) -> bool {
+    words::column(cell) != Column::Other || words::is_in("date 日期", cell)
+}
+
+/// Returns the heading and the text of each non-empty cell.
+fn with_headings(record: &StringRecord, headings: &StringRecord) -> Vec<(String, String)> {
+    let mut cells = Vec::new();
+    for (index, cell) in record.iter().enumerate().filter(|(_, cell)| !cell.is_empty()) {
+        let heading = match headings.get(index) {
+            // pandas and R leave the heading of their row numbers empty.
+            Some("") if index == 0 && cell.parse::<u32>().is_ok() => "index".to_owned(),
+            Some("") | None => format!("column {}", index + 1),
+            Some(heading) => heading.to_owned(),
+        };
+        cells.push((heading, cell.to_owned()));
+    }
+    cells
 }

@@ -1,5 +1,7 @@
 //! Converts table rows, from CSV lines or JSON objects, into calendar entries. No I/O.
 
+use std::collections::BTreeMap;
+
 use jiff::ToSpan;
 use xcron_types::json::Date;
 
@@ -12,81 +14,120 @@ const LABEL_BYTES_MAX: usize = 80;
 /// Maximum number of dates in one row. This bounds memory use, because each date gets a copy of the row.
 const DATES_PER_ROW_MAX: usize = 31;
 
-pub(super) fn read(rows: &[Row], reading: &ImportFlags) -> Result<Vec<Entry>, String> {
-    let format = columns::date_format(rows, reading)?;
-    let roles = columns::roles(rows, reading, format)?;
-    // Find a column that marks holidays. A row that leaves this column empty may not be a holiday.
-    let marking = rows.iter().flat_map(|(_, cells)| cells).find(|(heading, cell)| {
-        roles[heading.as_str()] == Column::Of(Mark::Off)
-            && !words::is_in("isoffday isholiday", heading)
-            && !is_meant_as_date(cell)
-    });
+pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, String> {
+    let format = columns::date_format(rows, flags)?;
+    let roles = columns::roles(rows, flags, format)?;
+    let parsed_rows = parse_rows(rows, &roles, format)?;
+
+    let end = match flags.end {
+        Some(end) => end,
+        None if roles.keys().any(|heading| words::is_in("lastday", heading)) => End::Inclusive,
+        None => proven_end(&parsed_rows)?,
+    };
+
+    let mut entries = Vec::new();
+    for (row, (place, _)) in parsed_rows.into_iter().zip(rows) {
+        let row_entries = row.entries(end).map_err(|reason| format!("{place}: {reason}"))?;
+        entries.extend(row_entries);
+    }
+    Ok(entries)
+}
+
+/// Parses each cell according to the role of its column.
+fn parse_rows(rows: &[Row], roles: &BTreeMap<&str, Column>, format: Option<&str>) -> Result<Vec<ParsedRow>, String> {
+    let marker_heading = holiday_marker_heading(rows, roles);
     let has_regions = roles
         .iter()
         .any(|(heading, role)| *role == Column::Region && !is_country(heading));
-    let mut read = Vec::new();
+
+    let mut parsed_rows = Vec::new();
     for (place, cells) in rows {
-        let mut row = Cells {
+        let mut row = ParsedRow {
             has_regions,
-            ..Cells::default()
+            ..ParsedRow::default()
         };
         row.entry.place.clone_from(place);
-        for (heading, cell) in cells
-            .iter()
-            .filter(|(heading, _)| roles[heading.as_str()] != Column::Ignored)
-        {
-            row.add(roles[heading.as_str()], heading, cell, format)
-                .map_err(|why| format!("{place}: {why}"))?;
+
+        for (heading, cell) in cells {
+            let role = roles[heading.as_str()];
+            if role != Column::Ignored {
+                row.add(role, heading, cell, format)
+                    .map_err(|reason| format!("{place}: {reason}"))?;
+            }
         }
-        if let Some((heading, _)) = marking
-            .filter(|(heading, _)| row.flag.or(row.kind).is_none() && cells.iter().all(|(own, _)| own != heading))
+
+        // A row that leaves the column of holiday markers empty may not be a holiday.
+        let is_classified = row.flag.is_some() || row.kind.is_some();
+        if let Some(marker) = marker_heading
+            && !is_classified
+            && cells.iter().all(|(heading, _)| heading != marker)
         {
-            row.entry.mark_unclear(&format!("no {heading}"));
+            row.entry.mark_unclear(&format!("no {marker}"));
         }
-        read.push(row);
+        parsed_rows.push(row);
     }
-    let is_stated = roles.keys().any(|heading| words::is_in("lastday", heading));
-    let end = reading
-        .end
-        .or(is_stated.then_some(End::Inclusive))
-        .map_or_else(|| proven_end(&read), Ok)?;
-    let entries = read
-        .into_iter()
-        .zip(rows)
-        .map(|(row, (place, _))| row.entries(end).map_err(|why| format!("{place}: {why}")));
-    Ok(entries.collect::<Result<Vec<_>, _>>()?.concat())
+    Ok(parsed_rows)
+}
+
+/// Finds a column whose texts, rather than dates, mark the rows that are holidays.
+fn holiday_marker_heading<'r>(rows: &'r [Row], roles: &BTreeMap<&str, Column>) -> Option<&'r str> {
+    for (heading, cell) in rows.iter().flat_map(|(_, cells)| cells) {
+        let is_holiday_column = roles[heading.as_str()] == Column::Of(Mark::Off);
+        if is_holiday_column && !words::is_in("isoffday isholiday", heading) && !is_meant_as_date(cell) {
+            return Some(heading);
+        }
+    }
+    None
 }
 
 /// Infers that end dates are inclusive if a duration column confirms it, or if more rows end on their start date than
 /// on the day after. Otherwise fails and asks for `--end`.
-fn proven_end(rows: &[Cells]) -> Result<End, String> {
+fn proven_end(rows: &[ParsedRow]) -> Result<End, String> {
     let spans = rows.iter().filter_map(|row| Some((row, row.start()?, row.last?)));
-    let days = |first: Date, last: Date| (last.0 - first.0).get_days();
-    let count = |wanted| {
-        spans
-            .clone()
-            .filter(|(_, first, last)| days(*first, *last) == wanted)
-            .count()
-    };
-    let is_usual = count(0) > count(1);
-    let unproven = spans.clone().find(|(row, first, last)| {
-        first != last
-            && !row
-                .length
-                .map_or(is_usual, |length| i32::from(length) == days(*first, *last) + 1)
-    });
-    unproven.map_or(Ok(End::Inclusive), |(row, first, last)| {
-        Err(end_question(&row.entry.place, first, last))
-    })
+    let distances = spans.clone().map(|(_, first, last)| (last.0 - first.0).get_days());
+    let same_day_ends = distances.clone().filter(|days| *days == 0).count();
+    let next_day_ends = distances.filter(|days| *days == 1).count();
+
+    for (row, first, last) in spans {
+        let inclusive_length = (last.0 - first.0).get_days() + 1;
+        let is_proven = match row.length {
+            Some(length) => i32::from(length) == inclusive_length,
+            None => same_day_ends > next_day_ends,
+        };
+        if first != last && !is_proven {
+            return Err(end_question(&row.entry.place, first, last));
+        }
+    }
+
+    Ok(End::Inclusive)
 }
 
 fn is_country(heading: &str) -> bool {
     words::normal(heading).starts_with("country")
 }
 
+/// Under a heading such as "holiday", a text is the holiday's name. A single letter is more likely a code.
+fn is_holiday_name(heading: &str, cell: &str) -> bool {
+    words::is_in("holiday holidays feiertag 节假日 休日 祝日 祝日名", heading) && cell.len() != 1
+}
+
+/// Parses a cell as one date, or as a list of dates. `None` if any part is not a date.
+fn dates_in(cell: &str, format: Option<&str>) -> Option<Vec<Date>> {
+    if let Some(date) = read_date(cell, format) {
+        return Some(vec![date]);
+    }
+    cell.split(columns::SEPARATORS)
+        .map(|text| read_date(text.trim(), format))
+        .collect()
+}
+
+fn unreadable(heading: &str, cell: &str) -> String {
+    format!("{cell:?} under {heading:?} cannot be read: correct it, or pass --date-format or --column HEADING=ignore")
+}
+
 /// Accumulates the values of one row while its cells are being parsed.
 #[derive(Default)]
-struct Cells {
+struct ParsedRow {
     entry: Entry,
     /// Whether the table has a column that names regions.
     has_regions: bool,
@@ -103,7 +144,7 @@ struct Cells {
     kind: Option<Mark>,
 }
 
-impl Cells {
+impl ParsedRow {
     fn start(&self) -> Option<Date> {
         self.dates
             .iter()
@@ -111,74 +152,88 @@ impl Cells {
             .map(|(date, _)| *date)
     }
 
+    /// Parses one cell of a column with this role and heading.
     fn add(&mut self, column: Column, heading: &str, cell: &str, format: Option<&str>) -> Result<(), String> {
-        let labelled = format!("{heading}: {cell}");
-        let unreadable = || {
-            format!(
-                "{cell:?} under {heading:?} cannot be read: correct it, or pass --date-format or --column HEADING=ignore"
-            )
-        };
         if words::names_other_days(cell) && column != Column::Length {
             self.entry.remark = Some(cell.to_owned());
         }
-        let dates = read_date(cell, format).map(|date| vec![date]).or_else(|| {
-            cell.split(columns::SEPARATORS)
-                .map(|text| read_date(text.trim(), format))
-                .collect()
-        });
-        match (column, &dates.unwrap_or_default()[..], words::yes_or_no(cell)) {
-            (Column::IsNational | Column::IsPublic, _, Some(true))
-            | (Column::Of(Mark::Ordinary), _, Some(false))
-            | (Column::Observed, _, Some(_)) => {}
-            (Column::Last, [date], _) => self.last = Some(*date),
-            (Column::Observed, [date], _) => self.observed = Some(*date),
-            (Column::Last, ..) => return Err(unreadable()),
-            (Column::Of(mark), dates @ [_, ..], _) => self.dates.extend(dates.iter().map(|date| (*date, Some(mark)))),
-            (_, dates @ [_, ..], _) if column != Column::Name => {
-                self.dates.extend(dates.iter().map(|date| (*date, None)));
-            }
-            (Column::Observed, ..) if cell.contains(char::is_numeric) => return Err(unreadable()),
-            (Column::Length, ..) if cell.contains(char::is_numeric) => match columns::length(cell) {
-                None => self.entry.mark_unclear(&labelled),
-                length => self.length = length,
+
+        // These answers only confirm the default.
+        let answer = words::yes_or_no(cell);
+        if matches!(
+            (column, answer),
+            (Column::IsNational | Column::IsPublic, Some(true))
+                | (Column::Of(Mark::Ordinary), Some(false))
+                | (Column::Observed, Some(_))
+        ) {
+            return Ok(());
+        }
+
+        let dates = dates_in(cell, format).unwrap_or_default();
+        match (column, dates.as_slice()) {
+            (Column::Last, [date]) => self.last = Some(*date),
+            (Column::Last, _) => return Err(unreadable(heading, cell)),
+            (Column::Observed, [date]) => self.observed = Some(*date),
+            (Column::Name, _) | (_, []) => self.add_undated(column, heading, cell, answer)?,
+            (Column::Of(mark), dates) => self.dates.extend(dates.iter().map(|date| (*date, Some(mark)))),
+            (_, dates) => self.dates.extend(dates.iter().map(|date| (*date, None))),
+        }
+        Ok(())
+    }
+
+    /// Parses a cell that holds no date. `answer` is its value if it says yes or no.
+    fn add_undated(&mut self, column: Column, heading: &str, cell: &str, answer: Option<bool>) -> Result<(), String> {
+        let label = format!("{heading}: {cell}");
+        let has_digit = cell.contains(char::is_numeric);
+
+        match (column, answer) {
+            (Column::Observed, _) if has_digit => return Err(unreadable(heading, cell)),
+            (Column::Length, _) if has_digit => match columns::length(cell) {
+                Some(days) => self.length = Some(days),
+                None => self.entry.mark_unclear(&label),
             },
-            (Column::IsNational, _, Some(false)) => self.add_mark(Mark::Regional, &labelled),
-            (Column::IsPublic, _, Some(false)) | (Column::Of(Mark::Ordinary), ..) => {
-                self.add_mark(Mark::Ordinary, &labelled);
-            }
-            (Column::Of(mark), _, Some(is_yes)) => {
-                // If several yes/no columns disagree, the day is off: a Sunday has "no" under both holiday and workday.
-                let is_off = is_yes == (mark == Mark::Off) || self.flag == Some(Mark::Off);
-                self.flag = Some(if is_off { Mark::Off } else { Mark::Worked });
-                self.entry.kind.get_or_insert_with(|| {
-                    if is_off || is_yes {
-                        labelled
-                    } else {
-                        words::NO_HOLIDAY.to_owned()
-                    }
-                });
-            }
-            (Column::Region, ..) if is_country(heading) => self.entry.country = Some(cell.to_owned()),
-            (Column::Region, ..) => self.entry.add_regions(cell),
-            (Column::Of(_), ..) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
+
+            (Column::IsNational, Some(false)) => self.add_mark(Mark::Regional, &label),
+            (Column::IsPublic, Some(false)) | (Column::Of(Mark::Ordinary), _) => self.add_mark(Mark::Ordinary, &label),
+            (Column::Of(mark), Some(is_yes)) => self.add_answer(mark, is_yes, label),
+
+            (Column::Region, _) if is_country(heading) => self.entry.country = Some(cell.to_owned()),
+            (Column::Region, _) => self.entry.add_regions(cell),
+
+            // These columns should hold dates or yes/no values, so any other text is an error or ambiguous.
+            (Column::Of(_), _) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
                 return Err(no_date(cell));
             }
-            // These columns should hold dates or yes/no values, so any other text makes the row ambiguous. The
-            // exception is a heading such as "holiday", under which the text is the holiday's name.
-            (Column::Of(_) | Column::IsPublic | Column::IsNational, ..)
-                if !words::is_in("holiday holidays feiertag 节假日 休日 祝日 祝日名", heading) || cell.len() == 1 =>
-            {
-                self.entry.mark_unclear(&labelled);
+            (Column::Of(_) | Column::IsPublic | Column::IsNational, _) if !is_holiday_name(heading, cell) => {
+                self.entry.mark_unclear(&label);
             }
+
             _ => self.add_text(column, heading, cell),
         }
         Ok(())
     }
 
+    /// Records a yes or a no in a column that asks whether the day is of the kind `mark`.
+    fn add_answer(&mut self, mark: Mark, is_yes: bool, label: String) {
+        let says_off = if mark == Mark::Off { is_yes } else { !is_yes };
+        // If several yes/no columns disagree, the day is off: a Sunday has "no" under both holiday and workday.
+        let is_off = says_off || self.flag == Some(Mark::Off);
+        self.flag = Some(if is_off { Mark::Off } else { Mark::Worked });
+
+        let kind = if is_off || is_yes {
+            label
+        } else {
+            words::NO_HOLIDAY.to_owned()
+        };
+        self.entry.kind.get_or_insert(kind);
+    }
+
+    /// Records a text as the row's name, as its kind of day, or else as unrecognised.
     fn add_text(&mut self, column: Column, heading: &str, cell: &str) {
         if self.bad_date.is_none() && is_meant_as_date(cell) {
             self.bad_date = Some(no_date(cell));
         }
+
         match (column, words::mark_of_list(cell)) {
             (Column::Name | Column::Of(_), _) => self.entry.names.push(cell.to_owned()),
             // A regional holiday whose region cell is empty applies in all regions, so ignore the label.
@@ -188,14 +243,14 @@ impl Cells {
                 self.add_mark(mark, cell);
             }
             (Column::Kind, None) => self.entry.mark_unclear(cell),
-            _ if column == Column::Remark || cell.len() > LABEL_BYTES_MAX => self
-                .entry
-                .unread
-                .push((Field::Prose(heading.to_owned()), cell.to_owned())),
-            _ => self
-                .entry
-                .unread
-                .push((Field::Column(heading.to_owned()), cell.to_owned())),
+            (_, None) => {
+                let field = if column == Column::Remark || cell.len() > LABEL_BYTES_MAX {
+                    Field::Prose(heading.to_owned())
+                } else {
+                    Field::Column(heading.to_owned())
+                };
+                self.entry.unread.push((field, cell.to_owned()));
+            }
         }
     }
 
@@ -209,46 +264,71 @@ impl Cells {
         }
     }
 
+    /// Converts the row into one entry for each of its dates. Only the start date gets the row's end or duration.
     fn entries(mut self, end: End) -> Result<Vec<Entry>, String> {
+        const NO_DATE: &str =
+            "it has no date, such as 2027-01-05: remove it and any dated title above it, or pass --date-format";
+
+        // The day on which a holiday is observed replaces its nominal date.
         if let Some(observed) = self.observed {
             self.dates = vec![(observed, None)];
         }
         let Some(start) = self.start() else {
-            return Err(self.bad_date.unwrap_or_else(|| {
-                "it has no date, such as 2027-01-05: remove it and any dated title above it, or pass --date-format"
-                    .to_owned()
-            }));
+            return Err(self.bad_date.unwrap_or_else(|| NO_DATE.to_owned()));
         };
         if self.dates.len() > DATES_PER_ROW_MAX {
             return Err(format!("it has more than {DATES_PER_ROW_MAX} dates"));
         }
-        self.entry
-            .country
-            .take_if(|_| self.entry.regions.is_empty() && self.kind == Some(Mark::Regional));
-        let stated = match (self.flag, self.kind) {
-            (Some(Mark::Off), Some(Mark::Worked)) => {
-                return Err("it is marked both as a holiday and as a workday".to_owned());
-            }
-            (Some(Mark::Off), kind @ Some(_)) | (None, kind) => kind,
-            (flag, _) => flag,
-        };
-        let last = match self.last {
-            Some(last) if end == End::Exclusive && last > start => Date(last.0.saturating_sub(1.day())),
-            Some(last) => last,
-            None => Date(start.0.saturating_add(i32::from(self.length.unwrap_or(1) - 1).days())),
-        };
-        let entry = |(first, headed): (Date, Option<Mark>)| Entry {
-            spans: vec![(first, if first == start { last } else { first })],
+
+        // A regional holiday without named regions must not apply to its whole country.
+        if self.entry.regions.is_empty() && self.kind == Some(Mark::Regional) {
+            self.entry.country = None;
+        }
+        let row_mark = self.stated_mark()?;
+
+        let mut entries = Vec::new();
+        for &(first, column_mark) in &self.dates {
+            let last = if first == start {
+                self.last_day(start, end)
+            } else {
+                first
+            };
             // If the row has only one date, a column heading such as "Holidays" does not make it a day off, because
             // such lists often include other kinds of days.
-            mark: if self.dates.len() == 1 {
-                stated.or(headed.filter(|mark| *mark != Mark::Off))
+            let mark = if self.dates.len() == 1 {
+                row_mark.or(column_mark.filter(|mark| *mark != Mark::Off))
             } else {
-                headed.or(stated)
-            },
-            ..self.entry.clone()
-        };
-        Ok(self.dates.iter().copied().map(entry).collect())
+                column_mark.or(row_mark)
+            };
+
+            entries.push(Entry {
+                spans: vec![(first, last)],
+                mark,
+                ..self.entry.clone()
+            });
+        }
+        Ok(entries)
+    }
+
+    /// Combines the row's yes/no columns with its description, which can restrict a holiday but not contradict it.
+    fn stated_mark(&self) -> Result<Option<Mark>, String> {
+        match (self.flag, self.kind) {
+            (Some(Mark::Off), Some(Mark::Worked)) => Err("it is marked both as a holiday and as a workday".to_owned()),
+            (Some(Mark::Off), Some(_)) | (None, _) => Ok(self.kind),
+            _ => Ok(self.flag),
+        }
+    }
+
+    /// The last day of the span that begins on `start`, inclusive.
+    fn last_day(&self, start: Date, end: End) -> Date {
+        match self.last {
+            Some(last) if end == End::Exclusive && last > start => Date(last.0.saturating_sub(1.day())),
+            Some(last) => last,
+            None => {
+                let further_days = i32::from(self.length.unwrap_or(1) - 1);
+                Date(start.0.saturating_add(further_days.days()))
+            }
+        }
     }
 }
 

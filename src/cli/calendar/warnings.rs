@@ -54,8 +54,8 @@ pub(super) fn with_list(message: &str, items: impl IntoIterator<Item = String>) 
 }
 
 /// Warns about each `--column` that names none of the file's `headings`.
-pub(super) fn unused_columns<'a>(reading: &ImportFlags, headings: impl IntoIterator<Item = &'a str>) -> Option<String> {
-    let mut unused: BTreeSet<&str> = reading.columns.iter().map(|(heading, _)| heading.as_str()).collect();
+pub(super) fn unused_columns<'a>(flags: &ImportFlags, headings: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let mut unused: BTreeSet<&str> = flags.columns.iter().map(|(heading, _)| heading.as_str()).collect();
     for heading in headings {
         unused.remove(heading.trim().to_lowercase().as_str());
     }

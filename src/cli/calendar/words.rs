@@ -134,13 +134,12 @@ fn has_any(list: &str, text: &str) -> bool {
 }
 
 pub(super) fn column(heading: &str) -> Column {
+    if let Some((column, _)) = COLUMNS.iter().find(|(_, list)| is_in(list, heading)) {
+        return *column;
+    }
+
     let is_name = normal(heading).starts_with("name") || is_in("localname holidayname", heading);
-    COLUMNS
-        .iter()
-        .find(|(_, list)| is_in(list, heading))
-        .map_or(if is_name { Column::Name } else { Column::Other }, |(column, _)| {
-            *column
-        })
+    if is_name { Column::Name } else { Column::Other }
 }
 
 pub(super) fn mark(cell: &str) -> Option<Mark> {
@@ -168,12 +167,21 @@ pub(super) fn parts(name: &str) -> impl Iterator<Item = &str> {
 /// Finds the kind of day in a delimited part of a name, such as "(regional holiday)". A workday marker counts only on a
 /// weekend, because on other days it refers to another date.
 pub(super) fn mark_in_name(name: &str, is_weekend: bool) -> Option<Mark> {
-    let names_a_date = name.contains('月');
+    // A part that ends in "work" marks a make-up workday, unless it is negated with 不.
     let is_make_up =
         |part: &str| ["补班", "補班", "上班"].iter().any(|end| part.ends_with(end)) && !part.contains('不');
     let mut marks = parts(name).filter_map(|part| mark(part).or(is_make_up(part).then_some(Mark::Worked)));
-    let first = marks.next().filter(|first| marks.all(|other| other == *first));
-    first.filter(|mark| *mark != Mark::Worked || is_weekend && !names_a_date)
+
+    let first = marks.next()?;
+    if marks.any(|other| other != first) {
+        return None;
+    }
+
+    let names_a_month = name.contains('月');
+    if first == Mark::Worked && (!is_weekend || names_a_month) {
+        return None;
+    }
+    Some(first)
 }
 
 /// Whether a text mentions further days: a duration, as in `共7天` (seven days in all), or a make-up workday.
@@ -189,19 +197,28 @@ pub(super) fn names_other_days(text: &str) -> bool {
 
 /// Whether a name suggests that its date may not be a full, nationwide day off.
 pub(super) fn is_doubtful(name: &str, is_weekend: bool) -> bool {
-    let is_code = |word: &&str| (2..=3).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_uppercase());
-    let names_regions = name
-        .split_once('(')
-        .is_some_and(|(_, rest)| rest.split([' ', ',', '/', ')']).filter(is_code).count() > 1);
-    let has_hour = name
-        .to_ascii_lowercase()
-        .replace([' ', '.'], "")
-        .as_bytes()
-        .windows(3)
-        .any(|three| matches!(three, [b'0'..=b'9', b'a' | b'p', b'm']));
-    has_hour
-        || names_regions
+    has_time_of_day(name)
+        || lists_region_codes(name)
         || parts(name).any(|part| is_in(CUSTOMS, part))
         || has_any(DOUBT_WORDS, name)
-        || is_weekend && has_any(WORK_WORDS, name)
+        || (is_weekend && has_any(WORK_WORDS, name))
+}
+
+/// Whether a name has a time such as `1 p.m.`
+fn has_time_of_day(name: &str) -> bool {
+    let compact = name.to_ascii_lowercase().replace([' ', '.'], "");
+    compact
+        .as_bytes()
+        .windows(3)
+        .any(|window| matches!(window, [b'0'..=b'9', b'a' | b'p', b'm']))
+}
+
+/// Whether a name has several codes in brackets, as in `Epiphany (BW, BY)`.
+fn lists_region_codes(name: &str) -> bool {
+    let Some((_, bracketed)) = name.split_once('(') else {
+        return false;
+    };
+
+    let is_code = |word: &&str| (2..=3).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_uppercase());
+    bracketed.split([' ', ',', '/', ')']).filter(is_code).count() > 1
 }

@@ -55,14 +55,20 @@ pub(super) async fn import(
     for (name, ledger, has_task) in ledgers {
         let request = ledger.request(client);
         if !has_task {
-            results.push((name, send(request).await?.map(drop)));
-        } else if let Some((_, Err(refused))) = results.iter_mut().find(|(own, _)| *own == name)
-            && refused.code == Code::IdTaken
+            let result = send(request).await?;
+            results.push((name, result.map(drop)));
+            continue;
+        }
+
+        let task_result = results.iter_mut().find(|(task_name, _)| *task_name == name);
+        if let Some((_, Err(refusal))) = task_result
+            && refusal.code == Code::IdTaken
         {
-            let result = send(request)
-                .await?
-                .map_or_else(|why| why.detail, |_| "only its ledger was imported".to_owned());
-            refused.detail = format!("{}; {result}", refused.detail);
+            let remark = match send(request).await? {
+                Ok(_) => "only its ledger was imported".to_owned(),
+                Err(problem) => problem.detail,
+            };
+            refusal.detail = format!("{}; {remark}", refusal.detail);
         }
     }
     Ok(())

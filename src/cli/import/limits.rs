@@ -24,63 +24,81 @@ pub(super) type Outcome = Result<(), String>;
 /// tasks would otherwise run without their limits or pause.
 pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<&str>) -> anyhow::Result<Outcome> {
     let name = &flow.name;
-    let read = async |request: Request<Flow>| {
-        let response = send(request.param("namespace", &flow.namespace)).await?;
-        response.map_err(|problem| {
-            anyhow::anyhow!(
-                "flow {name:?} cannot be imported, so neither are the tasks after it: {}",
-                problem.detail
-            )
-        })
-    };
     // Ask the node to accept an overlong name, because release 0.1.0 stored names of any length.
-    let imported = FlowWriteQuery {
+    let query = FlowWriteQuery {
         imported: (name.len() > FLOW_NAME_BYTES_MAX).then_some(true),
     };
-    let found = read(client.get_flow(name)).await?;
-    if let Some(pause) = flow.paused.as_ref().filter(|_| found.paused.is_none()) {
+
+    let stored = send_for_flow(flow, client.get_flow(name)).await?;
+    if let Some(pause) = &flow.paused
+        && stored.paused.is_none()
+    {
         let note = Some(pause.note.clone());
-        read(client.pause_flow(name, &PauseFlow { note }).query(&imported)).await?;
+        send_for_flow(flow, client.pause_flow(name, &PauseFlow { note }).query(&query)).await?;
     }
-    match ((&flow.rate, flow.concurrency), (&found.rate, found.concurrency)) {
-        (wanted, there) if wanted == there || wanted == (&None, None) => {}
-        ((rate, concurrency), (None, None)) => {
-            let limits = FlowLimits {
-                rate: rate.clone(),
-                concurrency: concurrency.map(|count| u64::from(count).into()),
-            };
-            let put = client.put_flow(name, &limits).query(&imported);
-            read(owner.iter().fold(put, |put, owner| put.param("owner", owner))).await?;
-        }
-        _ => return Ok(Err("it has different limits in this cluster".to_owned())),
+
+    let has_limits = flow.rate.is_some() || flow.concurrency.is_some();
+    let is_same = flow.rate == stored.rate && flow.concurrency == stored.concurrency;
+    if !has_limits || is_same {
+        return Ok(Ok(()));
     }
+    if stored.rate.is_some() || stored.concurrency.is_some() {
+        return Ok(Err("it has different limits in this cluster".to_owned()));
+    }
+
+    let limits = FlowLimits {
+        rate: flow.rate.clone(),
+        concurrency: flow.concurrency.map(|count| u64::from(count).into()),
+    };
+    let mut request = client.put_flow(name, &limits).query(&query);
+    if let Some(owner) = owner {
+        request = request.param("owner", owner);
+    }
+    send_for_flow(flow, request).await?;
     Ok(Ok(()))
 }
 
+/// Sends a request in the flow's namespace. A refusal is an error that ends the import.
+async fn send_for_flow(flow: &FlowLine, request: Request<Flow>) -> anyhow::Result<Flow> {
+    match send(request.param("namespace", &flow.namespace)).await? {
+        Ok(stored) => Ok(stored),
+        Err(problem) => anyhow::bail!(
+            "flow {:?} cannot be imported, so neither are the tasks after it: {}",
+            flow.name,
+            problem.detail
+        ),
+    }
+}
+
+/// Imports the quota of a namespace, or the default quota, unless the cluster already has one.
 pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::Result<Outcome> {
     // The responses for a namespace and for the default quota both have `quota`, so one type decodes both.
     #[derive(Deserialize)]
-    struct Current {
+    struct QuotaResponse {
         quota: FullQuota,
     }
-    let (name, unset) = (&line.namespace, SetQuota::default());
-    let (get, put): (Request<Current>, Request<Current>) = if name == QuotaLine::DEFAULT {
-        (
-            client.get_default_quota().decode_as(),
-            client.put_default_quota(&unset).decode_as(),
-        )
+
+    let name = &line.namespace;
+    let is_default = name == QuotaLine::DEFAULT;
+    let get: Request<QuotaResponse> = if is_default {
+        client.get_default_quota().decode_as()
     } else {
-        (
-            client.get_namespace(name).decode_as(),
-            client.put_namespace(name, &unset).decode_as(),
-        )
+        client.get_namespace(name).decode_as()
     };
-    let done = match send(get).await? {
-        Ok(found) if found.quota.is_free() => send(put.json(serde_json::to_vec(&line.quota)?)).await?,
-        Ok(found) if found.quota != line.quota => {
-            return Ok(Err("it has a different quota in this cluster".to_owned()));
-        }
-        other => other,
+    match send(get).await? {
+        Ok(stored) if stored.quota.is_free() => {}
+        Ok(stored) if stored.quota == line.quota => return Ok(Ok(())),
+        Ok(_) => return Ok(Err("it has a different quota in this cluster".to_owned())),
+        Err(problem) => return Ok(Err(problem.detail)),
+    }
+
+    // The exported quota replaces this placeholder as the request's body.
+    let placeholder = SetQuota::default();
+    let put: Request<QuotaResponse> = if is_default {
+        client.put_default_quota(&placeholder).decode_as()
+    } else {
+        client.put_namespace(name, &placeholder).decode_as()
     };
-    Ok(done.map(drop).map_err(|problem| problem.detail))
+    let result = send(put.json(serde_json::to_vec(&line.quota)?)).await?;
+    Ok(result.map(drop).map_err(|problem| problem.detail))
 }

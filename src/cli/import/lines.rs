@@ -57,6 +57,7 @@ impl<R: BufRead> Lines<R> {
                 return Ok(None);
             }
         }
+
         let number = self.line;
         let head = self.complete(&mut text)?.with_context(|| invalid(number))?;
         if head.v != LINE_V1 {
@@ -68,34 +69,40 @@ impl<R: BufRead> Lines<R> {
     /// Appends the next line to `text`. Returns `false` at the end of the input.
     fn read_line(&mut self, text: &mut Vec<u8>) -> anyhow::Result<bool> {
         self.line += 1;
-        let mut input = self.input.by_ref().take((LINE_BYTES_MAX + 1 - text.len()) as u64);
-        let read = input.read_until(b'\n', text)?;
+
+        // One byte past the limit is enough to detect an overlong line.
+        let bytes_allowed = (LINE_BYTES_MAX + 1 - text.len()) as u64;
+        let bytes_read = self.input.by_ref().take(bytes_allowed).read_until(b'\n', text)?;
         if text.len() > LINE_BYTES_MAX {
             bail!(
                 "line {} is longer than {LINE_BYTES_MAX} bytes: is it an export?",
                 self.line
             );
         }
+
         if text.starts_with(BYTE_ORDER_MARK) {
             text.drain(..BYTE_ORDER_MARK.len());
         }
-        Ok(read > 0)
+        Ok(bytes_read > 0)
     }
 
     /// Parses `text`, appending further lines until the JSON object is complete. Release 0.1.0 exported the line breaks
     /// in a body unchanged, so one task can span several lines.
     fn complete(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<Box<LimitLine>>> {
         loop {
-            match LimitLine::from_json(text) {
-                Err(error) if error.is_eof() => loop {
-                    if !self.read_line(text)? {
-                        return Ok(Err(error));
-                    }
-                    if text.trim_ascii_end().ends_with(b"}}") {
-                        break;
-                    }
-                },
-                read => return Ok(read),
+            let incomplete = match LimitLine::from_json(text) {
+                Err(error) if error.is_eof() => error,
+                result => return Ok(result),
+            };
+
+            // Parse again only after a line that could end a task, so that a long body is not parsed once per line.
+            loop {
+                if !self.read_line(text)? {
+                    return Ok(Err(incomplete));
+                }
+                if text.trim_ascii_end().ends_with(b"}}") {
+                    break;
+                }
             }
         }
     }

@@ -16,24 +16,38 @@ pub(super) struct Named {
     pub(super) owner: Option<String>,
 }
 
-pub(super) async fn import(client: &Client, Named { kind, line, owner }: &Named) -> anyhow::Result<Outcome> {
-    let (get, wanted) = (resource::get(client, kind.word, &line.name), line.definition.as_str());
-    Ok(match send(get.param("namespace", &line.namespace)).await? {
-        Ok(found) => {
-            let (found, definition) = resource::split(kind, found.as_str())?;
-            // The API never returns a channel's secrets, which include its URL. To detect a different destination,
-            // compare the `target` field, which the API does return.
-            let has_moved = matches!((kind.put)(String::new(), wanted), Ok(Edit::PutChannel(_, new)) if Some(&new.target) != found.target.as_ref());
-            let is_same = !has_moved && (kind.normalize)(wanted).is_ok_and(|wanted| wanted == definition);
-            is_same
-                .then_some(())
-                .ok_or("it has a different definition in this cluster".to_owned())
-        }
-        Err(problem) if problem.status == 404 => {
-            let put = resource::put(client, kind.word, &line.name, wanted).param("namespace", &line.namespace);
-            let put = owner.iter().fold(put, |put, owner| put.param("owner", owner));
-            send(put).await?.map(drop).map_err(|problem| problem.detail)
-        }
-        Err(problem) => Err(problem.detail),
-    })
+/// Creates the resource if the cluster lacks it, and otherwise checks that the stored one is the same.
+pub(super) async fn import(client: &Client, named: &Named) -> anyhow::Result<Outcome> {
+    let Named { kind, line, owner } = named;
+    let definition = line.definition.as_str();
+
+    let get = resource::get(client, kind.word, &line.name).param("namespace", &line.namespace);
+    match send(get).await? {
+        Ok(stored) if is_same(kind, &stored, definition)? => return Ok(Ok(())),
+        Ok(_) => return Ok(Err("it has a different definition in this cluster".to_owned())),
+        Err(problem) if problem.status == 404 => {}
+        Err(problem) => return Ok(Err(problem.detail)),
+    }
+
+    let mut put = resource::put(client, kind.word, &line.name, definition).param("namespace", &line.namespace);
+    if let Some(owner) = owner {
+        put = put.param("owner", owner);
+    }
+    let result = send(put).await?;
+    Ok(result.map(drop).map_err(|problem| problem.detail))
+}
+
+/// Whether the resource in an API `response` has the `exported` definition.
+fn is_same(kind: &ResourceKind, response: &RawJson, exported: &str) -> serde_json::Result<bool> {
+    let (stored, definition) = resource::split(kind, response.as_str())?;
+
+    // The API never returns a channel's secrets, which include its URL. To detect a different destination, compare the
+    // `target` field, which the API does return.
+    if let Ok(Edit::PutChannel(_, channel)) = (kind.put)(String::new(), exported)
+        && stored.target.as_ref() != Some(&channel.target)
+    {
+        return Ok(false);
+    }
+
+    Ok((kind.normalize)(exported).is_ok_and(|normalized| normalized == definition))
 }

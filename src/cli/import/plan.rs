@@ -11,77 +11,106 @@ use xcron_types::v1::Preview;
 
 /// Formats the table of tasks to create, update or keep, followed by notes and by the jobs that cannot be imported.
 pub(super) fn text(found: &Found, previews: &[Preview], updates: &Updates) -> String {
-    let (mut text, mut differing, mut notes) = (String::new(), 0, Vec::new());
-    if !found.jobs.is_empty() {
-        let mut table = Table::new();
-        let header = [
-            "from",
-            "task",
-            "schedule",
-            "next in the source",
-            "next in xcron",
-            "action",
-            "command",
-        ];
-        table.load_style(UTF8_FULL_CONDENSED).set_header(header);
-        for (job, preview) in found.jobs.iter().zip(previews) {
-            let (old, new, differs) = next_runs(job, preview);
-            differing += usize::from(differs);
-            let update = updates.get(&job.id);
-            let action = match update {
-                None if job.task.contains_key("paused") => "create paused",
-                None => "create",
-                Some(None) => "keep",
-                Some(Some(_)) => "update",
-            };
-            let changes = update.into_iter().flatten().flat_map(|update| &update.changes);
-            notes.extend(
-                changes
-                    .chain(&preview.notes)
-                    .map(|note| (job.place.clone(), note.clone())),
-            );
-            let command = job
-                .user
-                .as_ref()
-                .map_or(job.command.clone(), |user| format!("(as {user}) {}", job.command));
-            let [place, id, schedule, command] =
-                [&job.place, &job.id, &schedule(job), &command].map(|cell| escaped(cell).into_owned());
-            table.add_row([place, id, schedule, old, new, action.to_owned(), command]);
+    let table = if found.jobs.is_empty() {
+        String::new()
+    } else {
+        jobs_table(&found.jobs, previews, updates)
+    };
+
+    let mut notes = Vec::new();
+    for (job, preview) in found.jobs.iter().zip(previews) {
+        let changes = match updates.get(&job.id) {
+            Some(Some(update)) => update.changes.as_slice(),
+            _ => &[],
+        };
+        for note in changes.iter().chain(&preview.notes) {
+            notes.push((job.place.clone(), note.clone()));
         }
-        text = format!("{table}\n");
-    }
-    if differing > 0 {
-        text = format!("{text}! {differing} of them would run at different times than before\n");
     }
     notes.extend_from_slice(&found.notes);
-    text + &list("notes", &notes) + &list("not imported", &found.left)
+
+    table + &list("notes", &notes) + &list("not imported", &found.left)
+}
+
+/// Formats one row for each job, with a warning below if xcron would run some jobs at other times than their source.
+fn jobs_table(jobs: &[Job], previews: &[Preview], updates: &Updates) -> String {
+    let mut table = Table::new();
+    table.load_style(UTF8_FULL_CONDENSED).set_header([
+        "from",
+        "task",
+        "schedule",
+        "next in the source",
+        "next in xcron",
+        "action",
+        "command",
+    ]);
+
+    let mut differing = 0;
+    for (job, preview) in jobs.iter().zip(previews) {
+        let (source_times, xcron_times, differs) = next_runs(job, preview);
+        differing += usize::from(differs);
+
+        let action = match updates.get(&job.id) {
+            None if job.task.contains_key("paused") => "create paused",
+            None => "create",
+            Some(None) => "keep",
+            Some(Some(_)) => "update",
+        };
+        let command = match &job.user {
+            Some(user) => format!("(as {user}) {}", job.command),
+            None => job.command.clone(),
+        };
+
+        table.add_row([
+            escaped(&job.place).into_owned(),
+            escaped(&job.id).into_owned(),
+            escaped(&schedule(job)).into_owned(),
+            source_times,
+            xcron_times,
+            action.to_owned(),
+            escaped(&command).into_owned(),
+        ]);
+    }
+
+    if differing > 0 {
+        return format!("{table}\n! {differing} of them would run at different times than before\n");
+    }
+    format!("{table}\n")
 }
 
 fn list(heading: &str, entries: &[(String, String)]) -> String {
     if entries.is_empty() {
         return String::new();
     }
-    let line = |text, (place, why): &(String, String)| format!("{text}  {}: {}\n", escaped(place), escaped(why));
-    entries.iter().fold(format!("{heading}:\n"), line)
+
+    let mut text = format!("{heading}:\n");
+    for (place, remark) in entries {
+        text.extend(["  ", &escaped(place), ": ", &escaped(remark), "\n"]);
+    }
+    text
 }
 
 /// Returns the job's next run times in the source scheduler, its next run times in xcron, and whether they differ.
-fn next_runs(job: &Job, Preview { next, .. }: &Preview) -> (String, String, bool) {
-    let local: Vec<String> = next
+fn next_runs(job: &Job, preview: &Preview) -> (String, String, bool) {
+    let local_times: Vec<String> = preview
+        .next
         .iter()
         .map(|due| due.local.clone().unwrap_or_else(|| due.at.to_string()))
         .collect();
-    let local = local.join("\n");
-    match &job.dues_ms {
-        None => ("counted from its start".to_owned(), local, false),
-        // If the times match, show both columns in the task's time zone, which is easier to read than UTC.
-        Some(old) if old.iter().copied().eq(next.iter().map(|due| due.at.as_millis())) => (local.clone(), local, false),
-        Some(old) => (
-            old.iter().map(|due| rfc3339_ms(*due)).collect::<Vec<_>>().join("\n"),
-            local,
-            true,
-        ),
+    let xcron_times = local_times.join("\n");
+
+    let Some(source_ms) = &job.dues_ms else {
+        return ("counted from its start".to_owned(), xcron_times, false);
+    };
+
+    // If the times match, show both columns in the task's time zone, which is easier to read than UTC.
+    let xcron_ms = preview.next.iter().map(|due| due.at.as_millis());
+    if source_ms.iter().copied().eq(xcron_ms) {
+        return (xcron_times.clone(), xcron_times, false);
     }
+
+    let source_times: Vec<_> = source_ms.iter().map(|due_ms| rfc3339_ms(*due_ms)).collect();
+    (source_times.join("\n"), xcron_times, true)
 }
 
 fn schedule(job: &Job) -> String {

@@ -29,34 +29,40 @@ pub(super) async fn raise_generations(client: &Client) {
 /// Creates one batch of tasks, and restores their next run times. Tasks whose next run still differs from the export
 /// are added to `part.losses`.
 pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Result<Vec<Imported>> {
-    let planned: BTreeMap<_, _> = part
+    let with_position: BTreeMap<_, _> = part
         .tasks
         .iter()
         .filter(|(_, task)| task.position.is_some())
         .cloned()
         .collect();
-    let imported = requests::create_tasks(client, std::mem::take(&mut part.tasks)).await?;
-    let created = imported
+    let results = requests::create_tasks(client, std::mem::take(&mut part.tasks)).await?;
+
+    let created = results
         .iter()
-        .filter_map(|(name, result)| planned.get_key_value(name).filter(|_| result.is_ok()));
-    let checked = stream::iter(created)
-        .map(async |(name, task)| (!is_positioned(client, task).await).then(|| (name.clone(), Loss::OtherNextRun)));
-    part.losses.extend(
-        checked
-            .buffered(SINGLE_AT_ONCE)
-            .collect::<Vec<_>>()
-            .await
-            .into_iter()
-            .flatten(),
-    );
-    Ok(imported)
+        .filter(|(_, result)| result.is_ok())
+        .filter_map(|(name, _)| with_position.get_key_value(name));
+    let restorations: Vec<_> = stream::iter(created)
+        .map(async |(name, task)| (name, restore_position(client, task).await))
+        .buffered(SINGLE_AT_ONCE)
+        .collect()
+        .await;
+
+    for (name, is_restored) in restorations {
+        if !is_restored {
+            part.losses.push((name.clone(), Loss::OtherNextRun));
+        }
+    }
+    Ok(results)
 }
 
-async fn is_positioned(client: &Client, task: &PlannedTask) -> bool {
+/// Sets a task's next due time to the exported one. Returns whether the task is then known to have it.
+async fn restore_position(client: &Client, task: &PlannedTask) -> bool {
     let Some(position) = &task.position else { return true };
+
     // Ignore errors: an older cluster cannot set a task's next due time, but may have computed the right one itself.
     // The read below checks that.
     drop(within(task, client.position_task(&task.id, position)).await);
-    let found = within(task, client.tasks().get(&task.id)).await;
-    found.is_ok_and(|found| found.next_due_at == Some(position.next_due_at))
+
+    let stored = within(task, client.tasks().get(&task.id)).await;
+    stored.is_ok_and(|stored| stored.next_due_at == Some(position.next_due_at))
 }

@@ -78,20 +78,31 @@ impl Existing {
     /// Recognises a task that a crontab import created for the URL `to`, and returns `None` for any other task.
     /// `shells` maps the job names in the worker's configuration to their commands.
     pub(super) fn of(id: String, definition: TaskSpec, to: &str, shells: &BTreeMap<String, String>) -> Option<Self> {
+        // The id of an imported task ends in eight hexadecimal digits.
         let (_, digest) = id.rsplit_once('-')?;
-        let (url, callback) = (to.replace("{id}", &id), &definition.callback);
-        if digest.len() != 8
-            || u32::from_str_radix(digest, 16).is_err()
-            || callback.url != url && callback.url != masked(&url)
-        {
+        if digest.len() != 8 || u32::from_str_radix(digest, 16).is_err() {
             return None;
         }
+
+        let callback = &definition.callback;
+        let url = to.replace("{id}", &id);
+        if callback.url != url && callback.url != masked(&url) {
+            return None;
+        }
+
+        // The body has either the command itself, or the name of the worker's job.
         let body: Value = serde_json::from_str(callback.body.as_ref()?.as_str()).ok()?;
-        let of_worker = || (body["job"] == id).then(|| shells.get(&id).cloned().unwrap_or_default());
+        let command = match body["command"].as_str() {
+            Some(command) => command.to_owned(),
+            None if body["job"] == id => shells.get(&id).cloned().unwrap_or_default(),
+            None => return None,
+        };
+
+        let source = definition.labels.get(LABEL).cloned();
         Some(Self {
-            command: body["command"].as_str().map(str::to_owned).or_else(of_worker)?,
-            source: definition.labels.get(LABEL).cloned(),
             id,
+            source,
+            command,
             body,
             definition,
         })
@@ -116,34 +127,32 @@ impl Existing {
     /// Builds the patch that makes the task match its crontab line, or `None` if it already does. Settings that were
     /// added after the import, such as a calendar, are kept.
     fn update(&self, job: &Job, source: &str) -> anyhow::Result<Option<Update>> {
-        let (stored, mut patch, mut changes) = (&self.definition, TaskPatch::default(), Vec::new());
-        let line: Schedule = serde_json::from_str(&job.task["schedule"].to_string())?;
-        let (old_cron, old_zone) = (&stored.schedule.cron, &stored.schedule.timezone);
-        if (old_cron, old_zone) != (&line.cron, &line.timezone) {
-            let old: Vec<&str> = [old_cron, old_zone].into_iter().flatten().map(String::as_str).collect();
+        let stored = &self.definition;
+        let mut patch = TaskPatch::default();
+        let mut changes = Vec::new();
+
+        if let Some(schedule) = self.changed_schedule(job)? {
+            let old_parts = [stored.schedule.cron.as_deref(), stored.schedule.timezone.as_deref()];
+            let old: Vec<&str> = old_parts.into_iter().flatten().collect();
             changes.push(format!("the schedule was {:?}", old.join(" ")));
-            let mut schedule = if old_cron.is_some() {
-                stored.schedule.clone()
-            } else {
-                Schedule::default()
-            };
-            schedule.cron = line.cron;
-            schedule.timezone = line.timezone;
-            schedule.dialect = None;
             patch.schedule = schedule.into();
         }
+
+        let body = &job.task["callback"]["body"];
         if self.command != job.command {
             changes.push(format!("the command was {:?}", self.command));
         }
-        let body = &job.task["callback"]["body"];
-        let differing = ["stdin", "user", "environment"]
-            .into_iter()
-            .filter(|field| self.body[field] != body[field]);
-        changes.extend(differing.map(|field| format!("its {field} has changed")));
-        if self.body != *body {
-            let body = replacing(stored.callback.body.as_ref(), &body.clone().into())?;
-            patch.callback = CallbackPatch::default().with_body(body).into();
+        for field in ["stdin", "user", "environment"] {
+            if self.body[field] != body[field] {
+                changes.push(format!("its {field} has changed"));
+            }
         }
+        if self.body != *body {
+            let body_patch = replacing(stored.callback.body.as_ref(), &body.clone().into())?;
+            patch.callback = CallbackPatch::default().with_body(body_patch).into();
+        }
+
+        // Earlier releases imported tasks without a name or a label.
         if stored.name.is_none()
             && let Some(name) = job.task["name"].as_str()
         {
@@ -154,7 +163,31 @@ impl Existing {
             patch.labels = BTreeMap::from([(LABEL.to_owned(), Some(source.to_owned()))]).into();
             changes.push(format!("it gets the label {LABEL}={source}"));
         }
-        Ok((!changes.is_empty()).then_some(Update { patch, changes }))
+
+        if changes.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Update { patch, changes }))
+    }
+
+    /// The task's schedule with the job's cron expression and time zone. `None` if it already has them.
+    fn changed_schedule(&self, job: &Job) -> serde_json::Result<Option<Schedule>> {
+        let stored = &self.definition.schedule;
+        let imported: Schedule = serde_json::from_str(&job.task["schedule"].to_string())?;
+        if stored.cron == imported.cron && stored.timezone == imported.timezone {
+            return Ok(None);
+        }
+
+        // The options of another kind of schedule may not suit a cron expression.
+        let mut schedule = if stored.cron.is_some() {
+            stored.clone()
+        } else {
+            Schedule::default()
+        };
+        schedule.cron = imported.cron;
+        schedule.timezone = imported.timezone;
+        schedule.dialect = None;
+        Ok(Some(schedule))
     }
 }
 
@@ -167,56 +200,70 @@ pub(super) fn reconcile(
     to: &str,
 ) -> anyhow::Result<Updates> {
     let source = import.source;
-    let mut taken: Vec<String> = existing.iter().map(|task| task.id.clone()).collect();
-    let tasks = matching::pair(&found.jobs, &mut existing, import)?;
+    let mut taken_ids: Vec<String> = existing.iter().map(|task| task.id.clone()).collect();
+    // From here on, `existing` has only the tasks that match no job.
+    let matched_tasks = matching::pair(&found.jobs, &mut existing, import)?;
 
-    let (mut updates, mut commands) = (Updates::new(), std::mem::take(&mut found.commands));
-    for (job, task) in found.jobs.iter_mut().zip(tasks) {
-        let id = task
-            .as_ref()
-            .map_or_else(|| free_id(&job.id, &taken), |task| task.id.clone());
-        taken.push(id.clone());
-        found
-            .commands
-            .extend(commands.remove(&job.id).map(|command| (id.clone(), command)));
+    let mut updates = Updates::new();
+    let mut commands_by_old_id = std::mem::take(&mut found.commands);
+    for (job, task) in found.jobs.iter_mut().zip(matched_tasks) {
+        let id = match &task {
+            Some(task) => task.id.clone(),
+            None => free_id(&job.id, &taken_ids),
+        };
+        taken_ids.push(id.clone());
+
+        if let Some(command) = commands_by_old_id.remove(&job.id) {
+            found.commands.insert(id.clone(), command);
+        }
         rename(job, id, to);
         job.task.insert("labels".to_owned(), json!({ LABEL: source }));
+
         if let Some(task) = task {
             if let Some(note) = import.keep_zone(job, &task) {
                 found.notes.push((job.place.clone(), note));
             }
             updates.insert(task.id.clone(), task.update(job, source)?);
-            continue;
-        }
-        for Existing { id, source, .. } in existing.iter().filter(|task| task.has_command(job)) {
-            let advice = source
-                .as_ref()
-                .map_or("delete it".to_owned(), |source| format!("pass --source {source:?}"));
-            let text =
-                format!("task {id} runs the same command, and both will run; if this line replaces it, {advice}");
-            found.notes.push((job.place.clone(), text));
+        } else {
+            for duplicate in existing.iter().filter(|task| task.has_command(job)) {
+                found.notes.push((job.place.clone(), duplicate_note(duplicate)));
+            }
         }
     }
-    for Existing { id, command, .. } in existing.iter().filter(|task| task.source.as_deref() == Some(source)) {
-        if command.is_empty() {
-            found.note(
-                id,
-                "it calls this URL too, but is not in this worker's file: another worker needs its own port in --to",
-            );
-            continue;
-        }
-        found.note(
-            id,
-            format!("it runs {command:?}, which no imported line has now; to stop it: xcron task delete {id}"),
-        );
+
+    for orphan in existing.iter().filter(|task| task.source.as_deref() == Some(source)) {
+        found.note(&orphan.id, orphan_note(orphan));
     }
     Ok(updates)
+}
+
+/// The note for a new line whose command `task` already runs.
+fn duplicate_note(task: &Existing) -> String {
+    let advice = match &task.source {
+        Some(source) => format!("pass --source {source:?}"),
+        None => "delete it".to_owned(),
+    };
+    format!(
+        "task {} runs the same command, and both will run; if this line replaces it, {advice}",
+        task.id
+    )
+}
+
+/// The note for a task of this crontab that no longer has a line.
+fn orphan_note(task: &Existing) -> String {
+    let Existing { id, command, .. } = task;
+    if command.is_empty() {
+        "it calls this URL too, but is not in this worker's file: another worker needs its own port in --to".to_owned()
+    } else {
+        format!("it runs {command:?}, which no imported line has now; to stop it: xcron task delete {id}")
+    }
 }
 
 /// Returns `id`, with its hash suffix changed if it is taken. The task of an edited line keeps its original id, so a
 /// collision occurs when the original line is added again.
 fn free_id(id: &str, taken: &[String]) -> String {
-    let (name, mut id) = (id.rsplit_once('-').map_or(id, |(name, _)| name), id.to_owned());
+    let name = id.rsplit_once('-').map_or(id, |(name, _)| name);
+    let mut id = id.to_owned();
     while taken.contains(&id) {
         id = format!("{name}-{:08x}", crc32fast::hash(id.as_bytes()));
     }

@@ -70,24 +70,33 @@ impl Revive {
         if since.zip(until).is_some_and(|(since, until)| since > until) {
             return Err(usage("--deleted-since is later than --deleted-until"));
         }
+
         // Select the namespace given by the user, or else the one that the token is limited to. An export of a backup
         // has the tasks of all namespaces, but such a token can revive only those of its own.
-        let own = api.lookup().whoami().await?.namespace;
-        let namespace = api.told_namespace().or(own.as_deref());
+        let token_namespace = api.lookup().whoami().await?.namespace;
+        let namespace = api.told_namespace().or(token_namespace.as_deref());
         if let Some(namespace) = namespace {
             complain(&format!("note: only the namespace {namespace} is selected"));
         }
-        let tasks = std::iter::from_fn(|| self.next_selected(&mut lines, namespace).transpose());
+
         // Stop at the first invalid line, so that no request is sent for later lines.
-        let tasks = tasks.scan(false, |has_failed, task| {
-            (!std::mem::replace(has_failed, task.is_err())).then_some(task)
+        let mut has_failed = false;
+        let tasks = std::iter::from_fn(|| {
+            if has_failed {
+                return None;
+            }
+            let task = self.next_selected(&mut lines, namespace);
+            has_failed = task.is_err();
+            task.transpose()
         });
-        let results = stream::iter(tasks).map(|task| async {
+
+        let requests = stream::iter(tasks).map(|task| async {
             let task = task?;
             let result = self.undelete(api, &task, is_dry_run).await?;
             anyhow::Ok((task, result))
         });
-        let mut results = std::pin::pin!(results.buffered(TASKS_AT_ONCE));
+        let mut results = std::pin::pin!(requests.buffered(TASKS_AT_ONCE));
+
         let mut report = Report {
             is_dry_run,
             ..Report::default()
@@ -99,29 +108,32 @@ impl Revive {
         report.finish()
     }
 
+    /// Reads on to the next task that the flags select. `None` at the end of the input.
     fn next_selected(
         &self,
         lines: &mut Lines<impl BufRead>,
         namespace: Option<&str>,
     ) -> anyhow::Result<Option<RevivableTask>> {
-        let is_selected = |task: &RevivableTask| {
-            namespace.is_none_or(|namespace| namespace == task.namespace)
-                && task.id.starts_with(self.prefix.as_deref().unwrap_or_default())
-                && self
-                    .labels
-                    .iter()
-                    .all(|label| task.labels.get(&label.name) == Some(&label.value))
-        };
         while let Some(line) = lines.read()? {
-            if line.is_task()
-                && let Some(task) = RevivableTask::from_line(&line.text)
-                    .with_context(|| invalid(line.number))?
-                    .filter(is_selected)
+            if !line.is_task() {
+                continue;
+            }
+
+            let task = RevivableTask::from_line(&line.text).with_context(|| invalid(line.number))?;
+            if let Some(task) = task
+                && self.selects(&task, namespace)
             {
                 return Ok(Some(task));
             }
         }
         Ok(None)
+    }
+
+    fn selects(&self, task: &RevivableTask, namespace: Option<&str>) -> bool {
+        let has_label = |label: &Label| task.labels.get(&label.name) == Some(&label.value);
+        namespace.is_none_or(|namespace| namespace == task.namespace)
+            && task.id.starts_with(self.prefix.as_deref().unwrap_or_default())
+            && self.labels.iter().all(has_label)
     }
 
     /// Asks the node to undo one task's delete. The inner error affects only this task. The outer error would affect
@@ -133,28 +145,35 @@ impl Revive {
         is_dry_run: bool,
     ) -> anyhow::Result<Result<Undeleted, Problem>> {
         let mut query = UndeleteQuery::default();
-        (query.revision, query.next_due_at) = (task.revision, task.next_due_at);
+        query.revision = task.revision;
+        query.next_due_at = task.next_due_at;
         query.deleted_since = on_node_clock(api, self.deleted_since).await?;
         query.deleted_until = on_node_clock(api, self.deleted_until).await?;
         query.only_bulk = Some(self.only_bulk);
         query.include_deleted_again = Some(self.include_deleted_again);
         query.include_forgotten = Some(self.include_forgotten);
+
+        // The exported JSON replaces the empty definition as the request's body.
         let request = api
             .lookup()
             .tasks()
             .undelete(&task.id, &TaskSpec::default(), &query)
-            .json(task.definition.clone());
-        let request = request.param("namespace", &task.namespace).param("dry_run", is_dry_run);
+            .json(task.definition.clone())
+            .param("namespace", &task.namespace)
+            .param("dry_run", is_dry_run);
+
         let mut result = send(request.clone()).await?;
         if result.as_ref().is_err_and(|refused| refused.code == Code::Outdated) {
+            // The task changed during the request, so let the node decide again.
             result = send(request).await?;
         }
+
         match result {
             Err(refused) if refused.status == 404 => bail!("--revive needs a cluster of release 0.4.0 or later"),
             Err(refused) if refused.retry != Retry::Never || matches!(refused.status, 401 | 403) => {
                 let exit = refused.status.try_into().map_or(Exit::Failed, Exit::of);
-                let stopped = CliError::new(exit, format!("stopped at task {}: {}", task.id, refused.detail));
-                Err(stopped.next("remove the cause, and run the command again").into())
+                let error = CliError::new(exit, format!("stopped at task {}: {}", task.id, refused.detail));
+                Err(error.next("remove the cause, and run the command again").into())
             }
             result => Ok(result),
         }
@@ -166,6 +185,8 @@ impl Revive {
 struct Report {
     is_dry_run: bool,
     has_header: bool,
+    /// Whether a selected task could not be revived, which fails the command.
+    has_unresolved: bool,
     /// The number of tasks for each word in the column RESULT.
     counts: BTreeMap<&'static str, u64>,
     revived_after_single_delete: u64,
@@ -183,65 +204,79 @@ impl Report {
         }
     }
 
+    /// Counts the result for one task, and prints its row unless the task was never deleted.
     fn add(&mut self, task: &RevivableTask, result: Result<Undeleted, Problem>) -> anyhow::Result<()> {
         let name = if task.namespace == DEFAULT {
             task.id.clone()
         } else {
             format!("{}/{}", task.namespace, task.id)
         };
-        let word = result.as_ref().map_or("rejected", |found| self.word(found.result));
+        let word = match &result {
+            Ok(response) => self.word(response.result),
+            Err(_) => "rejected",
+        };
         *self.counts.entry(word).or_default() += 1;
-        let found = match result {
-            Ok(found) if found.result == UndeleteResult::Exists => return Ok(()),
-            Ok(found) => found,
+
+        let response = match result {
+            Ok(response) => response,
             Err(refused) => {
+                self.has_unresolved = true;
                 complain(&format!("not revived: {name}: {}", refused.detail));
                 return Ok(());
             }
         };
-        let is_revived = found.result == UndeleteResult::Revived;
-        if is_revived && found.deleted_at.is_none() && task.has_open_work {
-            complain(&format!(
-                "warning: {name} had open runs or failures in the export, which are not restored"
-            ));
+
+        match response.result {
+            UndeleteResult::Exists => return Ok(()),
+            UndeleteResult::Changed | UndeleteResult::Forgotten | UndeleteResult::Unknown => self.has_unresolved = true,
+            // Without a record of the delete, the node has only the exported definition.
+            UndeleteResult::Revived if response.deleted_at.is_none() && task.has_open_work => {
+                complain(&format!(
+                    "warning: {name} had open runs or failures in the export, which are not restored"
+                ));
+            }
+            UndeleteResult::Revived if response.deleted_at.is_some() && !response.bulk => {
+                self.revived_after_single_delete += 1;
+            }
+            _ => {}
         }
-        self.revived_after_single_delete += u64::from(is_revived && found.deleted_at.is_some() && !found.bulk);
-        self.runs_in_doubt += found.in_doubt;
-        if !std::mem::replace(&mut self.has_header, true) {
+        self.runs_in_doubt += response.in_doubt;
+
+        if !self.has_header {
+            self.has_header = true;
             print_row(["DELETED AT", "BY", "RESULT", "NEXT RUN", "IN DOUBT", "TASK"])?;
         }
-        let time = |at: Option<Timestamp>| at.map_or_else(|| "-".to_owned(), |at| at.to_string());
-        let by = found.deleted_at.map_or("-", |_| if found.bulk { "bulk" } else { "id" });
-        let next = if found.paused {
-            "paused".to_owned()
-        } else {
-            time(found.next_due_at)
-        };
-        print_row([
-            &time(found.deleted_at),
-            by,
-            word,
-            &next,
-            &found.in_doubt.to_string(),
-            &name,
-        ])
+        print_task(&name, word, &response)
     }
 
+    /// Prints the totals and the warnings, and returns the exit code.
     fn finish(self) -> anyhow::Result<ExitCode> {
         if self.counts.is_empty() {
-            let nothing = CliError::new(Exit::NotFound, "no task in the input matches the selection");
-            return Err(nothing
-                .next("check the selection, and that the export is from before the delete")
-                .into());
+            let error = CliError::new(Exit::NotFound, "no task in the input matches the selection")
+                .next("check the selection, and that the export is from before the delete");
+            return Err(error.into());
         }
+
         let totals: Vec<_> = self
             .counts
             .iter()
             .map(|(word, count)| format!("{count} {word}"))
             .collect();
         print(&format!("tasks: {}\n", totals.join(", ")))?;
-        let count = |word: &str| self.counts.get(word).copied().unwrap_or(0);
-        let advice = [
+        self.print_warnings();
+
+        if self.has_unresolved {
+            return Ok(ExitCode::FAILURE);
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn count(&self, result: UndeleteResult) -> u64 {
+        self.counts.get(self.word(result)).copied().unwrap_or(0)
+    }
+
+    fn print_warnings(&self) {
+        let warnings = [
             (
                 self.revived_after_single_delete,
                 "selected tasks that were deleted by their id, as a payment does",
@@ -253,28 +288,22 @@ impl Report {
                 "they are not sent again; 'xcron runs --failed' lists them to retry or resolve",
             ),
             (
-                count("changed"),
+                self.count(UndeleteResult::Changed),
                 "tasks that were changed after the export",
                 "'xcron export --backup' has their last definition",
             ),
             (
-                count("forgotten"),
+                self.count(UndeleteResult::Forgotten),
                 "tasks that finished or were deleted too long ago to tell",
                 "--include-forgotten revives them",
             ),
         ];
-        for (count, what, next) in advice.into_iter().filter(|(count, ..)| *count > 0) {
-            complain(&format!("warning: {what}: {count}; {next}"));
+
+        for (count, subject, advice) in warnings {
+            if count > 0 {
+                complain(&format!("warning: {subject}: {count}; {advice}"));
+            }
         }
-        let unresolved: u64 = ["changed", "forgotten", "rejected", "unknown"]
-            .into_iter()
-            .map(count)
-            .sum();
-        Ok(if unresolved == 0 {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        })
     }
 }
 
@@ -284,4 +313,23 @@ fn print_row([deleted_at, by, result, next, in_doubt, task]: [&str; 6]) -> anyho
     Ok(print(&format!(
         "{deleted_at:24}  {by:4}  {result:13}  {next:24}  {in_doubt:8}  {task}\n"
     ))?)
+}
+
+/// Prints the row of one deleted task.
+fn print_task(name: &str, result: &str, task: &Undeleted) -> anyhow::Result<()> {
+    let time_or_dash = |at: Option<Timestamp>| at.map_or_else(|| "-".to_owned(), |at| at.to_string());
+    let deleted_at = time_or_dash(task.deleted_at);
+    let deleted_by = match task.deleted_at {
+        None => "-",
+        Some(_) if task.bulk => "bulk",
+        Some(_) => "id",
+    };
+    let next_run = if task.paused {
+        "paused".to_owned()
+    } else {
+        time_or_dash(task.next_due_at)
+    };
+    let in_doubt = task.in_doubt.to_string();
+
+    print_row([&deleted_at, deleted_by, result, &next_run, &in_doubt, name])
 }

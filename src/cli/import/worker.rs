@@ -15,10 +15,10 @@ use url::{Host, Url};
 use crate::exit::{CliError, Exit, usage};
 use crate::import::found::{Command, Found, SIGNED_WITH};
 use crate::online::Api;
-use crate::worker::config::{Config, DEFAULT_CONCURRENCY, DEFAULT_LISTEN};
 use xcron_types::limits::{LIVE_FIRES_MAX, WORKER_RUNS_MAX};
 use xcron_types::text::shell_word;
 use xcron_types::text_file::{self, Comments};
+use xcron_worker::{DEFAULT_CONCURRENCY, DEFAULT_LISTEN, WorkerConfig};
 
 const HEADING: &str = "# The jobs of 'xcron worker', imported from a crontab.\n";
 
@@ -48,18 +48,23 @@ struct Settings<'a> {
 /// The URL at which the nodes reach the worker.
 pub(super) fn url(to: Option<&str>, api: &Api) -> anyhow::Result<String> {
     if let Some(to) = to {
-        return listen_address(to).map(|_| to.to_owned());
+        // Check the URL now, before the import does any work.
+        listen_address(to)?;
+        return Ok(to.to_owned());
     }
-    let is_local = Url::parse(api.url())?.host().is_some_and(|host| match host {
-        Host::Ipv4(ip) => ip.is_loopback(),
-        Host::Ipv6(ip) => ip.is_loopback(),
-        Host::Domain(name) => name == "localhost",
-    });
-    if !is_local {
+
+    let is_node_local = match Url::parse(api.url())?.host() {
+        Some(Host::Ipv4(ip)) => ip.is_loopback(),
+        Some(Host::Ipv6(ip)) => ip.is_loopback(),
+        Some(Host::Domain(name)) => name == "localhost",
+        None => false,
+    };
+    if !is_node_local {
         return Err(usage(
             "--to is required: the URL at which the nodes reach the worker, such as http://10.0.0.7:8700/",
         ));
     }
+
     Ok(format!("http://{DEFAULT_LISTEN}/"))
 }
 
@@ -78,27 +83,28 @@ fn listen_address(to: &str) -> anyhow::Result<SocketAddr> {
 }
 
 /// Reads the worker file of an earlier import. Returns `None` if there is no file, and fails if no import wrote it.
-fn previous(path: &Path) -> anyhow::Result<Option<String>> {
+fn read_previous(path: &Path) -> anyhow::Result<Option<String>> {
     let name = path.display();
-    match text_file::read(path, Comments::Trailing) {
-        Ok(text) if text.starts_with(HEADING) => Ok(Some(text)),
-        Ok(_) => Err(CliError::new(
-            Exit::Conflict,
-            format!(
-                "{name} exists with other content: it lacks the first line of an imported file; nothing was changed"
-            ),
-        )
-        .next("pass another file to --worker, and merge its jobs by hand")
-        .into()),
-        Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
-        Err(cause) => Err(cause).context(format!("cannot read {name}")),
+    let text = match text_file::read(path, Comments::Trailing) {
+        Ok(text) => text,
+        Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(cause) => return Err(cause).context(format!("cannot read {name}")),
+    };
+
+    if !text.starts_with(HEADING) {
+        let message = format!(
+            "{name} exists with other content: it lacks the first line of an imported file; nothing was changed"
+        );
+        let advice = "pass another file to --worker, and merge its jobs by hand";
+        return Err(CliError::new(Exit::Conflict, message).next(advice).into());
     }
+    Ok(Some(text))
 }
 
 /// Maps each job in the worker file of an earlier import to its shell command. Empty if the file cannot be read, which
 /// [`WorkerFile::prepare`] reports.
 pub(super) fn shells(path: &Path) -> BTreeMap<String, String> {
-    let file: Option<toml::Table> = previous(path).ok().flatten().and_then(|text| text.parse().ok());
+    let file: Option<toml::Table> = read_previous(path).ok().flatten().and_then(|text| text.parse().ok());
     let jobs = file.iter().filter_map(|file| file.get("jobs")?.as_table()).flatten();
     jobs.filter_map(|(id, job)| Some((id.clone(), job.get("shell")?.as_str()?.to_owned())))
         .collect()
@@ -108,62 +114,83 @@ pub(super) fn shells(path: &Path) -> BTreeMap<String, String> {
 /// because all jobs of a file run as one user. A crontab without a user column does not reveal its owner, so a known
 /// and an unknown user are accepted together only if the old and new jobs share an id.
 fn check_user(previous: &str, new: &Settings<'_>) -> anyhow::Result<()> {
+    // `with_jobs` reports a file that cannot be parsed.
     let Ok(old) = previous.parse::<toml::Table>() else {
         return Ok(());
     };
+    let old_user = old.get("user").and_then(toml::Value::as_str);
     let is_same_crontab = old
         .get("jobs")
         .is_some_and(|jobs| new.jobs.keys().any(|id| jobs.get(id).is_some()));
-    let why = match (old.get("user").and_then(toml::Value::as_str), new.user) {
-        (Some(old), Some(new)) if old != new => format!("they run as {new}, but its jobs as {old}"),
-        (None, Some(new)) if !is_same_crontab => {
-            format!("they run as {new}, but it has no `user`: set that if it is the same")
-        }
-        (Some(old), None) if !is_same_crontab => {
-            format!("they name no user, and would run as {old}: add a user column if that is meant")
-        }
-        (None, None) if !is_same_crontab => {
+
+    let reason = match (old_user, new.user) {
+        (Some(old), Some(new)) if old == new => return Ok(()),
+        (Some(old), Some(new)) => format!("they run as {new}, but its jobs as {old}"),
+        _ if is_same_crontab => return Ok(()),
+        (None, Some(new)) => format!("they run as {new}, but it has no `user`: set that if it is the same"),
+        (Some(old), None) => format!("they name no user, and would run as {old}: add a user column if that is meant"),
+        (None, None) => {
             crate::complain("note: these lines will run as the same user as the other jobs of the worker's file");
             return Ok(());
         }
-        _ => return Ok(()),
     };
-    Err(CliError::new(Exit::Conflict, format!("{why}; nothing was changed"))
-        .next("for another user, pass another file to --worker, and another port in --to")
-        .into())
+
+    let error = CliError::new(Exit::Conflict, format!("{reason}; nothing was changed"))
+        .next("for another user, pass another file to --worker, and another port in --to");
+    Err(error.into())
 }
 
 /// Returns the worker file `text` with these jobs added or updated. All other settings and jobs are kept.
 fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<String> {
-    fn table<'t>(parent: &'t mut toml::Table, name: &str) -> anyhow::Result<&'t mut toml::Table> {
-        let entry = parent.entry(name).or_insert_with(|| toml::Table::new().into());
-        entry
-            .as_table_mut()
-            .with_context(|| format!("`{name}` must be a table"))
-    }
     // Use only the error's message: its full text quotes the line, which may hold the secret.
     let old: toml::Table = text
         .parse()
         .map_err(|error: toml::de::Error| anyhow::anyhow!("{}", error.message()))?;
+
     let mut new = old.clone();
     for (id, command) in commands {
-        let job = table(table(&mut new, "jobs")?, id)?;
+        let jobs = subtable(&mut new, "jobs")?;
+        let job = subtable(jobs, id)?;
+        let mut fields = toml::Table::try_from(command)?;
+
         // The directory `~` is just the default for a crontab that sets no `HOME`, so it must not overwrite a
         // `directory` that the job already has in the file.
-        let is_kept = |name: &str| name == "directory" && command.directory == "~" && job.contains_key(name);
-        let mut fields = toml::Table::try_from(command)?;
-        fields.retain(|name, _| !is_kept(name));
+        if command.directory == "~" && job.contains_key("directory") {
+            fields.remove("directory");
+        }
         // An existing job gains no `log_file`, because its owner may want to keep that log out of xcron.
         if !job.is_empty() && !job.contains_key("log_file") {
             fields.remove("log_file");
         }
         job.extend(fields);
     }
-    Ok(if new == old {
-        text.to_owned()
-    } else {
-        format!("{HEADING}{}", toml::to_string(&new)?)
-    })
+
+    // Serialising loses the user's comments, so avoid it if nothing has changed.
+    if new == old {
+        return Ok(text.to_owned());
+    }
+    Ok(format!("{HEADING}{}", toml::to_string(&new)?))
+}
+
+/// The table `name` within `parent`, which is created if it is missing.
+fn subtable<'t>(parent: &'t mut toml::Table, name: &str) -> anyhow::Result<&'t mut toml::Table> {
+    let entry = parent.entry(name).or_insert_with(|| toml::Table::new().into());
+    entry
+        .as_table_mut()
+        .with_context(|| format!("`{name}` must be a table"))
+}
+
+/// The shell command with which an admin saves the signing secret to `file`.
+async fn fetch_secret_command(api: &Api, file: &Path) -> String {
+    // The current token may be bound to a namespace, which the admin's command must then name.
+    let token_namespace = api.lookup().whoami().await.ok().and_then(|token| token.namespace);
+    let flag = match api.told_namespace().or(token_namespace.as_deref()) {
+        Some(name) => format!(" --namespace {name}"),
+        None => String::new(),
+    };
+
+    let file = shell_word(&file.to_string_lossy());
+    format!("(umask 077; xcron secret {SIGNED_WITH}{flag} > {file})")
 }
 
 /// How many further commands can run at once because new tasks may overlap themselves.
@@ -197,7 +224,11 @@ impl WorkerFile {
             Err(error) if Exit::of_error(&error) == Exit::Unauthorised => None,
             Err(error) => return Err(error),
         };
-        let commands = (found.jobs.iter()).filter_map(|job| Some((job.id.as_str(), found.commands.get(&job.id)?)));
+
+        let commands = found
+            .jobs
+            .iter()
+            .filter_map(|job| Some((job.id.as_str(), found.commands.get(&job.id)?)));
         let mut settings = Settings {
             listen: listen_address(to)?,
             origins: [Url::parse(api.url())?.origin().ascii_serialization()],
@@ -210,27 +241,24 @@ impl WorkerFile {
             concurrency: (found.jobs.len() + overlapping_runs(found)).clamp(DEFAULT_CONCURRENCY, WORKER_RUNS_MAX),
             jobs: commands.collect(),
         };
-        Config::parse(path, &toml::to_string(&settings)?, &|_| None).context("the worker could not run these jobs")?;
-        let secret_file = path.with_extension("secret");
-        settings.secret_file = secret_file.file_name().filter(|_| secret.is_none()).map(PathBuf::from);
+        WorkerConfig::parse(path, &toml::to_string(&settings)?, &|_| None, crate::tls::config)
+            .context("the worker could not run these jobs")?;
+
+        // If this token may not read the secret, refer to a file that an admin writes later.
         let mut secret_command = None;
         if secret.is_none() {
-            // The current token may be bound to a namespace, which the admin's command must then name.
-            let own = api.lookup().whoami().await.ok().and_then(|token| token.namespace);
-            let namespace = api.told_namespace().map(str::to_owned).or(own);
-            let flag = namespace.map_or(String::new(), |name| format!(" --namespace {name}"));
-            let file = shell_word(&secret_file.to_string_lossy());
-            secret_command = Some(format!("(umask 077; xcron secret {SIGNED_WITH}{flag} > {file})"));
+            let secret_file = path.with_extension("secret");
+            settings.secret_file = secret_file.file_name().map(PathBuf::from);
+            secret_command = Some(fetch_secret_command(api, &secret_file).await);
         }
         settings.secret = secret;
-        let previous = previous(path)?;
-        let text = match &previous {
-            Some(previous) => {
-                check_user(previous, &settings)
-                    .with_context(|| format!("cannot add these lines to {}", path.display()))?;
-                with_jobs(previous, &settings.jobs).with_context(|| format!("cannot update {}", path.display()))?
-            }
-            None => format!("{HEADING}{}", toml::to_string(&settings)?),
+
+        let previous = read_previous(path)?;
+        let text = if let Some(previous) = &previous {
+            check_user(previous, &settings).with_context(|| format!("cannot add these lines to {}", path.display()))?;
+            with_jobs(previous, &settings.jobs).with_context(|| format!("cannot update {}", path.display()))?
+        } else {
+            format!("{HEADING}{}", toml::to_string(&settings)?)
         };
         if let Some(warning) = concurrency_warning(&text, found) {
             crate::complain(&warning);
@@ -247,23 +275,31 @@ impl WorkerFile {
     /// Writes the file atomically, keeping the previous version as `.bak`. A new file is readable only by its owner,
     /// because it contains the signing secret.
     pub(super) fn write(&self) -> anyhow::Result<()> {
-        let write = |path: &Path, text: &str| {
-            let mut draft = tempfile::NamedTempFile::new_in(self.path.parent().unwrap_or(Path::new(".")))?;
-            draft.write_all(text.as_bytes())?;
-            draft.as_file().sync_all()?;
-            // Keep the old file's owner and mode, because it may have been handed over to the worker's user.
-            if let Ok(old) = fs::metadata(&self.path) {
-                std::os::unix::fs::fchown(draft.as_file(), Some(old.uid()), Some(old.gid()))?;
-                draft.as_file().set_permissions(old.permissions())?;
+        let failure = || format!("cannot write {}", self.path.display());
+        if let Some(previous) = &self.previous {
+            if *previous == self.text {
+                return Ok(());
             }
-            anyhow::Ok(draft.persist(path).map(drop)?)
-        };
-        let written = match &self.previous {
-            Some(previous) if *previous == self.text => Ok(()),
-            Some(previous) => write(&self.backup(), previous).and_then(|()| write(&self.path, &self.text)),
-            None => write(&self.path, &self.text),
-        };
-        written.with_context(|| format!("cannot write {}", self.path.display()))
+            self.write_atomically(&self.backup(), previous).with_context(failure)?;
+        }
+
+        self.write_atomically(&self.path, &self.text).with_context(failure)
+    }
+
+    fn write_atomically(&self, destination: &Path, text: &str) -> anyhow::Result<()> {
+        let directory = self.path.parent().unwrap_or(Path::new("."));
+        let mut draft = tempfile::NamedTempFile::new_in(directory)?;
+        draft.write_all(text.as_bytes())?;
+        draft.as_file().sync_all()?;
+
+        // Keep the old file's owner and mode, because it may have been handed over to the worker's user.
+        if let Ok(old) = fs::metadata(&self.path) {
+            std::os::unix::fs::fchown(draft.as_file(), Some(old.uid()), Some(old.gid()))?;
+            draft.as_file().set_permissions(old.permissions())?;
+        }
+
+        draft.persist(destination)?;
+        Ok(())
     }
 
     fn backup(&self) -> PathBuf {
@@ -272,26 +308,31 @@ impl WorkerFile {
 
     pub(super) fn next_steps(&self) -> String {
         let path = self.path.to_string_lossy();
-        if self.previous.as_ref().is_some_and(|previous| *previous != self.text) {
-            let backup = self.backup();
+        let was_updated = self.previous.as_ref().is_some_and(|previous| *previous != self.text);
+        if was_updated {
             return format!(
                 "updated {path}; {} has its last version, with any comments. Next: send SIGHUP to the worker, \
                  and remove any imported lines that cron still runs\n",
-                backup.display()
+                self.backup().display()
             );
         }
-        let secret =
-            (self.secret_command.as_ref()).map(|command| format!("get the secret with an admin token: {command}"));
-        let steps = secret.into_iter().chain([
-            format!("add the other nodes, if any, to `origins` in {path}"),
-            format!(
-                "start the worker as the crontab's user: xcron worker --config {}",
-                shell_word(&path)
-            ),
-            "remove the imported lines from the crontab, or they will run twice".to_owned(),
-        ]);
-        let line = |text, (index, step): (usize, String)| format!("{text}  {}. {step}\n", index + 1);
-        steps.enumerate().fold(format!("wrote {path}; next:\n"), line)
+
+        let mut steps = Vec::new();
+        if let Some(command) = &self.secret_command {
+            steps.push(format!("get the secret with an admin token: {command}"));
+        }
+        steps.push(format!("add the other nodes, if any, to `origins` in {path}"));
+        steps.push(format!(
+            "start the worker as the crontab's user: xcron worker --config {}",
+            shell_word(&path)
+        ));
+        steps.push("remove the imported lines from the crontab, or they will run twice".to_owned());
+
+        let mut lines = vec![format!("wrote {path}; next:\n")];
+        for (number, step) in (1..).zip(steps) {
+            lines.push(format!("  {number}. {step}\n"));
+        }
+        lines.concat()
     }
 }
 

@@ -28,9 +28,9 @@ pub(super) fn of_machine(now_ms: u64) -> anyhow::Result<String> {
         None => of_localtime(now),
     };
 
-    zone.map_err(|why| {
+    zone.map_err(|reason| {
         usage(format!(
-            "cannot determine this machine's time zone, because {why}: pass --timezone, such as Europe/Berlin"
+            "cannot determine this machine's time zone, because {reason}: pass --timezone, such as Europe/Berlin"
         ))
     })
 }

@@ -28,60 +28,61 @@ impl Columns {
     /// set. Every line must be able to hold a user name, and one must name an account that is not also a program.
     /// Returns `None` otherwise, or if a flag has already set `has_users`.
     pub(super) fn recognise_users<'a>(self, lines: impl Iterator<Item = &'a str>) -> Option<Self> {
-        let words: Vec<_> = lines.map(|line| first_word(time_fields(line).1)).collect();
-        let could_all = words
-            .iter()
-            .all(|(word, rest)| word.is_empty() || is_name(word) && !rest.is_empty());
-        let is_sure = could_all && words.iter().any(|(word, _)| self.is_user(word));
-        (self.has_users.is_none() && is_sure).then_some(Self {
+        if self.has_users.is_some() {
+            return None;
+        }
+
+        let mut names_account = false;
+        for line in lines {
+            let (_, after_schedule) = time_fields(line);
+            let (word, command) = first_word(after_schedule);
+            if word.is_empty() {
+                continue;
+            }
+            if !is_name(word) || command.is_empty() {
+                return None;
+            }
+            names_account = names_account || self.is_user(word);
+        }
+
+        names_account.then_some(Self {
             has_users: Some(true),
             ..self
         })
     }
 
+    /// Splits a line into its columns, or explains why it cannot be imported.
     pub(super) fn split(self, line: &str) -> Result<Line<'_>, String> {
+        let refuse = |reason: &str| Err(reason.to_owned());
+
         let (fields, rest) = time_fields(line);
-        let refuse = |why: &str| Err(why.to_owned());
-        match fields[..] {
-            ["@reboot"] => return refuse("@reboot: it runs when a machine starts, but xcron schedules only by time"),
-            [_, _, _, _, _, _] if !self.has_seconds => {
-                return refuse("it has 6 time fields: if the first is the second, pass --seconds");
-            }
-            _ if fields.len() > 6 => {
-                return refuse("it has 7 time fields: create its task with 'xcron task create --dialect quartz'");
-            }
-            _ => {}
+        if fields == ["@reboot"] {
+            return refuse("@reboot: it runs when a machine starts, but xcron schedules only by time");
         }
-        let (user, command) = match (self.has_users, first_word(rest)) {
-            (Some(true), (word, _)) if !word.is_empty() && !is_name(word) => {
-                return Err(format!(
-                    "{word:?} is not a user's name: if the crontab has no user column, pass --no-users"
-                ));
-            }
-            (Some(true), (user, command)) => (Some(user), command),
-            (None, (word, _)) if self.is_user(word) => {
-                return Err(format!(
-                    "{word:?} looks like a user, but other lines have none: pass --users or --no-users"
-                ));
-            }
-            _ => (None, rest),
-        };
-        match (user, command) {
-            (Some(_), "") => return refuse("it has no command: if the crontab has no user column, pass --no-users"),
-            (None, "") => return refuse("it has no command"),
-            _ if fields.contains(&"?") => {
-                return refuse(
-                    "it has ?, which cron does not know: create its task with 'xcron task create --dialect'",
-                );
-            }
-            _ => {}
+        if fields.len() == 6 && !self.has_seconds {
+            return refuse("it has 6 time fields: if the first is the second, pass --seconds");
+        }
+        if fields.len() > 6 {
+            return refuse("it has 7 time fields: create its task with 'xcron task create --dialect quartz'");
+        }
+
+        let (user, command) = self.split_user(rest)?;
+        if command.is_empty() {
+            return match user {
+                Some(_) => refuse("it has no command: if the crontab has no user column, pass --no-users"),
+                None => refuse("it has no command"),
+            };
+        }
+        if fields.contains(&"?") {
+            return refuse("it has ?, which cron does not know: create its task with 'xcron task create --dialect'");
         }
         if command.starts_with('-') {
+            let (option, _) = first_word(command);
             return Err(format!(
-                "{:?} is an option of cron that xcron does not have: remove it",
-                first_word(command).0
+                "{option:?} is an option of cron that xcron does not have: remove it"
             ));
         }
+
         Ok(Line {
             schedule: fields.join(" "),
             user,
@@ -89,28 +90,55 @@ impl Columns {
         })
     }
 
+    /// Splits the text after a line's schedule into the user, if the crontab has that column, and the command.
+    fn split_user(self, text: &str) -> Result<(Option<&str>, &str), String> {
+        let (word, rest) = first_word(text);
+        match self.has_users {
+            Some(true) if word.is_empty() || is_name(word) => Ok((Some(word), rest)),
+            Some(true) => Err(format!(
+                "{word:?} is not a user's name: if the crontab has no user column, pass --no-users"
+            )),
+            None if self.is_user(word) => Err(format!(
+                "{word:?} looks like a user, but other lines have none: pass --users or --no-users"
+            )),
+            _ => Ok((None, text)),
+        }
+    }
+
     /// Returns a note for the operator if the first word of the command might really be a user name.
     pub(super) fn doubt(self, line: &Line<'_>) -> Option<String> {
         let (word, rest) = first_word(line.command);
-        let is_command = rest.starts_with(['/', '[']) || (self.is_program)(first_word(rest).0);
-        (self.has_users.is_none()
-            && is_name(word)
-            && is_command
-            && (!(self.is_program)(word) || (self.is_account)(word)))
-        .then(|| format!("{word:?} is read as the program; if it is a user, pass --users"))
+        if self.has_users.is_some() || !is_name(word) {
+            return None;
+        }
+
+        let precedes_command = rest.starts_with(['/', '[']) || (self.is_program)(first_word(rest).0);
+        if precedes_command && (!(self.is_program)(word) || (self.is_account)(word)) {
+            return Some(format!(
+                "{word:?} is read as the program; if it is a user, pass --users"
+            ));
+        }
+        None
     }
 }
 
 /// Splits a line into its schedule fields and the rest. The schedule is a macro such as `@daily`, or five fields plus
 /// any further words that look like time fields.
 fn time_fields(line: &str) -> (Vec<&str>, &str) {
-    let (mut fields, mut rest) = (Vec::new(), line);
-    let least = if line.starts_with('@') { 1 } else { 5 };
+    if line.starts_with('@') {
+        let (name, rest) = first_word(line);
+        return (vec![name], rest);
+    }
+
+    let mut fields = Vec::new();
+    let mut rest = line;
     loop {
         let (word, after) = first_word(rest);
-        if word.is_empty() || fields.len() >= least && !(least > 1 && is_time_field(word)) {
+        let is_field = fields.len() < 5 || is_time_field(word);
+        if word.is_empty() || !is_field {
             return (fields, rest);
         }
+
         fields.push(word);
         rest = after;
     }

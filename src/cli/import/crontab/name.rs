@@ -110,8 +110,10 @@ fn of_line(line: &str, scope: Scope<'_>) -> Option<Candidate> {
     best
 }
 
+/// Names one simple command. `None` if it has no recognisable program, or if the line has too many commands.
 fn of_command(words: &[String], scope: Scope<'_>) -> Option<Candidate> {
-    scope.steps_left.set(scope.steps_left.get().checked_sub(1)?);
+    let steps_left = scope.steps_left.get().checked_sub(1)?;
+    scope.steps_left.set(steps_left);
 
     // Words with `=` before the program set variables.
     let start = words.iter().position(|word| !word.contains('='))?;
@@ -142,22 +144,29 @@ fn of_command(words: &[String], scope: Scope<'_>) -> Option<Candidate> {
     {
         return Some(locked);
     }
+    Some(of_program(path, arguments, scope))
+}
 
+/// Names a command after its own program, and after a script among its arguments if it has one.
+fn of_program(path: &str, arguments: &[String], scope: Scope<'_>) -> Candidate {
+    let program = file_name(path);
     let mut name = with_directory(path, scope);
     let mut rank = rank_of(path);
-    if let Some(script) = script_among(arguments, scope) {
-        if [".", "source"].contains(&program) {
+
+    match script_among(arguments, scope) {
+        // A sourced script usually only sets up the environment.
+        Some(script) if [".", "source"].contains(&program) => {
             name = script.name;
             rank = Rank::Utility;
-        } else if rank == Rank::Main {
-            // The program may be a wrapper of the user's own.
-            name = joined(&name, Some(script.name));
         }
-    } else if Launcher::find(program).is_some() {
+        // The program may be a wrapper of the user's own.
+        Some(script) if rank == Rank::Main => name = joined(&name, Some(script.name)),
         // Inline code, as in `perl -e 'sleep rand 60' && certbot renew`, yields to a named program.
-        rank = rank.min(Rank::Utility);
+        None if Launcher::find(program).is_some() => rank = rank.min(Rank::Utility),
+        _ => {}
     }
-    Some(Candidate { name, rank })
+
+    Candidate { name, rank }
 }
 
 /// Names what `program` launches. `None` if it is no launcher, or if its arguments are not understood.
@@ -166,6 +175,7 @@ fn of_launcher(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<
     let operands = launcher.map_or(arguments, |launcher| launcher.skip_options(arguments));
     let (first, rest) = operands.split_first()?;
 
+    // Some launchers have a name of several words, such as `bundle exec`.
     let with_subcommand = format!("{program} {first}");
     if Launcher::find(&with_subcommand).is_some() {
         return of_launcher(&with_subcommand, rest, scope);
@@ -174,6 +184,7 @@ fn of_launcher(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<
     let launcher = launcher?;
     match launcher.operands {
         Operands::Shell(_) if is_command_option(first) => of_line(rest.first()?, scope),
+        // The word after an unknown option might be a password.
         _ if first.starts_with('-') => None,
         Operands::Command(skipped) | Operands::Shell(skipped) => match launcher.skip_options(&operands[skipped..]) {
             [option, line, ..] if is_command_option(option) => of_line(line, scope),
@@ -181,20 +192,32 @@ fn of_launcher(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<
         },
         Operands::Remote => of_line(&launcher.skip_options(rest).join(" "), scope),
         Operands::Subcommand(count) => {
-            // Rake takes a task's arguments in brackets.
-            let words = operands.iter().take(count).filter_map(|word| word.split('[').next());
-            let words = words.map(file_name).take_while(|word| is_plain(word));
-            let words: Vec<&str> = std::iter::once(program).chain(words).collect();
-            let script = if program.ends_with(" run") {
-                script_among(rest, scope)
-            } else {
-                None
-            };
-            Some(script.unwrap_or_else(|| Candidate {
-                name: words.join(" "),
-                rank: rank_of(program),
-            }))
+            if program.ends_with(" run")
+                && let Some(script) = script_among(rest, scope)
+            {
+                return Some(script);
+            }
+            Some(of_subcommand(program, operands, count))
         }
+    }
+}
+
+/// Names a command after its program and up to `count` operands, as in `rake db:backup`.
+fn of_subcommand(program: &str, operands: &[String], count: usize) -> Candidate {
+    let mut words = vec![program];
+    for operand in operands.iter().take(count) {
+        // Rake takes a task's arguments in brackets.
+        let without_arguments = operand.split('[').next().unwrap_or_default();
+        let word = file_name(without_arguments);
+        if !is_plain(word) {
+            break;
+        }
+        words.push(word);
+    }
+
+    Candidate {
+        name: words.join(" "),
+        rank: rank_of(program),
     }
 }
 

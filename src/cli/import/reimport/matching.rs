@@ -71,20 +71,20 @@ fn resembles(job: &Job, task: &Existing) -> bool {
 
 /// Whether two commands differ only in one-letter switches, or in that one has further switches or redirections.
 fn is_minor_edit(old: &str, new: &str) -> bool {
-    let old = Work::of(old);
-    let new = Work::of(new);
+    let old = CommandWords::of(old);
+    let new = CommandWords::of(new);
     old.words == new.words && (old.extras.is_subset(&new.extras) || new.extras.is_subset(&old.extras))
 }
 
 #[derive(Default)]
-struct Work {
+struct CommandWords {
     /// The programs, directories and values of a line.
     words: Vec<String>,
     /// Long switches and redirections. Exchanging one can make another job: `report --sales` and `report --stock`.
     extras: BTreeSet<String>,
 }
 
-impl Work {
+impl CommandWords {
     fn of(line: &str) -> Self {
         let mut work = Self::default();
         for command in words::split(line) {
