@@ -98,6 +98,8 @@ pub(super) struct Fields {
 
 impl Fields {
     fn definition(self) -> anyhow::Result<AlertRuleDefinition> {
+        let conditions = self.conditions();
+
         let mut labels = BTreeMap::new();
         for Label { name, value } in self.label {
             if labels.insert(name.clone(), value).is_some() {
@@ -106,28 +108,43 @@ impl Fields {
                 )));
             }
         }
+        let tasks = if self.task.is_empty() { None } else { Some(self.task) };
+
+        Ok(AlertRuleDefinition {
+            matches: AlertMatch { labels, tasks },
+            channels: self.channel,
+            when: conditions,
+            digest: self.digest,
+        })
+    }
+
+    /// The conditions that the flags select. `None` leaves the choice to the server's defaults.
+    fn conditions(&self) -> Option<AlertConditions> {
         let after = self.failed_after.map(Into::into);
+        let reports_failures = self.failed || after.is_some();
         let when = AlertWhen {
-            failed: (self.failed || after.is_some()).then_some(WhenFailed { after }),
+            failed: reports_failures.then_some(WhenFailed { after }),
             skipped: self.skipped,
             late: self.late,
             running_longer_than: self.running_longer_than,
             no_success_for: self.no_success_for,
         };
-        let mut when = AlertConditions::new(when, self.lost);
-        if is_default(&when) && self.overdue == Some(false) {
-            (when.failed, when.lost) = (Some(WhenFailed::default()), true);
+        let mut conditions = AlertConditions::new(when, self.lost);
+
+        // By itself, `--overdue=false` turns off one default condition, and keeps the other two.
+        if is_default(&conditions) && self.overdue == Some(false) {
+            conditions.failed = Some(WhenFailed::default());
+            conditions.lost = true;
         }
-        when.overdue = self.overdue;
-        when.cluster = self.cluster;
-        when.incidents = self.incidents;
-        let tasks = Some(self.task).filter(|tasks| !tasks.is_empty());
-        Ok(AlertRuleDefinition {
-            matches: AlertMatch { labels, tasks },
-            channels: self.channel,
-            when: Some(when).filter(|when| !is_default(when)),
-            digest: self.digest,
-        })
+
+        conditions.overdue = self.overdue;
+        conditions.cluster = self.cluster;
+        conditions.incidents = self.incidents;
+        if is_default(&conditions) {
+            None
+        } else {
+            Some(conditions)
+        }
     }
 }
 
@@ -142,23 +159,33 @@ fn watched(alert: &AlertRule) -> String {
     }
 }
 
+/// Summarises a rule's conditions for a table cell.
 fn conditions(alert: &AlertRule) -> String {
     let when = alert.definition.when.unwrap_or_default();
-    let failed = when.failed.map(|failed| match failed.after.map(|after| after.0) {
-        Some(after @ 2..) => format!("failed {after} times"),
-        _ => "failed".to_owned(),
-    });
-    let all = [
-        failed,
-        when.lost.then(|| "lost".to_owned()),
-        when.overdue
-            .map(|is_on| if is_on { "overdue" } else { "not overdue" }.to_owned()),
-        when.skipped.then(|| "skipped".to_owned()),
-        when.late.map(|time| format!("{time} late")),
-        when.running_longer_than.map(|time| format!("running for {time}")),
-        when.no_success_for.map(|time| format!("no success for {time}")),
-    ];
-    all.into_iter().flatten().collect::<Vec<_>>().join(", ")
+
+    let mut parts = Vec::new();
+    if let Some(failed) = when.failed {
+        parts.push(match failed.after.map(|after| after.0) {
+            Some(count @ 2..) => format!("failed {count} times"),
+            _ => "failed".to_owned(),
+        });
+    }
+    if when.lost {
+        parts.push("lost".to_owned());
+    }
+    match when.overdue {
+        Some(true) => parts.push("overdue".to_owned()),
+        Some(false) => parts.push("not overdue".to_owned()),
+        None => {}
+    }
+    if when.skipped {
+        parts.push("skipped".to_owned());
+    }
+
+    parts.extend(when.late.map(|time| format!("{time} late")));
+    parts.extend(when.running_longer_than.map(|time| format!("running for {time}")));
+    parts.extend(when.no_success_for.map(|time| format!("no success for {time}")));
+    parts.join(", ")
 }
 
 const ALERTS: Table<AlertRule> = Table {
@@ -176,29 +203,40 @@ const ALERTS: Table<AlertRule> = Table {
 pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {
-        Command::List => show.table(&rows(&client.list_alert_rules().raw().await?.body, "alerts")?, &ALERTS),
-        Command::Show { name } => show.one(&client.get_alert_rule(named(&name)?).raw().await?.body, "name"),
-        Command::Set { name, fields } => {
-            let definition = fields.definition()?;
-            let is_narrowing = definition.matches != AlertMatch::default() && matches_all(api, named(&name)?).await;
-
-            let response = client.put_alert_rule(named(&name)?, &definition).raw().await?;
-            let alert: AlertRule = serde_json::from_slice(&response.body)?;
-            warn_of(&alert.unconfirmed_groups);
-            if is_narrowing {
-                complain(
-                    "warning: this rule covered all tasks; nobody hears of the others unless another rule covers them",
-                );
-            }
-            warn_of_no_match(api, alert.definition.matches).await;
+        Command::List => {
+            let response = client.list_alert_rules().raw().await?;
+            show.table(&rows(&response.body, "alerts")?, &ALERTS)
+        }
+        Command::Show { name } => {
+            let response = client.get_alert_rule(checked_name(&name)?).raw().await?;
             show.one(&response.body, "name")
         }
+        Command::Set { name, fields } => set_rule(api, show, &name, &fields.definition()?).await,
         Command::Delete { name } => {
-            let response = client.delete_alert(named(&name)?).raw().await?;
-            warn_of(&serde_json::from_slice::<Removed>(&response.body)?.unconfirmed_groups);
+            let response = client.delete_alert(checked_name(&name)?).raw().await?;
+            let removed: Removed = serde_json::from_slice(&response.body)?;
+
+            warn_of_unconfirmed(&removed.unconfirmed_groups);
             show.done(&name, &response.body, &format!("deleted {name}"))
         }
     }
+}
+
+/// Stores an alert rule, and warns if it watches less than the user may expect.
+async fn set_rule(api: &Api, show: Show, name: &str, definition: &AlertRuleDefinition) -> anyhow::Result<()> {
+    let name = checked_name(name)?;
+    let is_narrowing = definition.matches != AlertMatch::default() && matches_all(api, name).await;
+
+    let response = api.sdk().put_alert_rule(name, definition).raw().await?;
+    let alert: AlertRule = serde_json::from_slice(&response.body)?;
+
+    warn_of_unconfirmed(&alert.unconfirmed_groups);
+    if is_narrowing {
+        complain("warning: this rule covered all tasks; nobody hears of the others unless another rule covers them");
+    }
+    warn_of_no_match(api, alert.definition.matches).await;
+
+    show.one(&response.body, "name")
 }
 
 /// Whether the rule is known to exist, and to match every task of its namespace.
@@ -211,35 +249,29 @@ async fn matches_all(api: &Api, name: &str) -> bool {
 /// typo would keep the rule silent forever.
 async fn warn_of_no_match(api: &Api, matches: AlertMatch) {
     for id in matches.tasks.iter().flatten() {
-        let found = api.lookup().tasks().get(id).await;
-        if found.is_err_and(|error| error.code() == Some(&Code::TaskNotFound)) {
+        let task = api.lookup().tasks().get(id).await;
+        if task.is_err_and(|error| error.code() == Some(&Code::TaskNotFound)) {
             complain(&format!("warning: there is no task {id} yet"));
         }
     }
+
+    if matches.labels.is_empty() {
+        return;
+    }
+    let labels = matches.labels.into_iter().map(|(name, value)| Label { name, value });
     let filter = Filter {
-        label: matches
-            .labels
-            .into_iter()
-            .map(|(name, value)| Label { name, value })
-            .collect(),
+        label: labels.collect(),
         ..Filter::default()
     };
+
+    let first_page = api.lookup().tasks().list().query(&filter).page_size(1).await;
     let is_empty = |page: TaskPage| page.next_page_token().is_none() && page.into_items().is_empty();
-    if !filter.label.is_empty()
-        && api
-            .lookup()
-            .tasks()
-            .list()
-            .query(&filter)
-            .page_size(1)
-            .await
-            .is_ok_and(is_empty)
-    {
+    if first_page.is_ok_and(is_empty) {
         complain("warning: no task has these labels yet");
     }
 }
 
-fn warn_of(unconfirmed_groups: &[u16]) {
+fn warn_of_unconfirmed(unconfirmed_groups: &[u16]) {
     if let count @ 1.. = unconfirmed_groups.len() {
         complain(&format!(
             "warning: the change is stored, but {count} groups use the old rules until they have a leader; see 'xcron cluster status'"
@@ -247,6 +279,6 @@ fn warn_of(unconfirmed_groups: &[u16]) {
     }
 }
 
-fn named(name: &str) -> anyhow::Result<&str> {
+fn checked_name(name: &str) -> anyhow::Result<&str> {
     segment(name, "alert rule")
 }

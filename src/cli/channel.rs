@@ -107,16 +107,21 @@ pub(super) struct Fields {
 
 impl Fields {
     fn definition(self) -> anyhow::Result<ChannelDefinition> {
-        let url = secret(self.url, self.url_file, self.url_env)?;
-        let password = secret(self.password, self.password_file, self.password_env)?;
+        // `HIDDEN` tells the server to keep the stored value.
+        let url = secret(self.url, self.url_file, self.url_env)?.unwrap_or_else(|| HIDDEN.to_owned());
+        let mut password = secret(self.password, self.password_file, self.password_env)?;
+        if password.is_none() && self.username.is_some() {
+            password = Some(HIDDEN.to_owned());
+        }
+
         Ok(ChannelDefinition {
             kind: self.kind,
-            url: url.unwrap_or_else(|| HIDDEN.to_owned()),
+            url,
             secret: secret(self.secret, self.secret_file, self.secret_env)?,
             sign_with: self.sign_with,
             from: self.from,
             to: self.to.iter().map(|to| to.trim().to_owned()).collect(),
-            password: password.or_else(|| self.username.as_ref().map(|_| HIDDEN.to_owned())),
+            password,
             username: self.username,
             starttls: self.no_starttls.then_some(false),
         })
@@ -137,12 +142,14 @@ pub(super) fn secret(
         }
         (None, None) => return Ok(given),
     };
-    let line = text.and_then(|text| match text.trim() {
-        "" => Err("it is empty".to_owned()),
-        line if line.contains(['\n', '\r']) => Err("it must have only one line".to_owned()),
+
+    let unreadable = |reason: &str| usage(format!("cannot read {source}: {reason}"));
+    let text = text.map_err(|reason| unreadable(&reason))?;
+    match text.trim() {
+        "" => Err(unreadable("it is empty")),
+        line if line.contains(['\n', '\r']) => Err(unreadable("it must have only one line")),
         line => Ok(Some(line.to_owned())),
-    });
-    line.map_err(|why| usage(format!("cannot read {source}: {why}")))
+    }
 }
 
 fn read(path: &Path) -> Result<String, String> {
@@ -187,29 +194,43 @@ const CHANNELS: Table<Channel> = Table {
 pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {
-        Command::List => show.table(&rows(&client.list_channels().raw().await?.body, "channels")?, &CHANNELS),
-        Command::Show { name } => show.one(&client.get_channel(named(&name)?).raw().await?.body, "name"),
-        Command::Set { name, fields } => {
-            let response = client.put_channel(named(&name)?, &fields.definition()?).raw().await?;
+        Command::List => {
+            let response = client.list_channels().raw().await?;
+            show.table(&rows(&response.body, "channels")?, &CHANNELS)
+        }
+        Command::Show { name } => {
+            let response = client.get_channel(checked_name(&name)?).raw().await?;
             show.one(&response.body, "name")
         }
-        Command::Test { name } => {
-            let response = client.test_channel(named(&name)?).raw().await?;
-            let result: ChannelTest = serde_json::from_slice(&response.body)?;
-            if result.sent || !show.is_for_people() {
-                let message = format!("sent to {name}: {}", result.reply.unwrap_or_default());
-                show.done(&name, &response.body, &message)?;
-            }
-            let failed = |cause| CliError::new(Exit::Failed, format!("not sent to {name}: {cause}")).into();
-            result.error.map(failed).map_or(Ok(()), Err)
+        Command::Set { name, fields } => {
+            let request = client.put_channel(checked_name(&name)?, &fields.definition()?);
+            show.one(&request.raw().await?.body, "name")
         }
+        Command::Test { name } => send_test(api, show, &name).await,
         Command::Delete { name } => {
-            let response = client.delete_channel(named(&name)?).raw().await?;
+            let response = client.delete_channel(checked_name(&name)?).raw().await?;
             show.done(&name, &response.body, &format!("deleted {name}"))
         }
     }
 }
 
-fn named(name: &str) -> anyhow::Result<&str> {
+/// Sends a test message, and fails if the channel's service does not accept it.
+async fn send_test(api: &Api, show: Show, name: &str) -> anyhow::Result<()> {
+    let response = api.sdk().test_channel(checked_name(name)?).raw().await?;
+    let result: ChannelTest = serde_json::from_slice(&response.body)?;
+
+    // Programs also get the response of a failed test.
+    if result.sent || !show.is_for_people() {
+        let message = format!("sent to {name}: {}", result.reply.unwrap_or_default());
+        show.done(name, &response.body, &message)?;
+    }
+
+    match result.error {
+        Some(cause) => Err(CliError::new(Exit::Failed, format!("not sent to {name}: {cause}")).into()),
+        None => Ok(()),
+    }
+}
+
+fn checked_name(name: &str) -> anyhow::Result<&str> {
     segment(name, "channel")
 }

@@ -5,11 +5,13 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use futures_util::TryStreamExt;
 
+use crate::exit::usage;
 use crate::online::Online;
 use crate::output::Show;
 use xcron_client::Client;
 use xcron_types::clock::{AdvanceEvent, AdvanceRequest, ClockAttempt};
 use xcron_types::json::{Duration, Timestamp};
+use xcron_types::problem::Code;
 
 const EXAMPLES: &str = "\
 If a node's wall clock jumps by more than five minutes, or the node starts long after its last trusted time, it holds back runs
@@ -72,7 +74,11 @@ async fn online(client: &Client, show: Show, command: &Command) -> anyhow::Resul
             show.done(&now, &response.body, &now)
         }
         Command::Advance { by, to, wait } => {
-            let mut events = client.advance_clock(&AdvanceRequest { by, to, wait }).await?;
+            let mut events = match client.advance_clock(&AdvanceRequest { by, to, wait }).await {
+                // The usual advice for this code is about creating a task.
+                Err(error) if error.code() == Some(&Code::Past) => return Err(usage(error.to_string())),
+                events => events?,
+            };
             while let Some(event) = events.try_next().await? {
                 let (id, message) = match &event {
                     AdvanceEvent::Attempt(ClockAttempt {

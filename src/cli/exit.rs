@@ -7,8 +7,10 @@ use std::{fmt, io};
 
 use hyper::StatusCode;
 
+use xcron_backup::{BackupError, FailureKind};
 use xcron_client::Error;
-use xcron_types::problem::Code;
+use xcron_types::problem::{Code, Problem};
+use xcron_worker::ConfigError;
 
 /// The exit codes besides 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +99,7 @@ pub(super) fn usage(text: impl Into<String>) -> anyhow::Error {
 /// What is printed of an error, and its exit code.
 pub(super) fn explain(error: &anyhow::Error) -> (String, ExitCode) {
     let next = match cli_error(error) {
-        Some(error) => error.next.clone(),
+        Some(error) => error.next,
         None => error.downcast_ref().and_then(advice),
     };
     let next = next.map_or(String::new(), |next| format!("\n  next: {next}"));
@@ -116,8 +118,31 @@ fn message(error: &anyhow::Error) -> String {
     text
 }
 
-/// The outermost [`CliError`], whether it is a context or a cause.
-fn cli_error(error: &anyhow::Error) -> Option<&CliError> {
+/// The error's own exit code and advice, if it comes from a command, the worker's settings or a backup.
+fn cli_error(error: &anyhow::Error) -> Option<CliError> {
+    if let Some(error) = find_cause::<CliError>(error) {
+        return Some(error.clone());
+    }
+    if let Some(error) = find_cause::<ConfigError>(error) {
+        return Some(CliError::new(Exit::Usage, error.to_string()));
+    }
+
+    let error = find_cause::<BackupError>(error)?;
+    let exit = match error.kind {
+        FailureKind::Usage => Exit::Usage,
+        FailureKind::NotFound => Exit::NotFound,
+        FailureKind::Conflict => Exit::Conflict,
+        _ => Exit::Failed,
+    };
+    Some(CliError {
+        exit,
+        text: error.text.clone(),
+        next: error.next.clone(),
+    })
+}
+
+/// The outermost error of type `E`, whether it is a context or a cause.
+fn find_cause<E: std::error::Error + Send + Sync + 'static>(error: &anyhow::Error) -> Option<&E> {
     let cause = || error.chain().find_map(|cause| cause.downcast_ref());
     error.downcast_ref().or_else(cause)
 }
@@ -138,17 +163,8 @@ fn advice(error: &Error) -> Option<String> {
             ));
         }
         Error::Unknown { source, .. } => return advice(source),
-        Error::Rejected { problem, .. } if problem.code == Code::Past && problem.detail.starts_with("`to`") => {
-            return None;
-        }
-        Error::Rejected { problem, .. } if problem.code == Code::IdTaken && problem.detail.contains("revive=true") => {
-            problem_advice(&Code::Deleted)?
-        }
-        Error::Rejected { problem, .. }
-            if problem.code == Code::BadSchedule && problem.detail.contains("timezone`") =>
-        {
-            "--timezone sets the zone"
-        }
+        Error::Rejected { problem, .. } if is_reserved_id(problem) => problem_advice(&Code::Deleted)?,
+        Error::Rejected { problem, .. } if needs_time_zone(problem) => "--timezone sets the zone",
         Error::Rejected { problem, .. } => problem_advice(&problem.code)?,
         Error::NotSent { source, .. } if is_tls(source.as_ref()) => {
             "check that the node serves https with a certificate for this name; to trust its CA, pass --ca-file"
@@ -159,6 +175,19 @@ fn advice(error: &Error) -> Option<String> {
         _ => return None,
     };
     Some(advice.to_owned())
+}
+
+/// Whether a create failed because a deleted task reserves its id. The released API has one code for a live and for a
+/// deleted task, so only the parameter that the response suggests tells them apart.
+fn is_reserved_id(problem: &Problem) -> bool {
+    problem.code == Code::IdTaken && problem.detail.contains("revive=true")
+}
+
+/// Whether a schedule has an unknown time zone, or lacks the zone for its `at`, whose syntax the flag has checked.
+fn needs_time_zone(problem: &Problem) -> bool {
+    let mut pointers = problem.errors.iter().map(|field| field.pointer.as_str());
+    problem.code == Code::BadSchedule
+        && pointers.any(|pointer| pointer == "/schedule/at" || pointer.ends_with("/timezone"))
 }
 
 fn problem_advice(code: &Code) -> Option<&'static str> {
@@ -204,7 +233,7 @@ mod tests {
     use anyhow::Context;
 
     use super::*;
-    use xcron_types::problem::Problem;
+    use xcron_types::problem::FieldError;
 
     #[test]
     fn each_status_has_its_exit_code() {
@@ -269,6 +298,29 @@ mod tests {
                 retry_after: None,
             };
             assert_eq!(explain(&error.into()).0, expected);
+        }
+    }
+
+    #[test]
+    fn advice_on_the_time_zone_follows_the_invalid_field() {
+        for (pointer, expected) in [
+            ("/schedule/any/0/timezone", "--timezone"),
+            ("/schedule/at", "--timezone"),
+            ("/schedule/cron", "cron next"),
+        ] {
+            let mut problem = Box::new(Problem::new(Code::BadSchedule, "reworded"));
+            problem.errors.push(FieldError {
+                pointer: pointer.to_owned(),
+                detail: String::new(),
+                hint: None,
+            });
+
+            let advice = advice(&Error::Rejected {
+                problem,
+                retry_after: None,
+            })
+            .expect("advice");
+            assert!(advice.contains(expected), "{pointer}: {advice}");
         }
     }
 

@@ -5,9 +5,9 @@ use std::fmt::Write;
 use clap::{Arg, Command};
 
 /// Help sections: each heading with the space-separated names of its commands.
-type Groups = [(&'static str, &'static str)];
+type Sections = [(&'static str, &'static str)];
 
-const COMMANDS: &Groups = &[
+const COMMANDS: &Sections = &[
     ("Everyday", "task runs stats check cron"),
     ("Getting started", "serve dev listen profile"),
     ("Scheduling", "plan apply calendar flow forecast worker secret"),
@@ -16,7 +16,7 @@ const COMMANDS: &Groups = &[
     ("Data", "backup export import recover"),
     ("Other", "bench completion man"),
 ];
-const TASK_COMMANDS: &Groups = &[
+const TASK_COMMANDS: &Sections = &[
     (
         "Everyday",
         "create list show explain history logs update pause resume delete",
@@ -52,20 +52,20 @@ pub(super) fn arranged(xcron: Command) -> Command {
 }
 
 /// Lists the subcommands under several headings. clap supports only one, so the list is written into the help template.
-fn grouped(command: Command, groups: &Groups) -> Command {
-    let (style, mut list) = (*command.get_styles().get_header(), String::new());
+fn grouped(command: Command, groups: &Sections) -> Command {
+    let style = *command.get_styles().get_header();
+
+    let mut list = String::new();
     for (heading, names) in groups {
         // Writing to a `String` cannot fail.
         let _ = writeln!(list, "\n{style}{heading} commands:{style:#}");
-        for listed in names.split(' ').filter_map(|name| command.find_subcommand(name)) {
-            let _ = writeln!(
-                list,
-                "  {:12}  {}",
-                listed.get_name(),
-                listed.get_about().unwrap_or_default()
-            );
+        for subcommand in names.split(' ').filter_map(|name| command.find_subcommand(name)) {
+            let name = subcommand.get_name();
+            let about = subcommand.get_about().unwrap_or_default();
+            let _ = writeln!(list, "  {name:12}  {about}");
         }
     }
+
     command.help_template(format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\n{style}Options:{style:#}\n{{options}}{{after-help}}"
     ))

@@ -39,15 +39,15 @@ pub(super) fn with_port(host: &str, port: u16) -> String {
 
 /// Formats variables so that both systemd and a shell read them.
 pub(super) fn variables<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    let escaped = |value: &str| {
-        SPECIAL.iter().fold(value.to_owned(), |text, special| {
-            text.replace(*special, &format!("\\{special}"))
-        })
-    };
-    all.into_iter()
-        .map(|(name, value)| format!("{name}=\"{}\"\n", escaped(value)))
-        .collect::<Vec<_>>()
-        .concat()
+    let mut text = String::new();
+    for (name, value) in all {
+        let mut escaped = value.to_owned();
+        for special in SPECIAL {
+            escaped = escaped.replace(special, &format!("\\{special}"));
+        }
+        text.extend([name, "=\"", &escaped, "\"\n"]);
+    }
+    text
 }
 
 /// Reads a file with one `NAME=value` on each line. A file that does not exist has no variables.
@@ -56,32 +56,49 @@ pub(super) fn read_variables(path: &Path) -> anyhow::Result<BTreeMap<String, Str
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         text => text.with_context(|| format!("cannot read {}", path.display()))?,
     };
-    let lines = text.lines().map(str::trim).zip(1_u32..);
-    lines
-        .filter(|(line, _)| !line.is_empty() && !line.starts_with(['#', ';']))
-        .map(|(line, number)| {
-            variable(line).with_context(|| format!("{}: line {number} is not NAME=value", path.display()))
-        })
-        .collect()
+
+    let mut variables = BTreeMap::new();
+    for (line, number) in text.lines().map(str::trim).zip(1_u32..) {
+        if line.is_empty() || line.starts_with(['#', ';']) {
+            continue;
+        }
+
+        let (name, value) =
+            variable(line).with_context(|| format!("{}: line {number} is not NAME=value", path.display()))?;
+        variables.insert(name, value);
+    }
+    Ok(variables)
 }
 
+/// Parses `NAME=value`, where the value may be quoted as in a shell. `None` if the line is malformed.
 fn variable(line: &str) -> Option<(String, String)> {
     let (name, value) = line.split_once('=')?;
-    let (name, value) = (name.trim().to_owned(), value.trim());
-    if let Some(rest) = value.strip_prefix('\'') {
-        return Some((name, rest.strip_suffix('\'')?.to_owned()));
-    }
-    let value = value
-        .strip_prefix('"')
-        .map_or(Some(value), |rest| rest.strip_suffix('"'))?;
-    let (mut rest, mut plain) = (value.chars().peekable(), String::new());
+    let value = value.trim();
+
+    let unquoted = if let Some(rest) = value.strip_prefix('\'') {
+        rest.strip_suffix('\'')?.to_owned()
+    } else if let Some(rest) = value.strip_prefix('"') {
+        unescape(rest.strip_suffix('"')?)
+    } else {
+        unescape(value)
+    };
+    Some((name.trim().to_owned(), unquoted))
+}
+
+/// Removes the backslash before each [`SPECIAL`] character.
+fn unescape(value: &str) -> String {
+    let mut plain = String::new();
+    let mut rest = value.chars().peekable();
     while let Some(character) = rest.next() {
-        plain.push(
-            rest.next_if(|next| character == '\\' && SPECIAL.contains(next))
-                .unwrap_or(character),
-        );
+        if character == '\\'
+            && let Some(special) = rest.next_if(|next| SPECIAL.contains(next))
+        {
+            plain.push(special);
+        } else {
+            plain.push(character);
+        }
     }
-    Some((name, plain))
+    plain
 }
 
 #[cfg(test)]

@@ -37,9 +37,10 @@ pub(crate) fn split(kind: &ResourceKind, json: &str) -> serde_json::Result<(Stor
 
 pub(crate) async fn list(client: &Client, kind: &ResourceKind) -> anyhow::Result<Vec<(Stored, RawJson)>> {
     let body = client.resource::<()>(Method::GET, kind.word, None).raw().await?.body;
-    let all = JsonMembers::parse(&body)?.get(&format!("{}s", kind.word));
-    let all: Vec<&RawValue> = serde_json::from_str(all.map_or("", RawValue::get))?;
-    all.into_iter().map(|one| Ok(split(kind, one.get())?)).collect()
+    let array = JsonMembers::parse(&body)?.get(&format!("{}s", kind.word));
+    let items: Vec<&RawValue> = serde_json::from_str(array.map_or("", RawValue::get))?;
+
+    items.into_iter().map(|item| Ok(split(kind, item.get())?)).collect()
 }
 
 pub(crate) fn get(client: &Client, word: &str, name: &str) -> Request<RawJson> {
@@ -54,11 +55,15 @@ pub(crate) fn put(client: &Client, word: &str, name: &str, definition: &str) -> 
 /// Sends `put` with the `owner` parameter. Retries without it if the node does not know it, as in release 0.2.0.
 pub(crate) async fn with_owner(put: Request<RawJson>, owner: Option<&str>) -> Result<RawJson, Error> {
     let Some(owner) = owner else { return put.await };
-    let is_unknown = |problem: &Problem| problem.detail.starts_with("unknown parameter");
     match put.clone().param("owner", owner).await {
-        Err(error) if error.problem().is_some_and(is_unknown) => put.await,
+        Err(error) if error.problem().is_some_and(is_unknown_parameter_of_0_2) => put.await,
         result => result,
     }
+}
+
+/// Release 0.2.0 has one code for all malformed requests, so only its text identifies an unknown parameter.
+fn is_unknown_parameter_of_0_2(problem: &Problem) -> bool {
+    problem.detail.starts_with("unknown parameter")
 }
 
 /// Converts a 404 error into `Ok(None)`.

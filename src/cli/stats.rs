@@ -66,25 +66,30 @@ impl Args {
             until: on_node_clock(api, self.until).await?,
             step: self.step,
         };
-
         let response = api.sdk().stats(&query).send().await?;
-        let (stats, mut buckets) = (&response.value, rows::<StatsBucket>(&response.body, "buckets")?);
+        let stats = &response.value;
+
+        let mut buckets = rows::<StatsBucket>(&response.body, "buckets")?;
         if self.show.form() == Form::Table {
             buckets.retain(|bucket| bucket.value.counts != VerdictCounts::default());
         }
         self.show.table(&buckets, &BUCKETS)?;
+
         if self.show.is_for_people() {
-            let (times, total) = (self.show.times(None), stats.total);
-            let [delivered, failed, skipped, cancelled] =
-                [total.delivered, total.failed, total.skipped, total.cancelled].map(thousands);
+            let times = self.show.times(None);
+            let since = times.format(stats.since);
+            let until = times.format(stats.until);
+            print(&format!("from {since} to {until}, by {}:\n", stats.step))?;
             print(&format!(
-                "from {} to {}, by {}:\n{delivered} {}, {failed} failed, {skipped} skipped, {cancelled} cancelled\n",
-                times.format(stats.since),
-                times.format(stats.until),
-                stats.step,
+                "{} {}, {} failed, {} skipped, {} cancelled\n",
+                thousands(stats.total.delivered),
                 for_people("delivered"),
+                thousands(stats.total.failed),
+                thousands(stats.total.skipped),
+                thousands(stats.total.cancelled)
             ))?;
         }
+
         require_all_groups(stats.incomplete.len())
     }
 }

@@ -48,14 +48,17 @@ pub(super) fn exact() -> Box<dyn Write> {
 /// The terminal's width in columns, or `None` if standard output is not a terminal. `COLUMNS` overrides the reported
 /// width.
 pub(super) fn width() -> Option<u16> {
-    io::stdout().is_terminal().then(|| {
-        let variable = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
-        let reported = || terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| width.0);
-        variable
-            .filter(|columns| *columns > 0)
-            .or_else(reported)
-            .unwrap_or(DEFAULT_WIDTH)
-    })
+    if !io::stdout().is_terminal() {
+        return None;
+    }
+    if let Ok(variable) = std::env::var("COLUMNS")
+        && let Ok(columns @ 1..) = variable.parse::<u16>()
+    {
+        return Some(columns);
+    }
+
+    let size = terminal_size::terminal_size_of(io::stdout());
+    Some(size.map_or(DEFAULT_WIDTH, |(width, _)| width.0))
 }
 
 /// Shows progress by overwriting the current line of standard error, if that is a terminal. Write errors are ignored.
@@ -88,9 +91,7 @@ mod tests {
         while let Some(path) = paths.pop() {
             if let Ok(entries) = path.read_dir() {
                 paths.extend(entries.map(|entry| entry.expect("readable").path()));
-            } else if !path.ends_with("terminal.rs") && !path.ends_with("worker/guard.rs") {
-                // `worker/guard.rs` may write to the standard streams without escaping, because its streams are a pipe
-                // and a file, never a terminal.
+            } else if !path.ends_with("terminal.rs") {
                 let code = std::fs::read_to_string(&path).expect("text");
                 let ways = ["io::stdout(", "stderr().lock(", "stderr().write", "!(io::stderr()"];
                 assert!(!ways.iter().any(|way| code.contains(way)), "{}", path.display());

@@ -10,6 +10,7 @@ use crate::exit::usage;
 use xcron_runtime::trust::{Trust, certificates_in};
 
 /// Selects the crypto provider for libraries that create their own TLS clients.
+#[cfg(feature = "otel")]
 pub(super) fn install_provider() {
     // The only possible error is that a provider is already installed.
     drop(crypto::ring::default_provider().install_default());
@@ -25,9 +26,11 @@ pub(super) fn config(ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
             certificates_in(&pem).ok_or_else(|| usage(format!("{} contains no PEM certificate", path.display())))?
         }
     };
+
     let provider = Arc::new(crypto::ring::default_provider());
     let verifier = Trust::new(extra, provider.clone())
         .context("no trusted certificates found: install ca-certificates, or pass --ca-file")?;
+
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     Ok(config.with_no_client_auth())

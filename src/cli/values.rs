@@ -88,24 +88,33 @@ pub(super) fn period_label(text: &str) -> Result<String, &'static str> {
 /// as `20270302`.
 pub(super) fn warnings(command: &Command, matches: &ArgMatches) -> Vec<String> {
     if let Some((name, matches)) = matches.subcommand() {
-        return command
-            .find_subcommand(name)
-            .map(|command| warnings(command, matches))
-            .unwrap_or_default();
+        return match command.find_subcommand(name) {
+            Some(subcommand) => warnings(subcommand, matches),
+            None => Vec::new(),
+        };
     }
-    let times = command
+
+    command
         .get_arguments()
-        .filter(|flag| matches!(flag.get_value_names(), Some([name]) if name.starts_with("TIME")));
-    let warnings = times.filter_map(|flag| {
-        let text = matches.get_raw(flag.get_id().as_str())?.next()?.to_str()?;
-        let date = read_date(text.get(..8)?).ok().filter(|date| date.year() >= 2000)?;
-        let time = rfc3339_ms(u64::from(text.parse::<u32>().ok()?) * 1_000);
-        Some(format!(
-            "--{} {text} is read as Unix time, {time}; if you mean a time on {date}, write it as '{date} HH:MM'",
-            flag.get_long()?
-        ))
-    });
-    warnings.collect()
+        .filter(|flag| matches!(flag.get_value_names(), Some([name]) if name.starts_with("TIME")))
+        .filter_map(|flag| compact_date_warning(flag, matches))
+        .collect()
+}
+
+/// Returns a warning if the flag's value is valid both as Unix time and as a date from 2000 on.
+fn compact_date_warning(flag: &clap::Arg, matches: &ArgMatches) -> Option<String> {
+    let text = matches.get_raw(flag.get_id().as_str())?.next()?.to_str()?;
+    let date = read_date(text.get(..8)?).ok()?;
+    if date.year() < 2000 {
+        return None;
+    }
+
+    let unix_secs: u32 = text.parse().ok()?;
+    let time = rfc3339_ms(u64::from(unix_secs) * 1_000);
+    let name = flag.get_long()?;
+    Some(format!(
+        "--{name} {text} is read as Unix time, {time}; if you mean a time on {date}, write it as '{date} HH:MM'"
+    ))
 }
 
 #[cfg(test)]

@@ -21,73 +21,75 @@ pub(super) struct Resume {
     overdue: Option<String>,
 }
 
+/// Freezes the cluster, and repeats that request until no callback is in flight.
 pub(super) async fn freeze(api: &Api, show: Show) -> anyhow::Result<()> {
-    for polls in 0..DRAIN_POLLS_MAX {
+    for poll in 0..DRAIN_POLLS_MAX {
         let response = api.sdk().freeze().send().await?;
         if response.value.draining == 0 {
-            return show.done(
-                "cluster",
-                &response.body,
-                "frozen: no task runs or changes until 'xcron cluster unfreeze'",
-            );
+            let message = "frozen: no task runs or changes until 'xcron cluster unfreeze'";
+            return show.done("cluster", &response.body, message);
         }
-        if polls == 0 {
+
+        if poll == 0 {
             complain("waiting for the callbacks in flight");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(CliError::new(
-        Exit::Unavailable,
-        "the cluster is frozen, but some callbacks have no outcome yet",
-    )
-    .next("repeat this command, or run 'xcron cluster unfreeze'")
-    .into())
+
+    let message = "the cluster is frozen, but some callbacks have no outcome yet";
+    let advice = "repeat this command, or run 'xcron cluster unfreeze'";
+    Err(CliError::new(Exit::Unavailable, message).next(advice).into())
 }
 
 pub(super) async fn resume(api: &Api, show: Show, args: &Resume) -> anyhow::Result<()> {
     if args.dry_run {
-        return list(api, show).await;
+        return list_overdue(api, show).await;
     }
-    let (request, message) = match args.overdue.as_deref() {
-        Some("fail") => (
-            api.sdk().resume_firing().param("overdue", "fail"),
-            "runs resumed; those that were overdue are open failures: see 'xcron runs --failed'",
-        ),
-        _ => (
-            api.sdk().resume_firing(),
-            "runs resumed; overdue tasks follow their misfire policy",
-        ),
+
+    let fails_overdue = args.overdue.as_deref() == Some("fail");
+    let mut request = api.sdk().resume_firing();
+    if fails_overdue {
+        request = request.param("overdue", "fail");
+    }
+    let response = request.raw().await?;
+
+    let message = if fails_overdue {
+        "runs resumed; those that were overdue are open failures: see 'xcron runs --failed'"
+    } else {
+        "runs resumed; overdue tasks follow their misfire policy"
     };
-    show.done("cluster", &request.raw().await?.body, message)
+    show.done("cluster", &response.body, message)
 }
 
 /// Prints the overdue runs page by page, because there may be millions.
-async fn list(api: &Api, show: Show) -> anyhow::Result<()> {
-    let (mut query, mut count) = (OverdueQuery::default(), 0);
+async fn list_overdue(api: &Api, show: Show) -> anyhow::Result<()> {
+    let mut query = OverdueQuery::default();
+    let mut count = 0;
     loop {
         let page = api.sdk().list_overdue(&query).await?;
         count += page.runs.len();
+
         for run in page.runs {
             let line = match show.form() {
+                Form::Table | Form::Wide => {
+                    let fate = if run.withheld { "withheld" } else { "fires" };
+                    format!("{}  {fate:<8}  {}  {}", run.due_at, run.namespace, run.task)
+                }
                 Form::Id => run.task,
-                _ if show.is_for_people() => format!(
-                    "{}  {:<8}  {}  {}",
-                    run.due_at,
-                    if run.withheld { "withheld" } else { "fires" },
-                    run.namespace,
-                    run.task
-                ),
                 Form::Yaml => format!("- {}", serde_json::to_string(&run)?),
-                _ => serde_json::to_string(&run)?,
+                Form::Json => serde_json::to_string(&run)?,
             };
             print(&(line + "\n"))?;
         }
+
         query.page_token = page.next_page_token;
         if query.page_token.is_none() {
-            complain(&format!(
-                "overdue: {count}, with one line for all missed due times of a task; nothing was changed"
-            ));
-            return Ok(());
+            break;
         }
     }
+
+    complain(&format!(
+        "overdue: {count}, with one line for all missed due times of a task; nothing was changed"
+    ));
+    Ok(())
 }

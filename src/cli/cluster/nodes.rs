@@ -20,14 +20,16 @@ const FAILED_POLLS_MAX: u32 = 30;
 const ID_DIGITS: usize = 16;
 
 pub(super) async fn drain(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
-    let named = api.lookup().cluster_with_names().await?;
-    let id = resolve(&named, prefix, true)?;
+    let cluster = api.lookup().cluster_with_names().await?;
+    let id = resolve(&cluster, prefix, true)?;
+
     let response = api.sdk().drain_node(&id).raw().await?;
-    if let Some(warning) = zone_warning_for_drain(&named.status, &id) {
+    if let Some(warning) = zone_warning_for_drain(&cluster.status, &id) {
         complain(&format!("warning: {warning}"));
     }
     let message = format!("draining node {id}; it exits when its groups have moved");
     show.done(&id, &response.body, &message)?;
+
     if wait {
         wait_until_left(api, &id).await?;
     }
@@ -35,18 +37,21 @@ pub(super) async fn drain(api: &Api, show: Show, prefix: &str, wait: bool) -> an
 }
 
 pub(super) async fn remove(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
-    let is_whole = prefix.len() == ID_DIGITS && prefix.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let id = match resolve(&api.lookup().cluster_with_names().await?, prefix, false) {
+    let cluster = api.lookup().cluster_with_names().await?;
+    let is_full_id = prefix.len() == ID_DIGITS && prefix.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let id = match resolve(&cluster, prefix, false) {
         // Accept a full id that is not listed, because the node may have been removed already.
-        Err(_) if is_whole => prefix.to_owned(),
-        found => found?,
+        Err(_) if is_full_id => prefix.to_owned(),
+        id => id?,
     };
+
     let response = api.sdk().remove_node(&id).send().await?;
     if let Some(warning) = &response.value.warning {
         complain(&format!("warning: {warning}"));
     }
     let message = format!("removed node {id}; the other nodes are taking over its replicas");
     show.done(&id, &response.body, &message)?;
+
     if wait {
         wait_until_replaced(api, show, id).await?;
     }
@@ -65,61 +70,74 @@ fn resolve(named: &NamedStatus, text: &str, prefers_alive: bool) -> anyhow::Resu
 /// Returns the node id that starts with `prefix`. Fails unless exactly one does.
 fn find(status: &ClusterStatus, prefix: &str) -> anyhow::Result<String> {
     let mut matching = status.node_ids().into_iter().filter(|id| id.starts_with(prefix));
-    let (exit, message) = match (matching.next(), matching.next()) {
-        _ if prefix.is_empty() => (
-            Exit::Usage,
-            "NODE must be a node id, a prefix of one, or a name".to_owned(),
-        ),
+    let error = match (matching.next(), matching.next()) {
+        _ if prefix.is_empty() => CliError::new(Exit::Usage, "NODE must be a node id, a prefix of one, or a name"),
         (Some(id), None) => return Ok(id.clone()),
-        (Some(_), Some(_)) => (Exit::Usage, format!("several nodes match {prefix}; use more digits")),
-        (None, _) => (Exit::NotFound, format!("no node matches {prefix}")),
+        (Some(_), Some(_)) => CliError::new(Exit::Usage, format!("several nodes match {prefix}; use more digits")),
+        (None, _) => CliError::new(Exit::NotFound, format!("no node matches {prefix}")),
     };
-    let next = "'xcron cluster status' lists the nodes";
-    Err(CliError::new(exit, message).next(next).into())
+
+    Err(error.next("'xcron cluster status' lists the nodes").into())
 }
 
 async fn wait_until_left(api: &Api, id: &str) -> anyhow::Result<()> {
-    let (mut failures, mut printed) = (0, String::new());
+    let mut failed_polls = 0;
+    let mut printed_line = String::new();
+
     loop {
         sleep(POLL_INTERVAL).await;
         let status = match api.lookup().cluster().await {
             // Tolerate errors for a while: the node being polled may be the drained one, or may be restarting.
-            Err(_) if failures < FAILED_POLLS_MAX => {
-                failures += 1;
+            Err(_) if failed_polls < FAILED_POLLS_MAX => {
+                failed_polls += 1;
                 continue;
             }
             status => status.with_context(|| format!("cannot confirm that node {id} has left"))?,
         };
-        failures = 0;
+        failed_polls = 0;
+
         let Some(node) = status.nodes.iter().find(|node| node.id == id && node.alive) else {
             return Ok(print(&format!("node {id} has left\n"))?);
         };
-        let (led, held) = (node.led, count(node.replicas));
-        let line = format!("node {id} is draining: leads {led} groups, holds {held} replicas\n");
-        if line != printed {
+
+        let replicas = count(node.replicas);
+        let line = format!(
+            "node {id} is draining: leads {} groups, holds {replicas} replicas\n",
+            node.led
+        );
+        if line != printed_line {
             print(&line)?;
-            printed = line;
+            printed_line = line;
         }
     }
 }
 
 async fn wait_until_replaced(api: &Api, show: Show, id: String) -> anyhow::Result<()> {
-    let (mut leaderless, mut printed) = (0, None);
-    while leaderless < FAILED_POLLS_MAX {
-        let held = api.lookup().cluster().await?.replicas_on(&id);
-        leaderless = if held.is_some() { 0 } else { leaderless + 1 };
-        if let Some(replicas) = held.filter(|_| held != printed && show.is_for_people()) {
-            print(&format!("replicas left on node {id}: {replicas}\n"))?;
-            printed = held;
+    let mut leaderless_polls = 0;
+    let mut printed_count = None;
+
+    while leaderless_polls < FAILED_POLLS_MAX {
+        // The number of replicas is unknown while a group has no leader.
+        let status = api.lookup().cluster().await?;
+        if let Some(replicas) = status.replicas_on(&id) {
+            leaderless_polls = 0;
+            if printed_count != Some(replicas) && show.is_for_people() {
+                print(&format!("replicas left on node {id}: {replicas}\n"))?;
+                printed_count = Some(replicas);
+            }
+            if replicas == 0 {
+                return Ok(());
+            }
+        } else {
+            leaderless_polls += 1;
         }
-        if held == Some(0) {
-            return Ok(());
-        }
+
         sleep(POLL_INTERVAL).await;
     }
+
     let message = format!("cannot replace node {id}: some groups have no leader");
-    let next = "restart the missing nodes; if a majority is permanently lost, see 'xcron recover --help'";
-    Err(CliError::new(Exit::Unavailable, message).next(next).into())
+    let advice = "restart the missing nodes; if a majority is permanently lost, see 'xcron recover --help'";
+    Err(CliError::new(Exit::Unavailable, message).next(advice).into())
 }
 
 #[cfg(test)]

@@ -77,89 +77,114 @@ const MOVES: Table<Move> = Table {
 
 /// Formats the cluster status: a summary line, any problems, and the table of nodes.
 pub(crate) fn nodes_table(status: &ClusterStatus, names: &BTreeMap<String, String>, is_wide: bool) -> String {
-    let row = |node: &NodeStatus| {
-        let led = status
+    let mut lines = vec![summary_line(status)];
+    lines.extend(status.problems.iter().map(|problem| format!("! {problem}")));
+
+    let rows = status.nodes.iter().map(|node| {
+        let led_groups = status
             .groups
             .iter()
             .filter(|group| group.leader.as_ref() == Some(&node.id));
         NodeRow {
             node: node.clone(),
             name: names.get(&node.id).cloned(),
-            lag: led.map(|group| group.lag).max(),
+            lag: led_groups.map(|group| group.lag).max(),
         }
+    });
+
+    // The last column has the names.
+    let mut columns = NODES.columns;
+    if names.is_empty() {
+        columns = &columns[..columns.len() - 1];
+    }
+
+    lines.push(Table { columns, ..NODES }.render(rows, is_wide));
+    lines.join("\n")
+}
+
+fn summary_line(status: &ClusterStatus) -> String {
+    let cluster = &status.cluster;
+    let nodes = status.nodes.len();
+    let noun = if nodes == 1 { "node" } else { "nodes" };
+    let groups = status.groups.len();
+    let with_leader = status.groups.iter().filter(|group| !group.is_leaderless()).count();
+    let all_clear = if status.problems.is_empty() {
+        ", no problems"
+    } else {
+        ""
     };
-    let columns = &NODES.columns[..NODES.columns.len() - usize::from(names.is_empty())];
-    let led = status.groups.iter().filter(|group| !group.is_leaderless()).count();
-    let problems = (status.problems.iter()).fold(String::new(), |lines, problem| lines + "! " + problem + "\n");
-    format!(
-        "cluster {}: {} {}, {led} of {} groups have a leader{}\n{problems}{}",
-        status.cluster,
-        status.nodes.len(),
-        if status.nodes.len() == 1 { "node" } else { "nodes" },
-        status.groups.len(),
-        if problems.is_empty() { ", no problems" } else { "" },
-        Table { columns, ..NODES }.render(status.nodes.iter().map(row), is_wide)
-    )
+
+    format!("cluster {cluster}: {nodes} {noun}, {with_leader} of {groups} groups have a leader{all_clear}")
 }
 
 fn health(node: &NodeStatus) -> &str {
-    match (node.alive, node.left, node.draining) {
-        (false, true, _) => "left",
-        (false, false, _) if node.responds => "no gossip",
-        (false, false, _) => "dead",
-        (true, _, true) => "leaving",
-        (true, _, false)
-            if matches!(
-                &*node.health,
-                "store_behind" | "losing_leases" | "egress_blocked" | "disk_reserve" | "stalled"
-            ) =>
-        {
-            &node.health
-        }
-        (true, _, false) => "alive",
+    match &*node.health {
+        _ if !node.alive && node.left => "left",
+        _ if !node.alive && node.responds => "no gossip",
+        _ if !node.alive => "dead",
+        _ if node.draining => "leaving",
+        fault @ ("store_behind" | "losing_leases" | "egress_blocked" | "disk_reserve" | "stalled") => fault,
+        _ => "alive",
     }
 }
 
 /// Lists the xcron builds that the live nodes run, one line per build.
 pub(super) fn builds(status: &ClusterStatus) -> String {
-    let mut builds: BTreeMap<String, Vec<&String>> = BTreeMap::new();
+    let mut nodes_by_build: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for node in status.nodes.iter().filter(|node| node.alive) {
         let build = version::describe(&node.version, node.commit.as_deref(), node.tzdata.as_deref());
-        builds.entry(build).or_default().push(&node.id);
+        nodes_by_build.entry(build).or_default().push(&node.id);
     }
-    let is_uniform = builds.len() == 1;
-    let line = |(build, nodes)| {
-        if is_uniform {
+
+    let is_uniform = nodes_by_build.len() == 1;
+    let mut text = String::new();
+    for (build, nodes) in nodes_by_build {
+        let line = if is_uniform {
             format!("all live nodes run {build}\n")
         } else {
             format!("{build} runs on {}\n", shorts(nodes))
-        }
-    };
-    builds.into_iter().map(line).collect()
+        };
+        text.push_str(&line);
+    }
+    text
 }
 
 pub(super) fn moves_table(status: &ClusterStatus, is_wide: bool) -> String {
+    let groups = status.groups.len();
+    let moves: Vec<Move> = status
+        .groups
+        .iter()
+        .filter_map(|group| pending_move(status, group))
+        .collect();
+    if moves.is_empty() {
+        return format!("no pending moves: all {groups} groups are in place\n");
+    }
+
+    let pending = moves.len();
+    let table = MOVES.render(moves, is_wide);
+    format!("{pending} of {groups} groups have pending moves\n{table}")
+}
+
+/// Compares a group's members and leader with its planned placement. `None` if they agree.
+fn pending_move(status: &ClusterStatus, group: &GroupStatus) -> Option<Move> {
+    let members = group.voters.iter().chain(&group.learners);
+    let gain = shorts(group.planned.iter().filter(|node| !group.holds(node)));
+    let lose = shorts(members.filter(|node| !group.planned.contains(node)));
+
     // Show a planned leader only if it is alive, because a dead node cannot take over.
     let is_alive = |id: &String| status.nodes.iter().any(|node| node.id == *id && node.alive);
-    let moves = status.groups.iter().map(|group| {
-        let members = group.voters.iter().chain(&group.learners);
-        let leader = group.planned.first();
-        Move {
-            group: group.group,
-            gain: shorts(group.planned.iter().filter(|node| !group.holds(node))),
-            lose: shorts(members.filter(|node| !group.planned.contains(node))),
-            lead: shorts(leader.filter(|node| group.leader.as_ref() != Some(node) && is_alive(node))),
-        }
-    });
-    let is_pending = |planned: &Move| !(planned.gain.is_empty() && planned.lose.is_empty() && planned.lead.is_empty());
-    let (moves, groups): (Vec<Move>, _) = (moves.filter(is_pending).collect(), status.groups.len());
-    match moves.len() {
-        0 => format!("no pending moves: all {groups} groups are in place\n"),
-        pending => format!(
-            "{pending} of {groups} groups have pending moves\n{}",
-            MOVES.render(moves, is_wide)
-        ),
+    let planned_leader = group.planned.first();
+    let lead = shorts(planned_leader.filter(|node| group.leader.as_ref() != Some(node) && is_alive(node)));
+
+    if gain.is_empty() && lose.is_empty() && lead.is_empty() {
+        return None;
     }
+    Some(Move {
+        group: group.group,
+        gain,
+        lose,
+        lead,
+    })
 }
 
 pub(super) fn count(known: Option<usize>) -> String {

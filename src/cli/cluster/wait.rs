@@ -25,16 +25,29 @@ pub(super) struct Args {
 
 pub(super) async fn run(api: &Api, args: &Args) -> anyhow::Result<()> {
     api.refuse_curl()?;
+    let status = wait_until_settled(api, args.timeout).await?;
+
+    let has_spare_voter = status.all_groups().all(|group| group.voters.len() >= 3);
+    let message = if has_spare_voter {
+        "it is safe to stop one node\n"
+    } else {
+        "every replica has caught up; with fewer than three, tasks pause while a node is stopped\n"
+    };
+    Ok(print(message)?)
+}
+
+/// Polls the cluster until [`CLEAN_CHECKS`] checks in a row find no obstacle, and returns its last status.
+async fn wait_until_settled(api: &Api, timeout_ms: u64) -> anyhow::Result<ClusterStatus> {
     let clock = SystemClock::default();
-    let deadline = clock.monotonic() + Duration::from_millis(args.timeout);
+    let deadline = clock.monotonic() + Duration::from_millis(timeout_ms);
     let mut last_reason = String::new();
     let mut clean_checks = 0;
 
-    let status = loop {
+    loop {
         let reason = match read_status(api).await {
             Ok(status) => match obstacle(&status) {
                 Some(reason) => reason,
-                None if clean_checks + 1 >= CLEAN_CHECKS => break status,
+                None if clean_checks + 1 >= CLEAN_CHECKS => return Ok(status),
                 None => {
                     clean_checks += 1;
                     sleep(POLL_INTERVAL).await;
@@ -44,30 +57,20 @@ pub(super) async fn run(api: &Api, args: &Args) -> anyhow::Result<()> {
             Err(error) if Exit::of_error(&error) == Exit::Unavailable => format!("{error:#}"),
             Err(error) => return Err(error),
         };
-
         clean_checks = 0;
+
         if clock.monotonic() >= deadline {
-            let message = format!(
-                "it is not safe to stop a node after {}: {reason}",
-                duration(args.timeout)
-            );
-            return Err(CliError::new(Exit::Failed, message)
-                .next("see 'xcron cluster status'")
-                .into());
+            let message = format!("it is not safe to stop a node after {}: {reason}", duration(timeout_ms));
+            let error = CliError::new(Exit::Failed, message).next("see 'xcron cluster status'");
+            return Err(error.into());
         }
+
         if reason != last_reason {
             complain(&format!("waiting: {reason}"));
             last_reason = reason;
         }
         sleep(POLL_INTERVAL).await;
-    };
-
-    let has_spare_voter = status.all_groups().all(|group| group.voters.len() >= 3);
-    Ok(print(if has_spare_voter {
-        "it is safe to stop one node\n"
-    } else {
-        "every replica has caught up; with fewer than three, tasks pause while a node is stopped\n"
-    })?)
+    }
 }
 
 async fn read_status(api: &Api) -> anyhow::Result<ClusterStatus> {

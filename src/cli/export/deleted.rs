@@ -10,7 +10,6 @@ use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
 use crate::backup::{Point, store_config};
-use crate::exit::{CliError, Exit, explain};
 use crate::{complain, process};
 use xcron_core::export::text;
 use xcron_core::task::TaskView;
@@ -28,51 +27,51 @@ pub(super) async fn write(
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
     process::make_files_private();
-    let read_keys = |path: &Path| anyhow::Ok(HeaderKeys::parse(&read_key_file(path)?.0)?);
-    let keys = header_key_file
-        .map(read_keys)
-        .transpose()
-        .context("--header-key-file")?
-        .unwrap_or_default();
-    let (scratch, config) = (TempDir::with_prefix(Restoring::SCRATCH_PREFIX)?, store_config()?);
-    let mut source = point
-        .open(location, scratch.path(), &config)
-        .await
-        .map_err(|error| with_own_flag(&error))?;
+    let keys = match header_key_file {
+        Some(path) => read_header_keys(path).context("--header-key-file")?,
+        None => HeaderKeys::default(),
+    };
+
+    // Restore the backup up to `point` into a temporary store.
+    let scratch = TempDir::with_prefix(Restoring::SCRATCH_PREFIX)?;
+    let config = store_config()?;
+    let mut source = point.open_for_export(location, scratch.path(), &config).await?;
     let mut replaying = Replaying::begin(scratch.path(), &config)?;
     source.read(async |part| Ok(replaying.add(part)?)).await?;
+
+    // Replay the rest, and write each task as it is deleted.
     let from_ms = source.at_ms()?;
-    let (mut to_ms, mut count) = (from_ms, 0_u64);
-    let replayed = source.read_later(async |read| {
-        let mut written = Ok(());
+    let mut to_ms = from_ms;
+    let mut count = 0_u64;
+    let replay = source.read_later(async |changes| {
+        let mut write_result = Ok(());
         let mut on_delete = |view: TaskView| {
-            if written.is_ok() && namespace.is_none_or(|namespace| namespace == view.task.id.namespace()) {
+            let is_selected = namespace.is_none_or(|namespace| namespace == view.task.id.namespace());
+            if is_selected && write_result.is_ok() {
                 count += 1;
-                written = write_task(view, &keys, out);
+                write_result = write_task(view, &keys, out);
             }
         };
-        replaying.replay_with(&read, Some(&mut on_delete))?;
-        if read.is_whole() {
-            to_ms = to_ms.max(read.began_ms);
+        replaying.replay_with(&changes, Some(&mut on_delete))?;
+
+        if changes.is_whole() {
+            to_ms = to_ms.max(changes.began_ms);
         }
-        written
+        write_result
     });
-    replayed.await.context("the export is incomplete")?;
-    let (from, to) = (rfc3339_ms(from_ms), rfc3339_ms(to_ms));
+    replay.await.context("the export is incomplete")?;
+
+    let from = rfc3339_ms(from_ms);
+    let to = rfc3339_ms(to_ms);
     complain(&format!(
         "exported {count} tasks that were deleted between {from} and {to}, where the backup ends"
     ));
     Ok(())
 }
 
-/// Rewords a restore error for `xcron export`, where the flag `--until` is called `--deleted-since`.
-fn with_own_flag(error: &anyhow::Error) -> CliError {
-    let text = explain(error).0.replace("--until", "--deleted-since");
-    let text = text.replace(
-        "cannot be restored to that time: its earliest point is",
-        "does not go back that far. To read all its deletes, pass",
-    );
-    CliError::new(Exit::of_error(error), text.trim_start_matches("xcron: "))
+fn read_header_keys(path: &Path) -> anyhow::Result<HeaderKeys> {
+    let (text, _) = read_key_file(path)?;
+    Ok(HeaderKeys::parse(&text)?)
 }
 
 fn write_task(TaskView { task, state }: TaskView, keys: &HeaderKeys, out: &mut impl Write) -> anyhow::Result<()> {

@@ -38,19 +38,23 @@ impl Transport for Curl {
 
 impl Curl {
     fn command(&self, request: &Request<Bytes>) -> String {
-        let (method, body) = (request.method(), String::from_utf8_lossy(request.body()));
+        let body = String::from_utf8_lossy(request.body());
         let mut words = vec!["curl -s".to_owned()];
-        // Omit `-X` where curl's default is right: GET without a body, and POST with one.
-        if method != (if body.is_empty() { Method::GET } else { Method::POST }) {
-            words.push(format!("-X {method}"));
+
+        let default_method = if body.is_empty() { Method::GET } else { Method::POST };
+        if request.method() != default_method {
+            words.push(format!("-X {}", request.method()));
         }
         words.push(shell_word(&request.uri().to_string()));
+
+        // Refer to the token by its variable, so that the command is safe to share.
         if request.headers().contains_key(AUTHORIZATION) {
             words.push("-H \"authorization: Bearer $XCRON_TOKEN\"".to_owned());
         }
         if let Some(file) = &self.ca_file {
             words.push(format!("--cacert {}", shell_word(&file.display().to_string())));
         }
+
         for (name, value) in request.headers() {
             if name != AUTHORIZATION && name != CONTENT_TYPE {
                 let header = format!("{name}: {}", String::from_utf8_lossy(value.as_bytes()));
@@ -60,6 +64,7 @@ impl Curl {
         if !body.is_empty() {
             words.push(format!("-d {}", shell_word(&body)));
         }
+
         words.join(" ")
     }
 }

@@ -27,51 +27,67 @@ impl Style<'_> {
         Ok(aligned(&self.flatten("", object)?))
     }
 
+    /// Lists the dotted name and the formatted value of each field in `json`, which is the value at `path`.
     fn flatten(&self, path: &str, json: &RawValue) -> anyhow::Result<Vec<(String, String)>> {
-        if self.except.contains(&path) {
-            return Ok(Vec::new());
-        }
-        if !json.get().starts_with('{') {
-            let value = self.value(path, json)?;
-            let is_shown = self.has_empty || !matches!(value.as_str(), "" | "null" | "[]");
-            return Ok(Vec::from_iter(is_shown.then(|| (escaped(path).into_owned(), value))));
-        }
-        let JsonMembers(members) = serde_json::from_str(json.get())?;
-        let dot = if path.is_empty() { "" } else { "." };
         let mut fields = Vec::new();
-        for (name, value) in members {
-            fields.extend(self.flatten(&format!("{path}{dot}{name}"), value)?);
+        if self.except.contains(&path) {
+            return Ok(fields);
+        }
+
+        let is_object = json.get().starts_with('{');
+        if is_object {
+            let JsonMembers(members) = serde_json::from_str(json.get())?;
+            let dot = if path.is_empty() { "" } else { "." };
+            for (name, value) in members {
+                fields.extend(self.flatten(&format!("{path}{dot}{name}"), value)?);
+            }
+            return Ok(fields);
+        }
+
+        let value = self.value(path, json)?;
+        let is_empty = matches!(value.as_str(), "" | "null" | "[]");
+        if self.has_empty || !is_empty {
+            fields.push((escaped(path).into_owned(), value));
         }
         Ok(fields)
     }
 
+    /// Formats the JSON value at `path`, which is not an object.
     fn value(&self, path: &str, json: &RawValue) -> anyhow::Result<String> {
         let is_verbatim = VERBATIM.iter().any(|start| path.starts_with(start));
-        if json.get().starts_with('"') {
+        let is_string = json.get().starts_with('"');
+        if is_string {
             let mut text: String = serde_json::from_str(json.get())?;
             if !is_verbatim && is_timestamp(path) {
                 text = self.times.format(text);
             }
             return Ok(escaped(&text).into_owned());
         }
+
+        // A value other than an array has no items, and is printed as JSON.
         let items: Vec<&RawValue> = serde_json::from_str(json.get()).unwrap_or_default();
-        let Some(separator) = self.separator.filter(|_| !is_verbatim && !items.is_empty()) else {
-            return Ok(escaped_json(json.get()));
+        let object_separator = match self.separator {
+            Some(separator) if !is_verbatim && !items.is_empty() => separator,
+            _ => return Ok(escaped_json(json.get())),
         };
-        let item = |item: &&RawValue| {
-            let pair = |(name, value): (String, String)| {
-                if name.is_empty() {
-                    value
-                } else {
-                    format!("{name} {value}")
-                }
-            };
-            let pairs: Vec<String> = self.flatten("", item)?.into_iter().map(pair).collect();
-            anyhow::Ok(pairs.join(", "))
-        };
+
         let has_objects = items.iter().any(|item| item.get().starts_with('{'));
-        let items: Vec<String> = items.iter().map(item).collect::<Result<_, _>>()?;
-        Ok(items.join(if has_objects { separator } else { ", " }))
+        let separator = if has_objects { object_separator } else { ", " };
+        let texts: anyhow::Result<Vec<String>> = items.iter().map(|item| self.array_item(item)).collect();
+        Ok(texts?.join(separator))
+    }
+
+    /// Formats one item of an array. An object becomes `name value, name value`.
+    fn array_item(&self, item: &RawValue) -> anyhow::Result<String> {
+        let mut parts = Vec::new();
+        for (name, value) in self.flatten("", item)? {
+            if name.is_empty() {
+                parts.push(value);
+            } else {
+                parts.push(format!("{name} {value}"));
+            }
+        }
+        Ok(parts.join(", "))
     }
 }
 

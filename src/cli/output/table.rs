@@ -41,18 +41,20 @@ impl<T> Row<T> {
 /// The items of the array `field` in a response body.
 pub(crate) fn rows<T: DeserializeOwned>(body: &[u8], field: &str) -> anyhow::Result<Vec<Row<T>>> {
     let JsonMembers(members) = serde_json::from_slice(body)?;
-    let array = members.iter().find(|(name, _)| name == field);
-    let (_, array) = array.with_context(|| format!("the response has no `{field}`"))?;
-    let row = |json: Box<RawValue>| {
+    let member = members.iter().find(|(name, _)| name == field);
+    let (_, array) = member.with_context(|| format!("the response has no `{field}`"))?;
+    let items: Vec<Box<RawValue>> = serde_json::from_str(array.get())?;
+
+    let mut rows = Vec::new();
+    for json in items {
         let value = serde_json::from_str(json.get())?;
-        Ok(Row {
+        rows.push(Row {
             value,
             zone: None,
             json,
-        })
-    };
-    let items: Vec<Box<RawValue>> = serde_json::from_str(array.get())?;
-    items.into_iter().map(row).collect()
+        });
+    }
+    Ok(rows)
 }
 
 /// Defines how a list of `T` is printed as a table.
@@ -139,18 +141,22 @@ pub(crate) fn optional(value: Option<impl ToString>) -> String {
 impl<T> Table<T> {
     /// Renders values that the CLI has computed itself as a table, fitted to the terminal if there is one.
     pub(crate) fn render(&self, values: impl IntoIterator<Item = T>, is_wide: bool) -> String {
-        let row = |value| Row {
+        let to_row = |value| Row {
             value,
             zone: None,
             json: Box::default(),
         };
-        let rows: Vec<_> = values.into_iter().map(row).collect();
+        let rows: Vec<_> = values.into_iter().map(to_row).collect();
         let grid = Grid::new(self, &rows, is_wide, |_| Times::default());
-        match crate::terminal::width().map(|width| grid.fitted(width)) {
-            None => grid.full(),
-            Some((text, hidden)) if hidden.is_empty() => text,
-            Some((text, hidden)) => format!("{text}hidden columns: {}\n", hidden.join(", ")),
+
+        let Some(width) = crate::terminal::width() else {
+            return grid.full();
+        };
+        let (text, hidden) = grid.fitted(width);
+        if hidden.is_empty() {
+            return text;
         }
+        format!("{text}hidden columns: {}\n", hidden.join(", "))
     }
 }
 
@@ -163,14 +169,18 @@ pub(super) struct Grid<T: 'static> {
 
 impl<T> Grid<T> {
     pub(super) fn new(table: &Table<T>, rows: &[Row<T>], is_wide: bool, times: impl Fn(Option<&str>) -> Times) -> Self {
-        let columns: Vec<_> = (table.columns.iter())
+        let columns: Vec<_> = table
+            .columns
+            .iter()
             .filter(|column| is_wide || !column.is_wide)
             .collect();
-        let cells = |row: &Row<T>| {
+
+        let mut cells = Vec::with_capacity(rows.len());
+        for row in rows {
             let times = times(row.zone.as_deref());
-            columns.iter().map(|column| column.cell(&row.value, &times)).collect()
-        };
-        let cells = rows.iter().map(cells).collect();
+            cells.push(columns.iter().map(|column| column.cell(&row.value, &times)).collect());
+        }
+
         Self {
             columns,
             cells,
@@ -190,51 +200,56 @@ impl<T> Grid<T> {
 
     /// Renders the table for a terminal of this width. Also returns the names of the columns hidden to make it fit.
     pub(super) fn fitted(&self, width: u16) -> (String, Vec<&'static str>) {
+        let headings = self.columns.iter().map(|column| for_people(column.name).to_uppercase());
         let mut table = comfy_table::Table::new();
-        table
-            .load_style(NOTHING)
-            .set_header(self.columns.iter().map(|column| for_people(column.name).to_uppercase()))
-            .add_rows(&self.cells);
+        table.load_style(NOTHING).set_header(headings).add_rows(&self.cells);
+
         let Some(widths) = self.widths(&table.column_max_content_widths(), width) else {
             return (self.records(), Vec::new());
         };
-        for (column, width) in table.column_iter_mut().zip(&widths) {
-            let fixed = |width| ColumnConstraint::Absolute(Width::Fixed(width + GAP));
+
+        let mut hidden = Vec::new();
+        for (index, column) in table.column_iter_mut().enumerate() {
             column.set_padding((0, GAP));
-            column.set_constraint(width.map_or(ColumnConstraint::Hidden, fixed));
+            if let Some(width) = widths[index] {
+                column.set_constraint(ColumnConstraint::Absolute(Width::Fixed(width + GAP)));
+            } else {
+                column.set_constraint(ColumnConstraint::Hidden);
+                hidden.push(for_people(self.columns[index].name));
+            }
         }
-        for row in table.row_iter_mut().filter(|_| !self.is_wide) {
-            row.max_height(ROW_LINES_MAX);
+
+        if !self.is_wide {
+            for row in table.row_iter_mut() {
+                row.max_height(ROW_LINES_MAX);
+            }
         }
-        let hidden = self.columns.iter().zip(widths).filter(|(_, width)| width.is_none());
-        (
-            table.trim_fmt() + "\n",
-            hidden.map(|(column, _)| for_people(column.name)).collect(),
-        )
+        (table.trim_fmt() + "\n", hidden)
     }
 
     /// Chooses the width of each column, with an inner `None` for a hidden one. The outer `None` means that even the
     /// columns that cannot be hidden do not fit.
     fn widths(&self, natural: &[u16], available: u16) -> Option<Vec<Option<u16>>> {
-        let least = |(column, natural): (&&Column<T>, &u16)| match column.content {
-            Content::Id(_) | Content::Time(_) => Some(*natural),
-            Content::Text(_) | Content::Lines(_) => Some(WRAP_WIDTH_MIN.min(*natural)),
-        };
-        let mut widths: Vec<_> = self.columns.iter().zip(natural).map(least).collect();
-        let spare = |widths: &[Option<u16>]| {
-            let mut used = widths.iter().flatten().map(|width| width.saturating_add(GAP));
-            used.try_fold(available.saturating_add(GAP), u16::checked_sub)
-        };
-        // `-o wide` must show every column, so none can be hidden then.
-        let is_needed =
-            |column: &Column<T>| self.is_wide || matches!(column.content, Content::Id(_)) && !column.is_minor;
-        let can_hide = |at: &usize| !is_needed(self.columns[*at]);
-        let mut hidden_last: Vec<usize> = (1..widths.len()).filter(can_hide).collect();
-        hidden_last.sort_by_key(|at| self.columns[*at].is_minor);
-        while spare(&widths).is_none() {
-            widths[hidden_last.pop()?] = None;
+        // Start with each column as narrow as wrapping allows.
+        let mut widths = Vec::new();
+        for (column, &natural) in self.columns.iter().zip(natural) {
+            widths.push(match column.content {
+                Content::Id(_) | Content::Time(_) => Some(natural),
+                Content::Text(_) | Content::Lines(_) => Some(WRAP_WIDTH_MIN.min(natural)),
+            });
         }
-        let mut spare = spare(&widths)?;
+
+        // Hide columns until the rest fits: minor ones first, and from right to left. The first column always stays.
+        let mut hideable: Vec<usize> = (1..widths.len()).filter(|index| self.can_hide(*index)).collect();
+        hideable.sort_by_key(|index| self.columns[*index].is_minor);
+        let mut spare = loop {
+            if let Some(spare) = Self::spare_width(&widths, available) {
+                break spare;
+            }
+            widths[hideable.pop()?] = None;
+        };
+
+        // Give the remaining space to the wrapped columns, from left to right.
         for (width, natural) in widths.iter_mut().zip(natural) {
             let Some(width) = width else { continue };
             let extra = spare.min(natural - *width);
@@ -242,6 +257,23 @@ impl<T> Grid<T> {
             spare -= extra;
         }
         Some(widths)
+    }
+
+    /// Whether a column may be hidden. `-o wide` must show every column.
+    fn can_hide(&self, index: usize) -> bool {
+        let column = self.columns[index];
+        let is_id = matches!(column.content, Content::Id(_));
+        !self.is_wide && (column.is_minor || !is_id)
+    }
+
+    /// The width that the visible columns and the gaps between them leave over. `None` if they do not fit.
+    fn spare_width(widths: &[Option<u16>], available: u16) -> Option<u16> {
+        // The last column needs no gap.
+        let mut spare = available.saturating_add(GAP);
+        for width in widths.iter().flatten() {
+            spare = spare.checked_sub(width.saturating_add(GAP))?;
+        }
+        Some(spare)
     }
 
     /// Renders each row as a block of name and value lines, for terminals too narrow for a table.
