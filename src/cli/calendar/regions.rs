@@ -321,7 +321,12 @@ fn check_nationwide_label(
     let same_date_rows = dropped
         .iter()
         .filter(|entry| entry.spans.iter().any(|span| kept_spans.contains(span)));
-    let real_regions: BTreeSet<&str> = multi_region_rows.iter().copied().chain(same_date_rows).flat_map(labels).collect();
+    let real_regions: BTreeSet<&str> = multi_region_rows
+        .iter()
+        .copied()
+        .chain(same_date_rows)
+        .flat_map(labels)
+        .collect();
 
     let counts = count_labels(dropped);
     let Some(&(label, rows)) = counts.iter().find(|(label, _)| !real_regions.contains(label)) else {
