@@ -58,6 +58,8 @@ struct Inner {
     /// The power is cut during this operation.
     cut_at: Option<u64>,
     is_cut: bool,
+    /// Number of writes and syncs of the current run that have failed because of an injected fault.
+    failures: u64,
     received: u64,
     /// Number of writes to the log, also on earlier disks of this node.
     log_writes: u64,
@@ -136,6 +138,7 @@ impl Disk {
             operations: 0,
             cut_at: None,
             is_cut: false,
+            failures: 0,
             received: 0,
             log_writes: 0,
             backup: None,
@@ -150,6 +153,7 @@ impl Disk {
         let mut inner = self.0.lock();
         inner.run += 1;
         inner.is_cut = false;
+        inner.failures = 0;
         inner.cut_at = None;
         let work = DiskTime::new(Dice::new(inner.dice.bits(), "work"));
         Mount {
@@ -255,6 +259,11 @@ impl Disk {
     /// Whether that has happened.
     pub fn is_cut(&self) -> bool {
         self.0.lock().is_cut
+    }
+
+    /// Whether an injected fault has failed a write or a sync since the disk was last mounted.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.0.lock().failures > 0
     }
 
     /// Flips a bit of the log. Returns a description, or `None` without a log.

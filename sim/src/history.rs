@@ -445,6 +445,8 @@ pub struct History {
     pub calendar: Vec<calendars::Write>,
     /// Task and time of the attempts that were withdrawn after they had connected.
     pub withdrawn: Vec<(String, u64)>,
+    /// Group and time at which a leader stopped starting attempts, in order to transfer its leadership.
+    pub(crate) transfer_pauses: Vec<(u16, u64)>,
     /// Client and beginning of the bulk actions that had a certain answer for every task. They tell only how many they have changed,
     /// so the result for one task may still be unknown.
     pub answered_bulks: Vec<(usize, u64)>,

@@ -194,13 +194,16 @@ impl World {
             if let Some(ended) = host.step(until_us) {
                 let what = format!("{:.3} s: node {} ended: {ended:?}", seconds(self.now_us), host.index);
                 tracing::info!("{what}");
-                note_end(&self.stage, &ended);
+                note_end(&self.stage, host, &ended);
                 self.acts.push(what);
             }
             self.standstills.extend(host.stands_still(self.usual, self.now_us));
             if host.disk.received() > 0 {
                 self.stage.reach("a snapshot was received");
             }
+        }
+        for group in xcron_cluster::raft::transfer_log::take_paused() {
+            self.recorder.lock().transfer_pauses.push((group.0, self.now_us));
         }
         self.restored_nodes.look(&self.hosts, &self.recorder, self.now_us);
         for node in self.stage.targets.take_crashed() {
@@ -376,11 +379,13 @@ fn secrets(seed: u64) -> [ClusterSecret; 4] {
 }
 
 /// Records the interesting reasons for the end of a process.
-fn note_end(stage: &Stage, ended: &Ended) {
-    let Err(why) = ended else { return };
-    if why.contains("middle of a write") {
+fn note_end(stage: &Stage, host: &Host, ended: &Ended) {
+    if ended.is_ok() {
+        return;
+    }
+    if host.disk.is_cut() {
         stage.reach("a power cut in the middle of a write");
-    } else if why.contains("injected") || why.contains("no storage space") {
+    } else if host.disk.has_failed() {
         stage.reach("a node that stopped after a disk error");
     }
 }

@@ -50,6 +50,9 @@ mod serve;
 mod slots;
 mod tombstone;
 mod transfer;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub mod transfer_log;
 mod verifier;
 mod verify;
 mod wake;

@@ -91,6 +91,7 @@ impl LogFile for SimFile {
             // A part of the data may have been written.
             let part = inner.dice.index(bytes.len() + 1);
             self.data.lock().write(start, &bytes[..part]);
+            inner.failures += 1;
             return Err(io::Error::other("injected: the write failed"));
         }
         self.data.lock().write(start, bytes);
@@ -106,6 +107,7 @@ impl LogFile for SimFile {
         if inner.faults.syncs_fail {
             // Like Linux, this drops the failed pages: they can still be read, but no later sync writes them.
             data.dirty.clear();
+            inner.failures += 1;
             return Err(io::Error::other("injected: the sync failed"));
         }
         if inner.is_cut {
@@ -132,6 +134,7 @@ impl Files for Mount {
         let mut inner = self.disk.0.lock();
         inner.operate(self.run)?;
         if inner.faults.is_full {
+            inner.failures += 1;
             return Err(io::ErrorKind::StorageFull.into());
         }
         if inner.is_cut {

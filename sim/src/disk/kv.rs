@@ -161,6 +161,7 @@ impl SimKv {
             let mut inner = self.mount.disk.0.lock();
             let failed = inner.operate(self.mount.run).and_then(|()| {
                 let is_full = inner.faults.is_full;
+                inner.failures += u64::from(is_full);
                 let full = || std::io::ErrorKind::StorageFull.into();
                 (!is_full).then_some(()).ok_or_else(full)
             });
@@ -206,6 +207,7 @@ impl Kv for SimKv {
             let operated = inner.operate(mount.run);
             operated.map_err(|error| Mount::kv_error(&error))?;
             if inner.is_cut || inner.faults.syncs_fail {
+                inner.failures += 1;
                 return Err(Mount::kv_error(&std::io::Error::other("injected: the sync failed")));
             }
             let tables = &mut inner.tables;

@@ -44,6 +44,7 @@ impl Spools for Mount {
         let mut inner = self.disk.0.lock();
         inner.operate(self.run)?;
         if inner.faults.is_full {
+            inner.failures += 1;
             return Err(io::ErrorKind::StorageFull.into());
         }
         let spool = inner.spools.get_mut(&group.0).ok_or(io::ErrorKind::NotFound)?;
@@ -56,6 +57,7 @@ impl Spools for Mount {
         let mut inner = self.disk.0.lock();
         inner.operate(self.run)?;
         if inner.faults.syncs_fail || inner.is_cut {
+            inner.failures += 1;
             return Err(io::Error::other("injected: the sync failed"));
         }
         inner.spools.get_mut(&group.0).ok_or(io::ErrorKind::NotFound)?.is_synced = true;

@@ -1,4 +1,4 @@
-//! Records when the outcome of each job report was first stored, in true time.
+//! Records when the outcome of each job was first stored, in true time.
 //!
 //! An outcome's own timestamp comes from the leader's clock, which may be wrong. So only the true time shows exactly
 //! whether the outcome was stored before the report was acknowledged.
@@ -34,7 +34,7 @@ struct Resumed {
     gain_us: u64,
 }
 
-/// The first commits of the outcomes that job reports have decided.
+/// The first commits of the outcomes that a job's report or its silence has decided.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JobOutcomes {
     /// The latest pause of each node, by node id.
@@ -59,7 +59,10 @@ impl JobOutcomes {
         });
         for (task, state) in states {
             for outcome in &state.outcomes {
-                if matches!(outcome.reason, Reason::JobSucceeded | Reason::JobFailed) {
+                if matches!(
+                    outcome.reason,
+                    Reason::JobSucceeded | Reason::JobFailed | Reason::JobTimeout | Reason::HeartbeatLost
+                ) {
                     self.record(task, outcome, leader_of(task, rows, groups), at_us);
                 }
             }

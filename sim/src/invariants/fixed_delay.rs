@@ -15,12 +15,12 @@ const SILENCE_MS_MAX: u64 = 45_000;
 
 /// Checks every task with a fixed delay.
 pub fn check(run: &Run<'_>) -> Vec<Violation> {
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for facts in run.apart.iter().filter(|facts| facts.id.starts_with(PREFIX)) {
         let faults = [early_run(facts), forked_run(facts), silence(run, facts)];
-        found.extend(faults.into_iter().flatten().map(|what| broken(NAME, facts.id, what)));
+        violations.extend(faults.into_iter().flatten().map(|what| broken(NAME, facts.id, what)));
     }
-    found
+    violations
 }
 
 fn early_run(facts: &Facts<'_>) -> Option<String> {

@@ -4,7 +4,7 @@ use xcron_core::task::{Outcome, Trigger};
 use xcron_types::limits::{JOB_TAKEOVER_MS, STOPPING_SILENCE_MS};
 
 use crate::history::runs::{JOB_FLOW, JOB_FLOW_CONCURRENCY, Receipt, Status};
-use crate::history::{Answered, Attempt, Violation, true_us};
+use crate::history::{Answered, Attempt, Violation, task_id, true_us};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt};
 
 /// The invariant.
@@ -65,10 +65,22 @@ fn running<'a>(run: &Run<'_>, facts: &Facts<'_>, attempt: &'a Attempt) -> Option
     };
     let is_its =
         |outcome: &&&Outcome| (outcome.fire.trigger, outcome.fire.due_ms) == (Trigger::Schedule, attempt.due_ms);
-    let ended_us = true_us(facts.outcomes.iter().find(is_its)?.at_ms).saturating_sub(run.clock_error_us());
+    let ended_us = earliest_end_us(run, facts, facts.outcomes.iter().find(is_its)?);
     let finals = reports().filter(|report| report.status != Status::Running);
     let until_us = finals.map(|report| report.from_us).fold(ended_us, u64::min);
     (!facts.completion()?.may_rerun).then_some((attempt, from_us, until_us))
+}
+
+/// The earliest true time at which the outcome can have ended its job. The timestamp of a leader that was just paused
+/// may be ahead by more than the usual error of clocks, but no job runs on after its outcome is stored.
+fn earliest_end_us(run: &Run<'_>, facts: &Facts<'_>, outcome: &Outcome) -> u64 {
+    let stamped_us = true_us(outcome.at_ms).saturating_sub(run.clock_error_us());
+    let task = task_id(facts.id).expect("a task with outcomes has a valid id");
+
+    match run.history.job_outcomes.first_commit(task.key(), outcome) {
+        Some(commit) => stamped_us.min(commit.at_us),
+        None => stamped_us,
+    }
 }
 
 /// When a job that xcron has given up by `ended_us` certainly holds nothing any more.

@@ -23,6 +23,8 @@ const CONNECTS_US: u64 = 5_000_000;
 const NEAR_US: u64 = 5_000_000;
 /// Time from the end of an attempt until the task's next one, if that has waited for it.
 const TURN_US: u64 = 500_000;
+/// How long a transfer of leadership pauses its group: the product's `placement::PAUSE_MAX`, and an election.
+const TRANSFER_US: u64 = 1_300_000;
 
 /// Checks every task with an acknowledged create.
 pub fn check(run: &Run<'_>) -> Vec<Violation> {
@@ -116,14 +118,27 @@ fn is_recorded_as_missed(facts: &Facts<'_>, due_ms: u64) -> bool {
 /// Attempts of earlier due times were on their way until the next one, one right after the other: only that one is fired then.
 fn is_attempted_through(run: &Run<'_>, facts: &Facts<'_>, due_ms: u64, next_ms: Option<u64>) -> bool {
     let attempts = facts.all_attempts();
-    let mut until_us = 0_u64;
+    let mut busy_until_us = 0_u64;
     for attempt in attempts.iter().filter(|attempt| attempt.due_ms < due_ms) {
-        let right_after_us = until_us.saturating_add(TURN_US);
-        if attempt.decided_us <= right_after_us.max(true_us(due_ms) + LATE_US) {
-            until_us = until_us.max(run.end_of(attempt));
+        if attempt.decided_us <= busy_until_us.max(true_us(due_ms) + LATE_US) {
+            busy_until_us = busy_until_us.max(next_turn_us(run, attempt));
         }
     }
-    next_ms.is_some_and(|next_ms| until_us.saturating_add(TURN_US) >= true_us(next_ms))
+    next_ms.is_some_and(|next_ms| busy_until_us >= true_us(next_ms))
+}
+
+/// The time by which an attempt must begin that has waited for `previous`. A transfer of leadership that pauses the
+/// group in between extends the time, but never beyond the lateness that any fire is allowed.
+fn next_turn_us(run: &Run<'_>, previous: &Attempt) -> u64 {
+    let ended_us = run.end_of(previous);
+    let mut turn_us = ended_us.saturating_add(TURN_US);
+
+    for &(group, paused_us) in &run.history.transfer_pauses {
+        if group == previous.group && paused_us <= turn_us {
+            turn_us = turn_us.max(paused_us + TRANSFER_US + TURN_US);
+        }
+    }
+    turn_us.min(ended_us.saturating_add(LATE_US))
 }
 
 /// By its rules, a due time may be skipped or wait: no node could fire, or an earlier fire has no outcome yet.

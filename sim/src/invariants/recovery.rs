@@ -17,14 +17,14 @@ const RECOVERY_US: u64 = 60_000_000;
 
 /// Checks every persistent task, and every replica's index.
 pub fn check(run: &Run<'_>) -> Vec<Violation> {
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for facts in run.tasks.values() {
-        found.extend(late_run(run, facts).map(|what| broken(NAME, facts.id, what)));
+        violations.extend(late_run(run, facts).map(|what| broken(NAME, facts.id, what)));
     }
 
     for (node, view) in run.replicas() {
         if !has_exact_index(view) {
-            found.push(Violation {
+            violations.push(Violation {
                 invariant: NAME,
                 task: None,
                 what: format!(
@@ -34,7 +34,7 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
             });
         }
     }
-    found
+    violations
 }
 
 /// Describes a run that had failed before the last fault ended, and has not succeeded a minute later.

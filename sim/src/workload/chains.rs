@@ -43,7 +43,7 @@ async fn create(stage: &Stage, client: &mut Client, receiver: &str, task: &Value
     stage.demand(false, &format!("{path} can be created"));
 }
 
-/// Makes so many calls on the tasks, through any node.
+/// Makes `calls` random calls on the tasks, each through a random node.
 pub async fn disturb(stage: &Stage, calls: usize) {
     let mut dice = stage.dice("chains");
     let mut client = stage.client(CLIENT, 0);
@@ -54,19 +54,18 @@ pub async fn disturb(stage: &Stage, calls: usize) {
 
         let (method, action, body) = match dice.index(6) {
             0 => (Method::PATCH, "", json!({ "name": format!("edit {number}") })),
-            1 => (
-                Method::POST,
-                "/pause",
-                json!({ "until": xcron_types::instant::rfc3339_ms((stage.now_secs() + 5) * 1_000) }),
-            ),
+            1 => {
+                let until = xcron_types::instant::rfc3339_ms((stage.now_secs() + 5) * 1_000);
+                (Method::POST, "/pause", json!({ "until": until }))
+            }
             2 => (Method::POST, "/run", json!({})),
             3 => (Method::POST, "/cancel-run", json!({})),
-            _ => (
-                Method::PATCH,
-                "",
-                json!({ "schedule": schedule(dice.pick(&DELAYS_MS)) }),
-            ),
+            _ => {
+                let delay_ms = dice.pick(&DELAYS_MS);
+                (Method::PATCH, "", json!({ "schedule": schedule(delay_ms) }))
+            }
         };
+
         let path = format!("/v1/tasks/{PREFIX}{}{action}", dice.pick(&RECEIVERS));
         client.ask_for(method, &path, body.to_string()).await;
     }

@@ -93,6 +93,8 @@ impl Group {
             settled.map_err(|_| in_flight())?;
         }
         let _pause = PauseGuard::begin(self);
+        #[cfg(feature = "testing")]
+        crate::raft::transfer_log::note_pause(self.id());
         if tokio::time::timeout(drain_timeout, self.0.fires.none()).await.is_err() && mode != TransferMode::Forced {
             return Err(in_flight());
         }

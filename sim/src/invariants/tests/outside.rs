@@ -23,6 +23,46 @@ fn a_target_that_hangs_delays_a_fire_only_while_its_places_are_taken_and_not_for
     }
 }
 
+/// Whether I1 reports the due time at 120 s, which never runs because two attempts for the one before last until the
+/// next. The first attempt ends at 125 s. `pauses` has the group and the time of each transfer.
+fn is_lost_between_retries(retry_ms: u64, pauses: &[(u16, u64)]) -> bool {
+    let task = cron("cron");
+    let mut run = super::good();
+    run.history.ended_us = 200_000_000;
+    run.history.transfer_pauses = pauses.iter().map(|&(group, at_ms)| (group, at_ms * 1_000)).collect();
+
+    run.history.attempts[3] = Attempt {
+        ended_us: Some(125_000_000),
+        ..attempt(60_000, &task, 60_000, 1, 1, 503)
+    };
+    run.history.attempts[4] = Attempt {
+        ended_us: Some(181_000_000),
+        ..attempt(retry_ms, &task, 60_000, 2, 1, 200)
+    };
+    run.add(attempt(181_000, &task, 180_000, 1, 3, 200));
+    run.breaks().contains(&no_loss::NAME)
+}
+
+#[test]
+fn the_pause_of_a_transfer_between_two_retries_is_no_loss() {
+    assert!(!is_lost_between_retries(125_100, &[]), "there is no gap");
+    assert!(!is_lost_between_retries(126_000, &[(0, 124_900)]));
+}
+
+#[test]
+fn a_gap_between_two_retries_that_no_transfer_explains_is_a_loss() {
+    for (case, retry_ms, pauses) in [
+        ("no transfer", 126_000, &[][..]),
+        ("another group", 126_000, &[(1, 124_900)]),
+        ("the pause is long over", 126_000, &[(0, 123_000)]),
+        ("the pause begins too late", 126_000, &[(0, 125_700)]),
+        ("the pause lasts too long", 126_900, &[(0, 124_900)]),
+        ("one pause follows another", 127_500, &[(0, 124_900), (0, 126_500)]),
+    ] {
+        assert!(is_lost_between_retries(retry_ms, pauses), "{case}");
+    }
+}
+
 #[test]
 fn a_loss_is_found() {
     let name = no_loss::NAME;

@@ -415,6 +415,22 @@ fn a_full_flow_starts_no_job() {
 }
 
 #[test]
+fn a_job_holds_its_place_until_its_outcome_is_stored_whatever_the_timestamp() {
+    for (stored_ms, is_overfull) in [(DUE_MS + 999, false), (DUE_MS + 1_001, true)] {
+        let mut sample = super::good();
+        sample.fail_job("one", DUE_MS);
+        sample.fail_job("two", DUE_MS + 1);
+        sample.fail_job("three", DUE_MS + 1_000);
+
+        sample.change("one", |(_, state)| state.outcomes[0].at_ms = wall(DUE_MS + 1_400));
+        let outcome = sample.nodes[0].groups[0].tasks[&key("one")].1.outcomes[0];
+        sample.commit_outcome("one", &outcome, stored_ms);
+
+        assert_eq!(sample.breaks().contains(&job_flow::NAME), is_overfull, "{stored_ms}");
+    }
+}
+
+#[test]
 fn the_list_of_runs_must_match_the_outcomes() {
     let listed = |due_ms: u64| ShownRun {
         task: "cron".into(),
