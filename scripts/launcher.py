@@ -67,6 +67,8 @@ class Cluster(ExitStack):
         self.log = self.folder / "log"
         self.nodes: list[Process] = []
         self.token: str | None = None
+        # A command that runs each node, such as a profiler.
+        self.wrapper: list[str] = []
 
         self.ports = free_ports(NODES_MAX) if on_localhost else []
         self.apis = [f"127.0.0.1:{port}" for port in self.ports] or [free_address() for _ in range(NODES_MAX)]
@@ -114,7 +116,7 @@ class Cluster(ExitStack):
     def serve(self, data: str, *flags: str, **variables: str) -> Process:
         """Starts the next node with exactly these flags, and does not wait for it."""
         api = self.apis[len(self.nodes)]
-        node = self.spawn([self.program, "serve", "--data", data, "--listen", api, *flags], **variables)
+        node = self.spawn([*self.wrapper, self.program, "serve", "--data", data, "--listen", api, *flags], **variables)
         self.nodes.append(node)
         return node
 
