@@ -187,7 +187,7 @@ fn is_reserved_id(problem: &Problem) -> bool {
 fn needs_time_zone(problem: &Problem) -> bool {
     let mut pointers = problem.errors.iter().map(|field| field.pointer.as_str());
     problem.code == Code::BadSchedule
-        && pointers.any(|pointer| pointer == "/schedule/at" || pointer.ends_with("/timezone"))
+        && pointers.any(|pointer| pointer.ends_with("/at") || pointer.ends_with("/timezone"))
 }
 
 fn problem_advice(code: &Code) -> Option<&'static str> {

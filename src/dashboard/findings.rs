@@ -38,6 +38,8 @@ pub(crate) enum Subject {
     DeadNode(String),
     FullDisk(String),
     WrongClock(String),
+    StaleDirectory(String),
+    NoLeader,
     Replicas,
     Other(ClusterProblem),
 }
@@ -48,6 +50,8 @@ impl Subject {
             ClusterProblem::NodeDead { node, .. } => Self::DeadNode(node.clone()),
             ClusterProblem::DiskFull { node } => Self::FullDisk(node.clone()),
             ClusterProblem::ClockSkew { node, .. } => Self::WrongClock(node.clone()),
+            ClusterProblem::StaleDirectory { node, .. } => Self::StaleDirectory(node.clone()),
+            ClusterProblem::NoLeader { .. } => Self::NoLeader,
             ClusterProblem::TooFewReplicas { .. } => Self::Replicas,
             other => Self::Other(other.clone()),
         }

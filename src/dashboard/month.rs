@@ -368,6 +368,8 @@ fn remaining_schedule(task: &TaskInfo, from: Timestamp) -> Schedule {
 
     // The caller applies this limit, because past runs count towards it.
     schedule.max_runs = None;
+    // The month shows due times, and a preview would refuse a jitter that exceeds a later gap.
+    schedule.jitter = None;
     schedule
 }
 
