@@ -8,6 +8,7 @@ mod checksum;
 mod page_tokens;
 mod public;
 mod reports;
+mod signatures;
 
 use std::fmt;
 use std::io;
@@ -101,6 +102,16 @@ struct Keys {
     operators: Vec<(String, TokenDigest)>,
 }
 
+impl Keys {
+    fn signing_secrets(&self, namespace: &str, name: &str) -> Vec<SigningSecret> {
+        // Neither has a slash.
+        let of = format!("{namespace}/{name}");
+        let keys = self.signing.iter().map(|key| hmac::Key::new(HMAC_SHA256, key));
+        keys.map(|key| SigningSecret::new(hmac::sign(&key, of.as_bytes()).as_ref()))
+            .collect()
+    }
+}
+
 impl ClusterSecret {
     /// Parses the text of a secret file: one key per line. Spaces around a key, empty lines, and lines that begin with
     /// `#` are ignored.
@@ -165,12 +176,7 @@ impl ClusterSecret {
     /// The secrets that sign the callbacks of this namespace with this name: one for each key, the first key's first. Nobody can
     /// compute another one, or the key, from such a secret.
     pub fn signing_secrets(&self, namespace: &str, name: &str) -> Vec<SigningSecret> {
-        // Neither has a slash.
-        let of = format!("{namespace}/{name}");
-        let keys = self.keys.borrow();
-        let keys = keys.signing.iter().map(|key| hmac::Key::new(HMAC_SHA256, key));
-        keys.map(|key| SigningSecret::new(hmac::sign(&key, of.as_bytes()).as_ref()))
-            .collect()
+        self.keys.borrow().signing_secrets(namespace, name)
     }
 
     /// The same secrets as texts for receivers.

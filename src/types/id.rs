@@ -6,10 +6,10 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::limits::{SHARDS, TASK_ID_BYTES_MAX};
 
+mod hash;
 mod namespace;
 mod node_key;
 
@@ -110,10 +110,7 @@ pub struct TaskKey(pub [u8; 16]);
 impl TaskKey {
     /// The key of the id with this text ([`TaskId::as_str`]).
     pub fn of(id: &[u8]) -> Self {
-        let digest = Sha256::digest(id);
-        let mut key = [0; 16];
-        key.copy_from_slice(&digest[..16]);
-        Self(key)
+        Self(hash::of_task_id(id))
     }
 
     /// The shard that owns this key.
@@ -244,18 +241,15 @@ impl FireId {
     /// Derives the id from all parts that identify a fire. `beside` is `None` for a fire of the schedule. For any other
     /// fire it has the kind of trigger and a number.
     pub fn new(key: TaskKey, revision: u32, due_ms: u64, beside: Option<(u8, u32)>) -> Self {
-        let mut hasher = Sha256::new();
-        hasher.update(key.0);
-        hasher.update(revision.to_be_bytes());
-        hasher.update(due_ms.to_be_bytes());
+        let mut hasher = hash::Hasher::new();
+        hasher.update(&key.0);
+        hasher.update(&revision.to_be_bytes());
+        hasher.update(&due_ms.to_be_bytes());
         if let Some((trigger, number)) = beside {
-            hasher.update([trigger]);
-            hasher.update(number.to_be_bytes());
+            hasher.update(&[trigger]);
+            hasher.update(&number.to_be_bytes());
         }
-        let digest = hasher.finalize();
-        let mut id = [0; 16];
-        id.copy_from_slice(&digest[..16]);
-        Self(id)
+        Self(hasher.finish())
     }
 }
 

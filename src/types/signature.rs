@@ -15,23 +15,38 @@ const SECRET: &str = "whsec_";
 const KIND: &str = "v1,";
 
 /// The secret that a receiver needs to check signatures.
-#[derive(Clone, PartialEq, Eq)]
-pub struct SigningSecret(Vec<u8>);
+#[derive(Clone)]
+pub struct SigningSecret {
+    bytes: Vec<u8>,
+    /// Prepared once, because that takes as long as signing a short body.
+    key: Box<Key>,
+}
+
+impl PartialEq for SigningSecret {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
+    }
+}
+
+impl Eq for SigningSecret {}
 
 impl SigningSecret {
     pub fn new(bytes: &[u8]) -> Self {
-        Self(bytes.to_vec())
+        Self {
+            bytes: bytes.to_vec(),
+            key: Box::new(Key::new(HMAC_SHA256, bytes)),
+        }
     }
 
     /// Reads the text of a secret, which begins with `whsec_`.
     pub fn parse(text: &str) -> Option<Self> {
         let bytes = STANDARD.decode(text.strip_prefix(SECRET)?).ok()?;
-        (!bytes.is_empty()).then_some(Self(bytes))
+        (!bytes.is_empty()).then(|| Self::new(&bytes))
     }
 
     /// The text for receivers.
     pub fn text(&self) -> String {
-        format!("{SECRET}{}", STANDARD.encode(&self.0))
+        format!("{SECRET}{}", STANDARD.encode(&self.bytes))
     }
 
     /// Whether one of the space-separated `signatures` of the `webhook-signature` header is right. It compares in constant time.
@@ -41,20 +56,19 @@ impl SigningSecret {
         if id.contains('.') {
             return false;
         }
-        let key = Key::new(HMAC_SHA256, &self.0);
         let message = [id.as_bytes(), b".", timestamp.as_bytes(), b".", body].concat();
         let mut tags =
             (signatures.split(' ')).filter_map(|signature| STANDARD.decode(signature.strip_prefix(KIND)?).ok());
-        tags.any(|tag| ring::hmac::verify(&key, &message, &tag).is_ok())
+        tags.any(|tag| ring::hmac::verify(&self.key, &message, &tag).is_ok())
     }
 
     /// The signature of a request with this `webhook-id`, `webhook-timestamp` and body.
     pub fn sign(&self, id: &str, timestamp: &str, body: &[u8]) -> String {
-        let mut context = Context::with_key(&Key::new(HMAC_SHA256, &self.0));
+        let mut context = Context::with_key(&self.key);
         for part in [id.as_bytes(), b".", timestamp.as_bytes(), b".", body] {
             context.update(part);
         }
-        format!("{KIND}{}", STANDARD.encode(context.sign()))
+        [KIND, &STANDARD.encode(context.sign())].concat()
     }
 }
 

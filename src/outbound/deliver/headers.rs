@@ -65,10 +65,8 @@ pub(super) fn own_headers(
     attempt.fire_id.write_to(&mut fire_id);
     let (timestamp, namespace) = (number.format(attempt.now_ms / 1_000), attempt.task_id.namespace());
     if let Some(name) = &attempt.sign_with {
-        // One for each key of the cluster's secret. So a receiver accepts the old and the new one while the key is changed.
-        let secrets = secret.signing_secrets(namespace, name);
-        let signatures = (secrets.iter()).map(|secret| secret.sign(&fire_id, timestamp, &attempt.body));
-        put(webhook::SIGNATURE, &signatures.collect::<Vec<_>>().join(" "));
+        let signature = secret.sign_callback(namespace, name, &fire_id, timestamp, &attempt.body);
+        put(webhook::SIGNATURE, &signature);
     }
     put(webhook::ID, &fire_id);
     put(webhook::TIMESTAMP, timestamp);

@@ -233,6 +233,11 @@ impl Histograms {
         series.observe(duration.as_secs_f64());
     }
 
+    /// The histogram of one label value. It is visible from now on, and observing needs no lookup.
+    pub fn of(&self, value: &'static str) -> Histogram {
+        Histogram(self.family.get_or_create_owned(&value.with(self.label)))
+    }
+
     /// Whether something with this label was observed.
     #[cfg(any(test, feature = "testing"))]
     pub fn has(&self, value: &'static str) -> bool {
