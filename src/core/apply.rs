@@ -176,15 +176,21 @@ impl<V: View> Batch<'_, V> {
     pub fn finish(mut self) -> (GroupState, Changes) {
         self.close_counts();
         let mut changes = Changes {
+            // Sized for orders, because growing a vector from nothing costs twice as much as allocating it.
+            tasks: Vec::with_capacity(self.touched.len()),
+            states: Vec::with_capacity(self.touched.len()),
+            ids: Vec::with_capacity(self.touched.len()),
+            dues: Vec::with_capacity(2 * self.touched.len()),
+            facets: Vec::with_capacity(4 * self.touched.len()),
             tally: self.tally,
             ..Changes::default()
         };
         let mut touched = Vec::from_iter(self.touched);
         touched.sort_unstable_by_key(|(key, _)| *key);
-        for (key, touched) in touched {
+        for (key, mut touched) in touched {
             let pending = |state: &Option<TaskState>| u64::from(is_pending(state.as_ref()));
             self.group.pending = self.group.pending + pending(&touched.after) - pending(&touched.before);
-            self.group.digest = changes::collect(key, *touched, &mut changes, self.group.digest);
+            self.group.digest = changes::collect(key, &mut touched, &mut changes, self.group.digest);
         }
         for (key, row) in self.rows {
             self.group.digest = changes::collect_row(key, row, &mut changes, self.group.digest);

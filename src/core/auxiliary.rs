@@ -7,7 +7,7 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::group::digest_of_row;
+use crate::group::hash_joined;
 use crate::stored::{self, RecordError};
 use xcron_types::id::TaskKey;
 
@@ -117,7 +117,7 @@ pub struct AuxKey {
 impl AuxKey {
     /// The hash that the row with this key and `value` contributes to [`crate::apply::GroupState::digest`].
     pub fn digest(&self, value: &[u8]) -> u64 {
-        digest_of_row(self.home, &[&[self.kind as u8][..], &self.order, value].concat())
+        hash_joined([&self.home.0, &[self.kind as u8], &self.order, value])
     }
 }
 

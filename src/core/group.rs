@@ -20,13 +20,19 @@ pub struct GroupState {
 /// The part of one row in [`GroupState::digest`], which is the wrapping sum over all rows. The sum depends on the rows
 /// alone: neither the order of changes nor the size of batches matters, and a scan of the store gives the same value.
 pub fn digest_of_row(key: TaskKey, row: &[u8]) -> u64 {
-    // Most rows fit on the stack.
-    let mut small = [0; 256];
-    let Some(joined) = small.get_mut(..key.0.len() + row.len()) else {
-        return xxh3_64(&[&key.0, row].concat());
-    };
-    let (start, rest) = joined.split_at_mut(key.0.len());
-    start.copy_from_slice(&key.0);
-    rest.copy_from_slice(row);
-    xxh3_64(joined)
+    hash_joined([&key.0, row])
+}
+
+/// Hashes the concatenation of `parts`, on the stack if it is as short as most rows are.
+pub(crate) fn hash_joined<const N: usize>(parts: [&[u8]; N]) -> u64 {
+    let mut joined = [0; 256];
+    let mut length = 0;
+    for part in parts {
+        let Some(free) = joined.get_mut(length..length + part.len()) else {
+            return xxh3_64(&parts.concat());
+        };
+        free.copy_from_slice(part);
+        length += part.len();
+    }
+    xxh3_64(&joined[..length])
 }

@@ -3,11 +3,9 @@
 //! They are derived from the state alone, as the timers of the due index are. `core/apply/changes.rs` reports what a batch changes,
 //! and `store/facets.rs` stores it. See doc/design/storage.md#secondary-indexes.
 
-use std::iter;
-
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
+use crate::group::hash_joined;
 use crate::target::Target;
 use crate::task::{Life, TaskState, Trigger};
 use xcron_types::id::{DEFAULT, TaskId};
@@ -78,7 +76,7 @@ const DEFAULT_HASH: u64 = 4_478_962_333_256_341_346;
 /// The hash of a label, by which it is found. It is stored, so it is frozen.
 pub fn label(name: &str, value: &str) -> u64 {
     // No label has a zero byte.
-    xxh3_64([name, "\0", value].concat().as_bytes())
+    hash_joined([name.as_bytes(), &[0], value.as_bytes()])
 }
 
 /// The hash by which the tasks of a namespace other than `default` are found. No label has an empty name.
@@ -132,49 +130,73 @@ pub fn listed_id(state: &TaskState) -> Option<&TaskId> {
 
 /// All facets of a task. A deleted task has only those of its retired ledger.
 pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
-    let is_listed = state.life != Life::Deleted;
-    let labels = state.extract.labels.iter().map(|label| Facet::Label(*label));
-    let failed = (!state.failed.is_empty()).then_some(Facet::Failed);
-    let paused = (state.pause.is_some()).then_some(Facet::Paused);
-    let own = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
-    let pending = (state.life == Life::Pending).then(|| Facet::pending(own));
-    let instants = state.listed_failures().map(|outcome| Facet::FailedAt(outcome.at_ms));
-    let places = (0..=u8::MAX).take(state.at_work().count());
-    let jobs = places.flat_map(|place| [Some(state.lane(Trigger::Schedule)), None].map(|flow| Facet::job(flow, place)));
-    let calendar = state.extract.calendar.filter(|_| state.life == Life::Pending);
-    let of_ledger = state.ledger.iter().flat_map(|ledger| {
-        let all = [
-            (!state.failed.is_empty(), WITH_OPEN_PERIOD),
-            (ledger.unmet().next().is_some(), BLOCKED),
-            (ledger.is_unchecked(), UNCHECKED),
-        ];
-        all.into_iter()
-            .filter_map(|(has, label)| has.then_some(Facet::Label(label)))
-    });
-    let all = iter::once(Facet::target(state.target))
-        .chain(labels)
-        .chain(failed)
-        .chain(of_ledger)
-        .chain(paused)
-        .chain(pending)
-        .chain(state.is_running().then_some(Facet::Running))
-        .chain(state.is_retry_indexed.then_some(Facet::Retrying))
-        .chain(jobs)
-        .chain(
-            calendar
-                .into_iter()
-                .flat_map(|id| [id.users(), id.users_as_of(state.calendar_ms)]),
-        )
-        .chain(instants);
-    let unfinished = state
-        .any_ledger()
-        .filter(|ledger| ledger.is_upgraded() && ledger.oldest_unclosed().is_some());
-    let retired = state
-        .retired_ledger
-        .iter()
-        .flat_map(move |_| [None, Some(own)].map(retired_ledgers));
-    let lasting = retired.chain(unfinished.map(|_| WITH_UNFINISHED_PERIOD));
-    all.filter(move |_| is_listed).chain(lasting.map(Facet::Label))
+    let namespace = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
+    let mut facets = if state.life == Life::Deleted {
+        Vec::new()
+    } else {
+        facets_of_listed_task(state, namespace)
+    };
+
+    // A ledger outlives its task, so these facets stay after a delete.
+    if state.retired_ledger.is_some() {
+        facets.push(Facet::Label(retired_ledgers(None)));
+        facets.push(Facet::Label(retired_ledgers(Some(namespace))));
+    }
+    if let Some(ledger) = state.any_ledger()
+        && ledger.is_upgraded()
+        && ledger.oldest_unclosed().is_some()
+    {
+        facets.push(Facet::Label(WITH_UNFINISHED_PERIOD));
+    }
+    facets.into_iter()
+}
+
+fn facets_of_listed_task(state: &TaskState, namespace: &str) -> Vec<Facet> {
+    let has_failures = !state.failed.is_empty();
+    let is_pending = state.life == Life::Pending;
+
+    let mut facets = Vec::with_capacity(8);
+    facets.push(Facet::target(state.target));
+    facets.extend(state.extract.labels.iter().copied().map(Facet::Label));
+    if has_failures {
+        facets.push(Facet::Failed);
+    }
+
+    if let Some(ledger) = &state.ledger {
+        if has_failures {
+            facets.push(Facet::Label(WITH_OPEN_PERIOD));
+        }
+        if ledger.unmet().next().is_some() {
+            facets.push(Facet::Label(BLOCKED));
+        }
+        if ledger.is_unchecked() {
+            facets.push(Facet::Label(UNCHECKED));
+        }
+    }
+
+    if state.pause.is_some() {
+        facets.push(Facet::Paused);
+    }
+    if is_pending {
+        facets.push(Facet::pending(namespace));
+    }
+    if state.is_running() {
+        facets.push(Facet::Running);
+    }
+    if state.is_retry_indexed {
+        facets.push(Facet::Retrying);
+    }
+
+    for place in (0..=u8::MAX).take(state.at_work().count()) {
+        facets.push(Facet::job(Some(state.lane(Trigger::Schedule)), place));
+        facets.push(Facet::job(None, place));
+    }
+    if is_pending && let Some(calendar) = state.extract.calendar {
+        facets.push(calendar.users());
+        facets.push(calendar.users_as_of(state.calendar_ms));
+    }
+    facets.extend(state.listed_failures().map(|outcome| Facet::FailedAt(outcome.at_ms)));
+    facets
 }
 
 #[cfg(test)]

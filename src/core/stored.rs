@@ -8,6 +8,9 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::stored::append::append;
+
+pub(crate) mod append;
 pub mod as_record;
 mod directory;
 mod schedule;
@@ -16,10 +19,11 @@ mod state;
 mod task;
 
 pub use directory::{decode_directory, directory_revision, encode_directory};
-pub use state::{decode_page, decode_state, encode_page, encode_state};
+pub use state::{decode_page, decode_state, encode_page, encode_state, has_ledger, is_state_recurring};
 pub(crate) use task::extract_as;
 pub use task::{
-    DefinitionRecord, decode_task, encode_new_task, encode_task, extract_of, has_rezoned_exclusion, task_since,
+    DefinitionRecord, decode_task, encode_new_task, encode_task, extract_of, has_rezoned_exclusion, is_plain_one_shot,
+    task_since,
 };
 
 /// The stored bytes cannot be read by this release.
@@ -52,7 +56,8 @@ pub fn versioned<T: Serialize>(version: u8, record: &T) -> Vec<u8> {
     // Most records fit, so the buffer seldom grows.
     let mut bytes = Vec::with_capacity(192);
     bytes.push(version);
-    postcard::to_extend(record, bytes).expect("plain structs encode into memory")
+    append(&mut bytes, record);
+    bytes
 }
 
 /// The reverse of [`versioned`]. Refuses another version, damaged bytes, and surplus bytes.

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::auxiliary::{AuxKey, AuxRow, GroupTracking, LedgersKept};
+use crate::auxiliary::{AuxKey, AuxRow, GroupTracking, LedgersKept, Recording};
 use crate::directory::Directory;
-use crate::stored::RecordError;
+use crate::group::digest_of_row;
+use crate::stored::{RecordError, encode_state};
 use crate::task::{HistoryPage, Task, TaskState};
 use xcron_types::id::TaskKey;
 
@@ -13,6 +14,15 @@ pub trait View {
     type Error;
     /// The state of the task, if the task exists.
     fn state(&self, key: TaskKey) -> Result<Option<TaskState>, Self::Error>;
+    /// The state of the task, with its part in the group's digest. A view that has the stored row can hash that row,
+    /// instead of encoding the state again.
+    fn state_with_digest(&self, key: TaskKey) -> Result<Option<(TaskState, u64)>, Self::Error> {
+        let Some(state) = self.state(key)? else {
+            return Ok(None);
+        };
+        let digest = digest_of_row(key, &encode_state(&state));
+        Ok(Some((state, digest)))
+    }
     /// The definition of the task; a deleted task has none.
     fn task(&self, key: TaskKey) -> Result<Option<Task>, Self::Error>;
     /// A page of the task's history.
@@ -26,6 +36,10 @@ pub trait View {
     /// The value of an auxiliary row.
     fn auxiliary(&self, _key: &AuxKey) -> Result<Option<Bytes>, Self::Error> {
         Ok(None)
+    }
+    /// Whether the group lists its runs and raises alerts, which release 0.1.0 does not do.
+    fn records_runs(&self) -> Result<bool, Self::Error> {
+        Ok(self.auxiliary(&Recording::key([], self.home()))?.is_some())
     }
     /// Whether the group keeps [`crate::task::tracking`].
     fn is_tracking(&self) -> Result<bool, Self::Error> {

@@ -12,13 +12,14 @@ use crate::window::{Next, Refill, Ticket, Window};
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Leadership};
 use xcron_core::features::jobs::JobWatch;
-use xcron_core::op::Op;
+use xcron_core::op::{EncodedOps, Op};
 use xcron_runtime::blocking::Blocking;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::events::Event;
 use xcron_runtime::failure::Failure;
 use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_storage::store::{Due, GroupStore, StoreError};
+use xcron_types::id::TaskKey;
 
 /// Most entries that are taken from the window at once.
 const TAKEN_MAX: usize = 256;
@@ -265,17 +266,9 @@ impl GroupFiring {
             let taken = now_ms.and_then(|now_ms| shared.with(|window| window.take_expired(now_ms)));
             let taken = taken.unwrap_or_default();
             let at_ms = now_ms.unwrap_or_default();
-            let drops = taken.iter().map(|(.., ticket)| async move {
-                let op = Op::Expire {
-                    key: ticket.work.key,
-                    at_ms,
-                };
-                self.group.propose_waiting(&op).await.is_ok()
-            });
-            let dropped = futures_util::future::join_all(drops).await;
-            let mut may_go_on = !taken.is_empty();
-            for ((due_ms, entry, ticket), is_recorded) in taken.into_iter().zip(dropped) {
-                may_go_on &= is_recorded;
+            let keys = taken.iter().map(|(.., ticket)| ticket.work.key);
+            let is_recorded = !taken.is_empty() && self.propose_expiries(keys.collect(), at_ms).await;
+            for (due_ms, entry, ticket) in taken {
                 // If the operation was not recorded, the entry is still in the index.
                 let next = if is_recorded {
                     Next::Nothing
@@ -285,10 +278,20 @@ impl GroupFiring {
                 shared.with(|window| window.released(&ticket, next));
             }
             let is_due = shared.with(|window| window.next_due_ms().is_some_and(|due_ms| due_ms <= at_ms));
-            if !may_go_on || is_due != Some(false) {
+            if !is_recorded || is_due != Some(false) {
                 tokio::time::sleep(self.until_look(EXPIRE_EVERY)).await;
             }
         }
+    }
+
+    /// Proposes the removal of these records together, and returns whether the removal was applied.
+    async fn propose_expiries(&self, keys: Vec<TaskKey>, at_ms: u64) -> bool {
+        let mut ops = EncodedOps::default();
+        for key in keys {
+            let overflow = ops.push(&Op::Expire { key, at_ms });
+            assert!(overflow.is_none(), "`EXPIRING_MAX` removals fit into one log entry");
+        }
+        self.group.propose_all_waiting(ops).await.is_ok()
     }
 
     /// Ends the long jobs that have not reported in time. It needs no permit, so no limit or pause of a flow delays it. Ends only after a

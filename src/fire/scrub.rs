@@ -73,7 +73,7 @@ impl Scrub {
                     continue;
                 };
                 let states;
-                (states, next) = group.store().states_bounded(from, BATCH_TASKS)?;
+                (states, next) = group.store().schedules_bounded(from, BATCH_TASKS)?;
                 if let moved @ 1.. = self.look(&group, own.generation, &states, now_ms).await?
                     && let Some(unlogged) = log.line((), self.clock.monotonic())
                 {

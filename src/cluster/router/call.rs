@@ -4,6 +4,7 @@
 //! Owns the meaning of a failed search: without an answer the result is unknown, never "not done". `batch.rs` does the same for
 //! many writes at once.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,7 +169,7 @@ impl Router {
     ) -> CallResult<T> {
         let end = self.0.clock.monotonic() + SEARCH;
         let (mut is_unknown, mut trail) = (false, Trail::default());
-        let mut why = "the group for this request currently has no leader".to_owned();
+        let mut why = Cow::Borrowed("the group for this request currently has no leader");
         loop {
             let leader = trail.next(self, group);
             let left = end.saturating_sub(self.0.clock.monotonic());
@@ -178,11 +179,11 @@ impl Router {
                     trail = Trail::behind(leader, told.filter(|told| *told != self.0.node));
                 }
                 Err(Refusal::Unknown) => is_unknown |= is_write,
-                Err(Refusal::Failed(what)) => why = what,
+                Err(Refusal::Failed(what)) => why = what.into(),
                 Err(refusal) => return Err(last(refusal, is_unknown)),
             }
             if self.0.clock.monotonic() >= end {
-                return Err(last(Refusal::Failed(why), is_unknown));
+                return Err(last(Refusal::Failed(why.into()), is_unknown));
             }
             tokio::time::sleep(SEARCH_PAUSE).await;
         }

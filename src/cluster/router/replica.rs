@@ -118,9 +118,14 @@ impl Replicas {
         unless_frozen(&group)?;
         let (mut is_settled, mut waits_until) = (false, None);
         // On a full disk, or in a full namespace, nothing new is proposed, but a repeated create is still a success: it is read.
-        let takes_more = self.0.space.takes_more() && !self.quotas().has(request.id.namespace());
-        let quick = || steps::quickly(|| decide_unread(request, self.moment()))?;
-        let mut unread = takes_more.then(quick).flatten();
+        let may_skip_read = matches!(request.intent, Intent::Create(_))
+            && self.0.space.takes_more()
+            && !self.quotas().has(request.id.namespace());
+        let mut unread = if may_skip_read {
+            steps::quickly(|| decide_unread(request, self.moment())).flatten()
+        } else {
+            None
+        };
         for _ in 0..READS_MAX {
             let (decided, bar) = if let Some(decision) = unread.take() {
                 (Ok(decision), None)
@@ -130,7 +135,7 @@ impl Replicas {
                     Box::pin(self.propose(&group, &start)).await?;
                 }
                 let mut fences = Box::pin(self.bar(&group, &[(key, request)], |_| true, &mut waits_until)).await;
-                let decided = Box::pin(self.decide(&group, request, fences.sends(0))).await?;
+                let decided = self.decide(&group, request, fences.sends(0)).await?;
                 // A delete that is refused must not hold up the fire while it waits for the barrier.
                 let bar = fences.take(0).filter(|_| matches!(decided, Ok(Decision::Propose(..))));
                 (decided, bar)

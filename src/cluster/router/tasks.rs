@@ -16,7 +16,6 @@ use crate::router::{
     BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, NotDone, Outlook, Page,
     Tasks, Upcoming, calendars,
 };
-use xcron_core::apply::View;
 use xcron_core::intent::{Request, Written};
 use xcron_core::reason::Reason;
 use xcron_core::release::{FIRST, Feature};
@@ -45,12 +44,15 @@ impl Tasks for Router {
     fn write(&self, request: Request) -> BoxFuture<'_, CallResult<Written>> {
         Box::pin(async move {
             if has_needs(&request) {
-                self.check_needs(&request).await?;
+                Box::pin(self.check_needs(&request)).await?;
             }
 
             let mut result = self.write(&request).await;
             if calendars::lacks_calendar(&result) {
-                Box::pin(self.check_unknown_calendars(&[request], std::slice::from_mut(&mut result))).await;
+                Box::pin(
+                    self.check_unknown_calendars(std::slice::from_ref(&request), std::slice::from_mut(&mut result)),
+                )
+                .await;
             }
             result
         })
@@ -175,8 +177,7 @@ impl Tasks for Router {
 
     fn is_recurring_here(&self, id: &TaskId) -> Option<bool> {
         let group = self.groups().get(self.group_of(id))?;
-        let state = group.store().state(id.key()).ok()?;
-        Some(state.is_some_and(|state| state.is_recurring()))
+        group.store().is_recurring(id.key()).ok()
     }
 
     fn deleted_with_ledger(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {

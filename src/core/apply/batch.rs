@@ -72,15 +72,14 @@ impl<'v, V: View> Batch<'v, V> {
         let touched = match self.touched.entry(key) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
-                let before = self.view.state(key)?;
-                entry.insert(Box::new(Touched {
-                    outcomes_seen: before.as_ref().map_or(0, |state| state.outcomes.len()),
-                    after: before.clone(),
-                    before,
-                    task: TaskChange::Keep,
-                    pages: BTreeMap::new(),
-                    is_cancelled: false,
-                }))
+                let mut touched = Box::<Touched>::default();
+                if let Some((state, digest)) = self.view.state_with_digest(key)? {
+                    touched.outcomes_seen = state.outcomes.len();
+                    touched.digest_before = digest;
+                    touched.after = Some(state.clone());
+                    touched.before = Some(state);
+                }
+                entry.insert(touched)
             }
         };
         Ok((touched, &mut self.tally))

@@ -130,8 +130,8 @@ pub(crate) fn collect_directory(before: &Directory, after: &Directory, changes: 
 }
 
 /// Adds the changes of one task to `changes`. Takes the digest of all rows and returns the new one.
-pub(crate) fn collect(key: TaskKey, touched: Touched, changes: &mut Changes, digest: u64) -> u64 {
-    match touched.task {
+pub(crate) fn collect(key: TaskKey, touched: &mut Touched, changes: &mut Changes, digest: u64) -> u64 {
+    match std::mem::take(&mut touched.task) {
         TaskChange::Keep => {}
         TaskChange::Put(bytes) => changes.tasks.push((key, Some(bytes))),
         TaskChange::Drop => changes.tasks.push((key, None)),
@@ -164,12 +164,10 @@ pub(crate) fn collect(key: TaskKey, touched: Touched, changes: &mut Changes, dig
     let put = after.iter().filter(|(at, entry)| is_new(at, entry));
     changes.dues.extend(dropped.chain(put.map(|(at, _)| at)).map(change));
     collect_facets(key, (touched.before.as_ref(), touched.after.as_ref()), changes);
-    let row = |state: &Option<TaskState>| state.as_ref().map(stored::encode_state);
-    let (old, new) = (row(&touched.before), row(&touched.after));
-    let hash = |row: &Option<Vec<u8>>| row.as_ref().map_or(0, |row| digest_of_row(key, row));
-    let digest = digest.wrapping_sub(hash(&old)).wrapping_add(hash(&new));
-    changes.states.push((key, new));
-    digest
+    let row = touched.after.as_ref().map(stored::encode_state);
+    let digest_after = row.as_ref().map_or(0, |row| digest_of_row(key, row));
+    changes.states.push((key, row));
+    digest.wrapping_sub(touched.digest_before).wrapping_add(digest_after)
 }
 
 /// Adds the facets, and the id, that the task has on only one side of the batch.

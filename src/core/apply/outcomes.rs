@@ -11,7 +11,7 @@ use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
     pub(crate) fn start_recording(&mut self) -> Result<(), V::Error> {
-        if self.is_recording != Some(true) {
+        if !self.is_recording()? {
             self.put_row(Recording::key([], self.view.home()), &Recording)?;
             self.is_recording = Some(true);
         }
@@ -20,8 +20,11 @@ impl<V: View> Batch<'_, V> {
 
     pub(crate) fn is_recording(&mut self) -> Result<bool, V::Error> {
         if self.is_recording.is_none() {
-            let row = self.row::<Recording>(&Recording::key([], self.view.home()))?;
-            self.is_recording = Some(row.is_some());
+            // A restore may have put the row into this batch.
+            self.is_recording = Some(match self.rows.get(&Recording::key([], self.view.home())) {
+                Some(row) => row.after.is_some(),
+                None => self.view.records_runs()?,
+            });
         }
         Ok(self.is_recording == Some(true))
     }

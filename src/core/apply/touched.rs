@@ -6,15 +6,20 @@ use bytes::Bytes;
 
 use crate::task::{HistoryPage, Life, TaskState};
 
+#[derive(Default)]
 pub(super) enum TaskChange {
+    #[default]
     Keep,
     Put(Vec<u8>),
     Drop,
 }
 
 /// A task that this batch has read, with its changes.
+#[derive(Default)]
 pub(crate) struct Touched {
     pub(crate) before: Option<TaskState>,
+    /// The part of `before` in the group's digest, or 0 for a new task.
+    pub(super) digest_before: u64,
     pub(crate) after: Option<TaskState>,
     pub(super) task: TaskChange,
     /// Pages of the history that are added, or removed (`None`), by number.

@@ -1,6 +1,7 @@
 //! The bytes of operations in the log: one version byte, then a batch of operations. Tests freeze them; they are append-only.
 
 use crate::op::Op;
+use crate::stored::append::append;
 use crate::stored::{self, RecordError};
 use xcron_types::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX};
 
@@ -16,15 +17,15 @@ pub struct EncodedOps {
 impl EncodedOps {
     pub fn one(op: &Op<'_>) -> Self {
         // Most operations fit, so the buffer seldom grows.
-        let bytes = postcard::to_extend(op, Vec::with_capacity(256)).expect("plain structs encode into memory");
+        let mut bytes = Vec::with_capacity(256);
+        append(&mut bytes, op);
         Self { bytes, count: 1 }
     }
 
     /// Adds an operation. If it does not fit into the same entry, returns it apart.
     pub fn push(&mut self, op: &Op<'_>) -> Option<Self> {
         let before = self.bytes.len();
-        let bytes = std::mem::take(&mut self.bytes);
-        self.bytes = postcard::to_extend(op, bytes).expect("plain structs encode into memory");
+        append(&mut self.bytes, op);
         self.count += 1;
         if self.count == 1 || self.fits_entry() {
             return None;

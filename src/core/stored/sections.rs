@@ -4,10 +4,10 @@
 
 use std::borrow::Cow;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::release::Feature;
+use crate::stored::append::append;
 use crate::stored::{RecordError, raw_cow, whole};
 
 /// Declares a constant for each section of a record, and `SECTIONS`: all that a reader accepts, each with its feature.
@@ -52,17 +52,29 @@ impl Sections<'_> {
     #[inline]
     pub(super) fn put<T: Serialize>(&mut self, number: u8, value: Option<T>) {
         if let Some(value) = value {
-            // Most sections fit, so the buffer seldom grows.
-            let bytes = postcard::to_extend(&value, Vec::with_capacity(48));
-            let bytes = bytes.expect("plain structs encode into memory").into();
-            self.all.push(Section { number, bytes });
-            self.bits |= bit(number);
+            self.push(number, &value);
         }
+    }
+
+    #[inline(never)]
+    fn push<T: Serialize>(&mut self, number: u8, value: &T) {
+        // Most sections fit, so the buffer seldom grows.
+        let mut bytes = Vec::with_capacity(48);
+        append(&mut bytes, value);
+        self.all.push(Section {
+            number,
+            bytes: bytes.into(),
+        });
+        self.bits |= bit(number);
     }
 
     /// Inlined, because most sections are missing.
     #[inline]
-    pub(super) fn get<T: DeserializeOwned>(&self, what: &'static str, number: u8) -> Result<Option<T>, RecordError> {
+    pub(super) fn get<'s, T: Deserialize<'s>>(
+        &'s self,
+        what: &'static str,
+        number: u8,
+    ) -> Result<Option<T>, RecordError> {
         if self.bits & bit(number) == 0 {
             Ok(None)
         } else {
@@ -71,7 +83,7 @@ impl Sections<'_> {
     }
 
     #[inline(never)]
-    fn find<T: DeserializeOwned>(&self, what: &'static str, number: u8) -> Result<Option<T>, RecordError> {
+    fn find<'s, T: Deserialize<'s>>(&'s self, what: &'static str, number: u8) -> Result<Option<T>, RecordError> {
         let found = self.all.iter().find(|section| section.number == number);
         found.map(|section| whole(what, &section.bytes)).transpose()
     }

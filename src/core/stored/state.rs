@@ -1,6 +1,8 @@
 //! The stored form of a task's state: the fields that every fire changes, and sections for those that few tasks need. Also the
 //! pages of its history.
 
+use std::borrow::Cow;
+
 use serde::{Deserialize, Serialize};
 
 use crate::features::periods::packed::PackedLedger;
@@ -68,9 +70,9 @@ struct StateV1<'a> {
     next_due_ms: Option<u64>,
     dues_past: u64,
     counts: Counts,
-    live: Vec<LiveFire>,
-    outcomes: Vec<Outcome>,
-    attempts: Vec<AttemptRecord>,
+    live: Cow<'a, [LiveFire]>,
+    outcomes: Cow<'a, [Outcome]>,
+    attempts: Cow<'a, [AttemptRecord]>,
     expire_ms: Option<u64>,
     #[serde(borrow)]
     sections: Sections<'a>,
@@ -130,9 +132,9 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
         next_due_ms: state.next_due_ms,
         dues_past: state.dues_past,
         counts: state.counts,
-        live: state.live.clone(),
-        outcomes: state.outcomes.clone(),
-        attempts: state.attempts.clone(),
+        live: Cow::Borrowed(&state.live),
+        outcomes: Cow::Borrowed(&state.outcomes),
+        attempts: Cow::Borrowed(&state.attempts),
         expire_ms: state.expire_ms,
         sections,
     };
@@ -193,9 +195,9 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         },
         results: sections.get(WHAT, RESULTS)?.unwrap_or_default(),
         failed,
-        live: record.live,
-        outcomes: record.outcomes,
-        attempts: AttemptRecord::with_log_indexes(record.attempts, sections.get(WHAT, LOG_INDEXES)?),
+        live: record.live.into_owned(),
+        outcomes: record.outcomes.into_owned(),
+        attempts: AttemptRecord::with_log_indexes(record.attempts.into_owned(), sections.get(WHAT, LOG_INDEXES)?),
         begun: sections.get(WHAT, BEGUN)?.unwrap_or(0),
         delay_ms: sections.get(WHAT, DELAY)?.unwrap_or(0),
         pages: sections.get(WHAT, PAGES)?.unwrap_or_default(),
@@ -208,6 +210,22 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         overdue: sections.get(WHAT, OVERDUE)?,
         alerted: sections.get(WHAT, ALERTED)?.unwrap_or_default(),
     })
+}
+
+/// The encoding of [`crate::secondary_index::periodic`], the label of recurring tasks.
+const RECURRING_LABEL: [u8; 10] = [231, 138, 158, 155, 143, 217, 213, 143, 136, 1];
+
+/// Returns [`TaskState::is_recurring`] for an encoded state. Every delete asks, and the state of an order lacks the bytes of
+/// the label, so it need not be decoded.
+pub fn is_state_recurring(bytes: &[u8]) -> Result<bool, RecordError> {
+    let has_label_bytes = bytes.array_windows().any(|window| *window == RECURRING_LABEL);
+    Ok(has_label_bytes && decode_state(bytes)?.is_recurring())
+}
+
+/// Whether an encoded state has any kind of ledger. This decodes none of its sections.
+pub fn has_ledger(bytes: &[u8]) -> Result<bool, RecordError> {
+    let StateV1 { sections, .. } = decode(WHAT, STATE_V1, bytes)?;
+    Ok(sections.has(LEDGER) || sections.has(PACKED_LEDGER) || sections.has(RETIRED_LEDGER))
 }
 
 pub fn encode_page(page: &HistoryPage) -> Vec<u8> {
@@ -227,4 +245,21 @@ pub fn decode_page(bytes: &[u8]) -> Result<HistoryPage, RecordError> {
         outcomes,
         attempts: AttemptRecord::with_log_indexes(attempts, Some(indexes)),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_encoded_state_tells_whether_its_task_is_recurring() {
+        let label = crate::secondary_index::periodic();
+        // The due time has the bytes of the label too.
+        let mut state = TaskState::new(label, Target::default());
+        assert_eq!(is_state_recurring(&encode_state(&state)), Ok(false));
+
+        state.next_due_ms = Some(1);
+        state.extract.labels = vec![7, label];
+        assert_eq!(is_state_recurring(&encode_state(&state)), Ok(true));
+    }
 }

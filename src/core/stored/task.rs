@@ -467,7 +467,7 @@ pub(crate) fn extract_as(bytes: &[u8], is_tracking: bool) -> Extract {
         || (is_tracking && sections.has(ALSO));
     let flow: Option<String> = sections.get(WHAT, FLOW).unwrap_or_default();
     let owner: Option<String> = sections.get(WHAT, OWNER).unwrap_or_default();
-    let labels: Option<Vec<(String, String)>> = sections.get(WHAT, LABELS).unwrap_or_default();
+    let labels: Option<Vec<(&str, &str)>> = sections.get(WHAT, LABELS).unwrap_or_default();
     let labels = labels.unwrap_or_default();
     let labels = labels.iter().map(|(name, value)| secondary_index::label(name, value));
     let on_result: Option<(String, Verdicts)> = sections.get(WHAT, ON_RESULT).unwrap_or_default();
@@ -503,6 +503,16 @@ pub(crate) fn extract_as(bytes: &[u8], is_tracking: bool) -> Extract {
         }),
         id: Some(id),
     }
+}
+
+/// Whether this encoded task has a single due time and no exclusion. This is far cheaper than decoding the task.
+pub fn is_plain_one_shot(bytes: &[u8]) -> bool {
+    let Ok(TaskV1 { definition, .. }) = decode(WHAT, TASK_V1, bytes) else {
+        return false;
+    };
+    matches!(definition.schedule, ScheduleV1::Once { .. } | ScheduleV1::After { .. })
+        && !definition.sections.has(ALSO)
+        && !definition.sections.has(EXCLUDE)
 }
 
 /// Whether this encoded task has an exclusion that release 0.1.0 reads in another time zone.

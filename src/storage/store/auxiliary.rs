@@ -39,12 +39,22 @@ impl GroupStore {
     }
 
     fn has_row(&self, key_at: impl FnOnce(TaskKey) -> AuxKey, was_found: &AtomicBool) -> bool {
+        matches!(self.read_marker(key_at, was_found), Ok(true))
+    }
+
+    /// Whether a marker row exists. No operation removes a marker, so `was_found` saves every later read.
+    pub(super) fn read_marker(
+        &self,
+        key_at: impl FnOnce(TaskKey) -> AuxKey,
+        was_found: &AtomicBool,
+    ) -> Result<bool, StoreError> {
         if was_found.load(Ordering::Relaxed) {
-            return true;
+            return Ok(true);
         }
 
-        let is_found = matches!(self.auxiliary(&key_at(self.home())), Ok(Some(_)));
-        was_found.fetch_or(is_found, Ordering::Relaxed) || is_found
+        let is_found = self.auxiliary(&key_at(self.home()))?.is_some();
+        was_found.fetch_or(is_found, Ordering::Relaxed);
+        Ok(is_found)
     }
 
     pub fn row<R: AuxRow>(&self, key: &AuxKey) -> Result<Option<R>, StoreError> {

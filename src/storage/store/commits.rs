@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::store::error::StoreError;
+use crate::store::fjall_kv::write_batch::WriteBatch;
 use crate::store::key::{self, Fact, Table};
 use crate::store::kv::{Kv, Write};
 use xcron_core::apply::GroupState;
@@ -39,27 +40,32 @@ impl GroupMeta {
 pub(super) struct Commits([u64; Table::ALL.len()]);
 
 impl Commits {
-    /// Counts a commit with these writes, and returns the rows that it needs in addition.
-    pub(super) fn rows(&mut self, group: GroupId, meta: &GroupMeta, writes: &[Write]) -> Vec<Write> {
+    /// Counts a commit of `batch`, and adds the rows that record the commit to the batch.
+    pub(super) fn record(&mut self, group: GroupId, meta: &GroupMeta, batch: &mut WriteBatch) {
         let number = self.0[Table::State as usize] + 1;
-        for write in writes {
-            self.0[write.table as usize] = number;
+        for table in batch.tables() {
+            self.0[table as usize] = number;
         }
         self.0[Table::State as usize] = number;
         if number == 1 {
             self.0 = [number; Table::ALL.len()];
         }
+
         let key = key::fact(Fact::Applied, group);
-        let written = Table::ALL.into_iter().filter(|table| self.0[*table as usize] == number);
-        let row = |table| Write {
-            table,
-            key: key.to_vec(),
-            value: Some(match table {
-                Table::State => stored::versioned(META_V3, &(meta, &*self)),
-                _ => number.to_be_bytes().to_vec(),
-            }),
-        };
-        written.map(row).collect()
+        for table in Table::ALL {
+            if table == Table::State {
+                batch.set(table, &key, Some(&stored::versioned(META_V3, &(meta, &*self))));
+            } else if self.0[table as usize] == number {
+                batch.set(table, &key, Some(&number.to_be_bytes()));
+            }
+        }
+    }
+
+    /// Counts a commit that changes only `meta`, and returns its rows.
+    pub(super) fn rows(&mut self, group: GroupId, meta: &GroupMeta) -> Vec<Write> {
+        let mut batch = WriteBatch::new();
+        self.record(group, meta, &mut batch);
+        batch.to_writes()
     }
 
     /// Reads the numbers from every table, with a point read and with a scan, and compares them. A missing row makes scans hide rows
@@ -142,14 +148,11 @@ mod tests {
     fn only_the_tables_of_a_commit_get_a_row() {
         let mut commits = Commits::default();
         let tables = |rows: Vec<Write>| rows.into_iter().map(|row| row.table).collect::<Vec<_>>();
-        assert_eq!(tables(commits.rows(GroupId(1), &meta(), &[])), Table::ALL);
-        let write = Write {
-            table: Table::Due,
-            key: vec![1],
-            value: None,
-        };
-        let second = commits.rows(GroupId(1), &meta(), &[write]);
-        assert_eq!(tables(second), [Table::State, Table::Due]);
+        assert_eq!(tables(commits.rows(GroupId(1), &meta())), Table::ALL);
+        let mut second = WriteBatch::new();
+        second.set(Table::Due, &[1], None);
+        commits.record(GroupId(1), &meta(), &mut second);
+        assert_eq!(tables(second.to_writes())[1..], [Table::State, Table::Due]);
         assert_eq!(commits, Commits([1, 2, 2, 1, 1]));
     }
 }

@@ -134,8 +134,7 @@ mod tests {
             state: GroupState::default(),
         };
         for group in [GroupId(2), GroupId(3), GroupId(4)] {
-            kv.commit(Commits::default().rows(group, &meta, &[]))
-                .expect("there is room");
+            kv.commit(Commits::default().rows(group, &meta)).expect("there is room");
             for shard in groups.shards_of(group) {
                 let key = [&key::shard(shard)[..], &[9; 16]].concat();
                 let put = |table, key| Write {

@@ -4,14 +4,15 @@
 //! all tasks, so they have no rows, and a create costs nothing for them. This depends on the sizes of the applied
 //! batches, so replicas may differ in it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use crate::store::error::StoreError;
+use crate::store::fjall_kv::write_batch::WriteBatch;
 use crate::store::group::GroupStore;
 use crate::store::key::{self, Table};
-use crate::store::kv::{Row, Scanned, Write};
+use crate::store::kv::{Row, Scanned};
 use xcron_core::apply::{FacetChange, IdChange};
 use xcron_core::secondary_index::Facet;
 use xcron_types::id::TaskKey;
@@ -32,8 +33,10 @@ pub struct FacetCount {
 }
 
 impl FacetCount {
-    fn encode(self) -> Vec<u8> {
-        [&self.tasks.to_be_bytes()[..], &[self.is_common.into()]].concat()
+    fn encode(self) -> [u8; 9] {
+        let mut bytes = [self.is_common.into(); 9];
+        bytes[..8].copy_from_slice(&self.tasks.to_be_bytes());
+        bytes
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
@@ -43,6 +46,15 @@ impl FacetCount {
             is_common: *is_common != 0,
         })
     }
+}
+
+/// The writer's knowledge of a group's facets, which saves reading their counts.
+#[derive(Clone, Debug, Default)]
+pub(super) struct KnownFacets {
+    /// Facets that are known to have no rows, because too many tasks have them.
+    common: BTreeSet<Facet>,
+    /// The counts that the last batch has written, sorted by facet. The next batch mostly changes the same ones.
+    last_counts: Vec<(Facet, FacetCount)>,
 }
 
 impl GroupStore {
@@ -100,72 +112,84 @@ impl GroupStore {
         rows.parse(|(row, _)| failed(row), failed).ok_or_else(|| self.torn())
     }
 
-    /// The rows to write for the changes of a batch. `common` remembers the facets without rows. Called under the lock of all writers.
-    pub(super) fn facet_writes(
+    /// Adds the rows for the changes of a batch. Called under the lock of all writers.
+    pub(super) fn write_facets(
         &self,
         changes: &[FacetChange],
-        common: &mut BTreeSet<Facet>,
-    ) -> Result<Vec<Write>, StoreError> {
-        let (mut writes, mut counted): (Vec<Write>, BTreeMap<Facet, Vec<FacetChange>>) = Default::default();
+        known: &mut KnownFacets,
+        batch: &mut WriteBatch,
+    ) -> Result<(), StoreError> {
+        let mut counted = Vec::with_capacity(changes.len());
         for change in changes {
             match change.facet {
                 Facet::Label(_) | Facet::FailedAt(_) | Facet::Paused | Facet::Running | Facet::Retrying => {
-                    writes.push(self.facet_row(change));
+                    self.write_facet(change, batch);
                 }
-                Facet::Target(_) if common.contains(&change.facet) => {}
+                Facet::Target(_) if known.common.contains(&change.facet) => {}
                 Facet::Target(_) | Facet::Failed | Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_) => {
-                    counted.entry(change.facet).or_default().push(*change);
+                    counted.push(change);
                 }
             }
         }
-        for (facet, changes) in counted {
-            let before = self.facet_count(facet)?;
+
+        counted.sort_by_key(|change| change.facet);
+        let mut counts = Vec::with_capacity(2);
+        for changes in counted.chunk_by(|one, next| one.facet == next.facet) {
+            let facet = changes[0].facet;
+            let before = match known.last_counts.binary_search_by_key(&facet, |(facet, _)| *facet) {
+                Ok(index) => known.last_counts[index].1,
+                Err(_) => self.facet_count(facet)?,
+            };
+
             if before.is_common {
-                common.insert(facet);
-                continue;
-            }
-            let added = changes.iter().filter(|change| change.is_there).count() as u64;
-            let tasks = (before.tasks + added).saturating_sub(changes.len() as u64 - added);
-            let is_common = matches!(facet, Facet::Target(_)) && tasks > TARGET_ROWS_MAX;
-            let after = FacetCount { tasks, is_common };
-            writes.push(Write {
-                table: Table::Facet,
-                key: key::facet_count(self.group(), facet).to_vec(),
-                value: (tasks > 0).then(|| after.encode()),
-            });
-            if matches!(facet, Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_)) {
-                continue;
-            }
-            if is_common {
-                let (start, end) = self.facet_range(facet);
-                let stored = self.kv().scan(Table::Facet, &start, &end, usize::MAX)?;
-                writes.extend(stored.into_iter().map(|(key, _)| Write {
-                    table: Table::Facet,
-                    key: key.into(),
-                    value: None,
-                }));
+                known.common.insert(facet);
             } else {
-                writes.extend(changes.iter().map(|change| self.facet_row(change)));
+                counts.push((facet, self.write_counted_facet(facet, before, changes, batch)?));
             }
         }
-        Ok(writes)
+
+        // If the commit fails, these counts are wrong, but a store that has failed is never written again.
+        known.last_counts = counts;
+        Ok(())
     }
 
-    /// The rows to write for the ids of a batch.
-    pub(super) fn id_writes(&self, changes: &[IdChange]) -> impl Iterator<Item = Write> {
-        changes.iter().map(|change| Write {
-            table: Table::Facet,
-            key: key::id(self.group(), &change.id),
-            value: change.is_there.then(Vec::new),
-        })
-    }
+    /// Updates the count of one facet, and its rows if the facet has any. Returns the new count.
+    fn write_counted_facet(
+        &self,
+        facet: Facet,
+        before: FacetCount,
+        changes: &[&FacetChange],
+        batch: &mut WriteBatch,
+    ) -> Result<FacetCount, StoreError> {
+        let added = changes.iter().filter(|change| change.is_there).count() as u64;
+        let tasks = (before.tasks + added).saturating_sub(changes.len() as u64 - added);
+        let is_common = matches!(facet, Facet::Target(_)) && tasks > TARGET_ROWS_MAX;
 
-    fn facet_row(&self, change: &FacetChange) -> Write {
-        Write {
-            table: Table::Facet,
-            key: key::facet(self.group(), change.facet, change.key),
-            value: change.is_there.then(Vec::new),
+        let after = FacetCount { tasks, is_common };
+        let count_key = key::facet_count(self.group(), facet);
+        batch.set(Table::Facet, &count_key, (tasks > 0).then_some(&after.encode()));
+
+        if is_common {
+            let (start, end) = self.facet_range(facet);
+            for (key, _) in self.kv().scan(Table::Facet, &start, &end, usize::MAX)? {
+                batch.set(Table::Facet, &key, None);
+            }
+        } else if matches!(facet, Facet::Target(_) | Facet::Failed) {
+            for change in changes {
+                self.write_facet(change, batch);
+            }
         }
+        Ok(after)
+    }
+
+    pub(super) fn write_id(&self, change: &IdChange, batch: &mut WriteBatch) {
+        let key = key::id(self.group(), &change.id);
+        batch.set(Table::Facet, &key, change.is_there.then_some(&[]));
+    }
+
+    fn write_facet(&self, change: &FacetChange, batch: &mut WriteBatch) {
+        let key = key::facet(self.group(), change.facet, change.key);
+        batch.set(Table::Facet, &key, change.is_there.then_some(&[]));
     }
 
     fn torn(&self) -> StoreError {

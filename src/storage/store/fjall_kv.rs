@@ -13,6 +13,7 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::store::fjall_kv::write_batch::WriteBatch;
 use crate::store::key::Table;
 use crate::store::kv::{KeyRanges, Kv, KvError, ReadKv, Row, Scanned, Write};
 use contents::Contents;
@@ -33,10 +34,12 @@ mod layers;
 mod memtable;
 mod merger;
 mod open;
+mod row_map;
 mod runs;
 mod stamp;
 mod tombstones;
 mod verify;
+pub(super) mod write_batch;
 
 pub use open::StoreMemory;
 
@@ -125,6 +128,12 @@ impl FjallKv {
         Ok(kv)
     }
 
+    fn put(&self, rows: Vec<(Table, RowKey, Value)>) -> Result<(), KvError> {
+        let removed = rows.iter().filter(|(_, _, value)| value.is_none()).count();
+        self.removed.fetch_add(removed as u64, Ordering::Relaxed);
+        self.contents.put(rows)
+    }
+
     /// Starts work in the background. If it fails, the store does.
     fn start(
         &mut self,
@@ -197,9 +206,11 @@ fn row(Write { table, key, value }: Write) -> (Table, RowKey, Value) {
 
 impl Kv for FjallKv {
     fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
-        let removed = writes.iter().filter(|write| write.value.is_none()).count();
-        self.removed.fetch_add(removed as u64, Ordering::Relaxed);
-        self.contents.put(writes.into_iter().map(row).collect())
+        self.put(writes.into_iter().map(row).collect())
+    }
+
+    fn commit_batch(&self, batch: WriteBatch) -> Result<(), KvError> {
+        self.put(batch.rows)
     }
 
     fn commit_fact(&self, write: Write) -> Result<(), KvError> {

@@ -2,25 +2,25 @@
 //!
 //! `raft/machine.rs` is the only writer.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use xcron_core::auxiliary::{AuxRow, Freeze, FreezeStage};
+use xcron_core::auxiliary::{AuxRow, Freeze, FreezeStage, GroupTracking, Recording};
 
 use crate::header_keys::HeaderKeys;
 use crate::store::commits::{Commits, GroupMeta};
 use crate::store::error::StoreError;
+use crate::store::facets::KnownFacets;
+use crate::store::fjall_kv::write_batch::WriteBatch;
 use crate::store::key::{self, Fact, Table};
 use crate::store::kv::{Kv, Row, Scanned, Write, lock_unless_stalled};
 use crate::store::prepared::Prepared;
-use xcron_core::apply::{Changes, DueChange, DueEntry, View};
+use xcron_core::apply::{Changes, DueEntry, View, digest_of_row};
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::directory::Directory;
 use xcron_core::features::calendars;
-use xcron_core::secondary_index::Facet;
 use xcron_core::stored::{self, RecordError};
 use xcron_core::task::{HistoryPage, Task, TaskState};
 use xcron_types::id::{GroupCount, GroupId, TaskKey};
@@ -66,8 +66,7 @@ struct Mark {
     at_ms: u64,
     rows: Rows,
     commits: Commits,
-    /// Facets that are known to have no rows, because too many tasks have them.
-    common: BTreeSet<Facet>,
+    facets: KnownFacets,
 }
 
 /// What is happening to the group's rows.
@@ -115,7 +114,7 @@ impl GroupStore {
                 at_ms,
                 rows: Rows::Whole,
                 commits,
-                common: BTreeSet::new(),
+                facets: KnownFacets::default(),
             }),
         }
     }
@@ -147,66 +146,28 @@ impl GroupStore {
     }
 
     /// Writes the changes of a batch of entries together with the position after it, all or nothing. Takes the rows of
-    /// tasks and states out of `changes` to avoid a copy.
+    /// tasks and states out of `changes`.
     pub fn commit(&self, meta: &GroupMeta, changes: &mut Changes) -> Result<(), StoreError> {
-        let rows = changes.tasks.len() + changes.states.len() + changes.dues.len() + changes.ids.len();
-        let mut writes = Vec::with_capacity(8 + rows);
         let written = changes.tasks.iter().chain(&changes.states);
         let written: Vec<TaskKey> = written.map(|(key, _)| *key).collect();
-        let mut task_rows = |table: Table, rows: &mut Vec<(TaskKey, Option<Vec<u8>>)>| {
-            writes.extend(rows.drain(..).map(|(key, value)| Write {
-                table,
-                key: key::task(key).to_vec(),
-                value,
-            }));
-        };
-        task_rows(Table::Task, &mut changes.tasks);
-        task_rows(Table::State, &mut changes.states);
-        writes.extend(changes.pages.drain(..).map(|(key, number, value)| Write {
-            table: Table::History,
-            key: key::page(key, number).to_vec(),
-            value,
-        }));
-        writes.extend(changes.directory.take().map(|row| Write {
-            table: Table::State,
-            key: key::directory().to_vec(),
-            value: Some(row),
-        }));
         let changes_freeze = changes.auxiliary.iter().any(|(key, _)| key.kind == Freeze::KIND);
-        writes.extend(changes.auxiliary.drain(..).map(|(key, value)| Write {
-            table: Table::Facet,
-            key: key::auxiliary(self.group, &key),
-            value,
-        }));
-        writes.extend(self.id_writes(&changes.ids));
+        let mut batch = self.take_rows(changes);
+
         let mut mark = self.whole("an entry is applied")?;
-        writes.extend(self.facet_writes(&changes.facets, &mut mark.common)?);
-        let lowest = changes
-            .dues
-            .iter()
-            .filter(|due| due.after.is_some())
-            .map(|due| due.at_ms)
-            .min();
-        for DueChange {
-            at_ms,
-            key,
-            after: entry,
-            ..
-        } in &changes.dues
-        {
-            let value = entry.map(|entry| key::due_entry(entry).to_vec());
-            writes.push(Write {
-                table: Table::Due,
-                key: key::due(self.group, *at_ms, *key).to_vec(),
-                value,
-            });
-        }
+        self.write_facets(&changes.facets, &mut mark.facets, &mut batch)?;
+
+        let added_dues = changes.dues.iter().filter(|due| due.after.is_some());
+        let lowest = added_dues.map(|due| due.at_ms).min();
         let lowered = lowest.filter(|lowest| lowest < &mark.at_ms);
-        writes.extend(lowered.map(|at_ms| self.low_water_write(at_ms)));
+        if let Some(at_ms) = lowered {
+            let write = self.low_water_write(at_ms);
+            batch.set(write.table, &write.key, write.value.as_deref());
+        }
+
         let mut commits = mark.commits;
-        let rows = commits.rows(self.group, meta, &writes);
-        writes.extend(rows);
-        self.kv.commit(writes)?;
+        commits.record(self.group, meta, &mut batch);
+        self.kv.commit_batch(batch)?;
+
         self.prepared.discard(written.into_iter());
         if changes_freeze {
             self.read_freeze();
@@ -216,6 +177,37 @@ impl GroupStore {
             self.move_mark(&mut mark, at_ms);
         }
         Ok(())
+    }
+
+    /// Collects the changes that do not depend on stored rows, and so need no lock.
+    fn take_rows(&self, changes: &mut Changes) -> WriteBatch {
+        let mut batch = WriteBatch::new();
+
+        for (key, value) in changes.tasks.drain(..) {
+            batch.set(Table::Task, &key::task(key), value.as_deref());
+        }
+        for (key, value) in changes.states.drain(..) {
+            batch.set(Table::State, &key::task(key), value.as_deref());
+        }
+        for (key, number, value) in changes.pages.drain(..) {
+            batch.set(Table::History, &key::page(key, number), value.as_deref());
+        }
+        if let Some(row) = changes.directory.take() {
+            batch.set(Table::State, &key::directory(), Some(&row));
+        }
+        for (key, value) in changes.auxiliary.drain(..) {
+            batch.set(Table::Facet, &key::auxiliary(self.group, &key), value.as_deref());
+        }
+
+        for change in &changes.ids {
+            self.write_id(change, &mut batch);
+        }
+        for due in &changes.dues {
+            let value = due.after.map(key::due_entry);
+            let key = key::due(self.group, due.at_ms, due.key);
+            batch.set(Table::Due, &key, value.as_ref().map(|value| &value[..]));
+        }
+        batch
     }
 
     /// Up to `limit` entries of the due index, from `from` on and before `to_ms`, in order. Steps over any number of removed entries.
@@ -256,20 +248,45 @@ impl GroupStore {
     /// Up to `limit` states of the group's tasks with their stored keys, from the key `from` on. If `from` is empty,
     /// starts at the first one. Also returns the key from which to continue, unless the last state was read.
     pub fn states_bounded(&self, from: &[u8], limit: usize) -> Result<(Vec<TaskRow>, Option<Vec<u8>>), StoreError> {
+        self.states_where(from, limit, |_, _| Ok(true))
+    }
+
+    /// Like [`Self::states_bounded`], but steps over plain one-shots and deleted tasks without decoding them, unless they
+    /// have a ledger. Those tasks count towards `limit`.
+    pub fn schedules_bounded(&self, from: &[u8], limit: usize) -> Result<(Vec<TaskRow>, Option<Vec<u8>>), StoreError> {
+        self.states_where(from, limit, |row_key, state| {
+            let task = self.kv.get(Table::Task, row_key)?;
+            if task.is_some_and(|task| !stored::is_plain_one_shot(&task)) {
+                return Ok(true);
+            }
+            self.decoded(stored::has_ledger(state))
+        })
+    }
+
+    /// Decodes the scanned states for whose stored key and value `is_wanted` holds.
+    fn states_where(
+        &self,
+        from: &[u8],
+        limit: usize,
+        is_wanted: impl Fn(&[u8], &[u8]) -> Result<bool, StoreError>,
+    ) -> Result<(Vec<TaskRow>, Option<Vec<u8>>), StoreError> {
         let Scanned { found, stopped_at } = self.task_rows(Table::State, from, limit)?;
-        let last = found.last().filter(|_| found.len() == limit);
-        let next = last
-            .map(|(row, _)| [row, &[0][..]].concat())
-            .or(stopped_at.map(Vec::from));
-        let parse = |(row, value): Row| {
+        let next = match found.last() {
+            Some((row, _)) if found.len() == limit => Some([row, &[0][..]].concat()),
+            _ => stopped_at.map(Vec::from),
+        };
+
+        let mut states = Vec::new();
+        for (row, value) in found {
             let key = key::parse_task(&row).ok_or_else(|| StoreError::Torn {
                 group: self.group,
                 what: "the state table contains a row with an unexpected layout".into(),
             })?;
-            let state = self.decoded(stored::decode_state(&value))?;
-            Ok((row.to_vec(), key, state))
-        };
-        Ok((found.into_iter().map(parse).collect::<Result<_, StoreError>>()?, next))
+            if is_wanted(&row, &value)? {
+                states.push((row.to_vec(), key, self.decoded(stored::decode_state(&value))?));
+            }
+        }
+        Ok((states, next))
     }
 
     /// The first task with pages of history from the key `from` on, if the scan finds one, and the key from which to continue.
@@ -373,7 +390,7 @@ impl GroupStore {
             at_ms: 0,
             rows: Rows::Replaced,
             commits: Commits::default(),
-            common: BTreeSet::new(),
+            facets: KnownFacets::default(),
         };
         self.move_mark(&mut mark, 0);
         Ok(())
@@ -382,12 +399,15 @@ impl GroupStore {
     /// Ends the replacement. The rows are consistent again, at the position in `meta`.
     pub(super) fn end_replacing(&self, meta: &GroupMeta) -> Result<(), StoreError> {
         let mut mark = self.mark.lock();
-        let mut writes = mark.commits.rows(self.group, meta, &[]);
+        let mut writes = mark.commits.rows(self.group, meta);
         writes.extend([self.low_water_write(0), self.fact_write(Fact::Installing, None)]);
         writes.push(self.fact_write(Fact::Damaged, None));
         self.kv.commit(writes)?;
         self.expire_prepared(u64::MAX);
         self.read_freeze();
+        // These decide how operations are applied, so they must follow the new rows.
+        self.was_recording.store(false, Ordering::Relaxed);
+        self.was_tracking.store(false, Ordering::Relaxed);
         mark.rows = Rows::Whole;
         Ok(())
     }
@@ -418,6 +438,31 @@ impl GroupStore {
             table: Table::Due,
             key,
             value: Some(at_ms.to_be_bytes().to_vec()),
+        }
+    }
+
+    /// Whether the task exists and is recurring. This is cheaper than reading its whole state.
+    pub fn is_recurring(&self, key: TaskKey) -> Result<bool, StoreError> {
+        Ok(self.read_state(key, stored::is_state_recurring)? == Some(true))
+    }
+
+    /// Decodes the row of a task's state, from the prefetched rows if it is among them.
+    fn read_state<T>(
+        &self,
+        key: TaskKey,
+        decode: impl FnOnce(&[u8]) -> Result<T, RecordError>,
+    ) -> Result<Option<T>, StoreError> {
+        let decoded = if let Some(rows) = self.prepared.get(key) {
+            decode(rows.state())
+        } else if let Some(row) = self.kv.get(Table::State, &key::task(key))? {
+            decode(&row)
+        } else {
+            return Ok(None);
+        };
+
+        match decoded {
+            Ok(value) => Ok(Some(value)),
+            Err(error) => self.decoded(Err(error)),
         }
     }
 
@@ -454,13 +499,11 @@ impl View for GroupStore {
     type Error = StoreError;
 
     fn state(&self, key: TaskKey) -> Result<Option<TaskState>, StoreError> {
-        if let Some(rows) = self.prepared.get(key) {
-            return self.decoded(stored::decode_state(rows.state())).map(Some);
-        }
-        let bytes = self.kv.get(Table::State, &key::task(key))?;
-        bytes
-            .map(|bytes| self.decoded(stored::decode_state(&bytes)))
-            .transpose()
+        self.read_state(key, stored::decode_state)
+    }
+
+    fn state_with_digest(&self, key: TaskKey) -> Result<Option<(TaskState, u64)>, StoreError> {
+        self.read_state(key, |row| Ok((stored::decode_state(row)?, digest_of_row(key, row))))
     }
 
     fn task(&self, key: TaskKey) -> Result<Option<Task>, StoreError> {
@@ -484,6 +527,14 @@ impl View for GroupStore {
 
     fn auxiliary(&self, key: &AuxKey) -> Result<Option<Bytes>, StoreError> {
         Ok(self.kv.get(Table::Facet, &key::auxiliary(self.group, key))?)
+    }
+
+    fn records_runs(&self) -> Result<bool, StoreError> {
+        self.read_marker(|home| Recording::key([], home), &self.was_recording)
+    }
+
+    fn is_tracking(&self) -> Result<bool, StoreError> {
+        self.read_marker(|home| GroupTracking::key([], home), &self.was_tracking)
     }
 
     fn home(&self) -> TaskKey {

@@ -136,12 +136,12 @@ const IDS: u8 = 6;
 pub fn id(group: GroupId, id: &TaskId) -> Vec<u8> {
     // An id of another namespace is written as its text already.
     let slash: &[u8] = if id.other_namespace().is_some() { b"" } else { b"/" };
-    [&group.0.to_be_bytes()[..], &[IDS], slash, id.as_str().as_bytes()].concat()
+    join([&group.0.to_be_bytes(), &[IDS], slash, id.as_str().as_bytes()])
 }
 
 /// The start of the keys of all ids whose text begins like this.
 pub fn id_start(group: GroupId, text: &[u8]) -> Vec<u8> {
-    [&group.0.to_be_bytes()[..], &[IDS], text].concat()
+    join([&group.0.to_be_bytes(), &[IDS], text])
 }
 
 /// The text in a key of [`id`], and the key of the task. `None` if it is too short.
@@ -166,7 +166,7 @@ pub fn facet_start(group: GroupId, facet: Facet) -> [u8; 11] {
 pub fn facet(group: GroupId, facet: Facet, of: TaskKey) -> Vec<u8> {
     let start = facet_start(group, facet);
     match facet {
-        Facet::FailedAt(_) => [&start[..], &of.0].concat(),
+        Facet::FailedAt(_) => join([&start, &of.0]),
         Facet::Label(_)
         | Facet::Target(_)
         | Facet::Failed
@@ -175,7 +175,7 @@ pub fn facet(group: GroupId, facet: Facet, of: TaskKey) -> Vec<u8> {
         | Facet::Jobs(_)
         | Facet::Calendar(_)
         | Facet::Running
-        | Facet::Retrying => [&start[..], &task(of)].concat(),
+        | Facet::Retrying => join([&start, &task(of)]),
     }
 }
 
@@ -216,12 +216,12 @@ pub fn auxiliary_start(group: GroupId, kind: AuxKind) -> [u8; 3] {
 
 /// What sorts an auxiliary row within its kind: `order | home 16`.
 pub fn auxiliary_position(key: &AuxKey) -> Vec<u8> {
-    [&key.order[..], &key.home.0].concat()
+    join([&key.order, &key.home.0])
 }
 
 /// Key of an auxiliary row: the start, and then its position.
 pub fn auxiliary(group: GroupId, key: &AuxKey) -> Vec<u8> {
-    [&auxiliary_start(group, key.kind)[..], &key.order, &key.home.0].concat()
+    join([&auxiliary_start(group, key.kind), &key.order, &key.home.0])
 }
 
 /// Whether a key of the table of facets is one of [`auxiliary`].
@@ -286,6 +286,16 @@ pub fn parse_due_entry(bytes: &[u8]) -> Option<DueEntry> {
         kind,
         target: Target(target.try_into().ok()?),
     })
+}
+
+/// Like `concat`, but the loops unroll and the parts of fixed length are copied inline.
+#[inline]
+fn join<const N: usize>(parts: [&[u8]; N]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(parts.iter().map(|part| part.len()).sum());
+    for part in parts {
+        key.extend_from_slice(part);
+    }
+    key
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::store::fjall_kv::write_batch::WriteBatch;
 use crate::store::key::Table;
 
 /// With a little more than this backlog, every commit would wait.
@@ -51,6 +52,17 @@ pub struct Write {
     pub key: Vec<u8>,
     /// The new value, or `None` to remove the row.
     pub value: Option<Vec<u8>>,
+}
+
+impl WriteBatch {
+    pub(super) fn to_writes(&self) -> Vec<Write> {
+        let writes = self.rows().map(|(table, key, value)| Write {
+            table,
+            key: key.to_vec(),
+            value: value.map(<[u8]>::to_vec),
+        });
+        writes.collect()
+    }
 }
 
 /// A row of a scan.
@@ -103,6 +115,11 @@ pub trait Kv: ReadKv + Debug + 'static {
     /// Writes all changes or none. They are visible immediately, but on disk only after [`Kv::persist`] or when the
     /// store writes them itself. Blocks for as long as the store is stalled.
     fn commit(&self, writes: Vec<Write>) -> Result<(), KvError>;
+    /// Like [`Kv::commit`], but a store may take over the rows without a copy.
+    fn commit_batch(&self, batch: WriteBatch) -> Result<(), KvError> {
+        self.commit(batch.to_writes())
+    }
+
     /// Commits one small row, and does not wait for a stalled store. Only for rows of which each group has one, so memory stays bounded.
     fn commit_fact(&self, write: Write) -> Result<(), KvError> {
         self.commit(vec![write])

@@ -65,6 +65,10 @@ impl Group {
         };
         let size = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
         let front = size(kept.first - old.first).min(self.positions.len());
+        // An append removes nothing, and is by far the most frequent change.
+        if front == 0 && size(kept.count()) >= self.positions.len() {
+            return (0, 0);
+        }
         let mut live = self.positions.drain(..front).map(Position::live_bytes).sum::<u64>();
         let count = size(kept.count()).min(self.positions.len());
         let removed = self.positions.len() - count;

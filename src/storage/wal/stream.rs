@@ -346,8 +346,12 @@ impl LogStream {
         if self.next.is_none() && (idle || self.offset > self.tail.bytes / 2) {
             self.next = Some(self.create_next()?);
         }
-        let oldest = self.ledger.oldest_segment().unwrap_or(self.tail.number);
+        // This runs after every sync. Finding one live entry is much cheaper than finding the oldest of all groups.
         let first = self.watermark.mark().first;
+        if self.ledger.runs_in(first).next().is_some() {
+            return Ok(());
+        }
+        let oldest = self.ledger.oldest_segment().unwrap_or(self.tail.number);
         // The frames that made the old segments unnecessary must be synced before those segments are removed.
         if oldest > first && self.lsn == self.durable {
             self.watermark.settle(oldest, now)?;

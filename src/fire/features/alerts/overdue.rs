@@ -212,17 +212,27 @@ impl Search<'_> {
         let parts = &self.leader.shared.parts;
         let surveys = parts.router.surveys().groups.lock();
 
-        let mut overdue = 0_u64;
-        for survey in surveys.values() {
-            for (index, partial) in &survey.partial {
-                // The pass in progress may already have found more than the last complete one.
-                let last_complete = survey.complete.get(index).map_or(0, WorkSummary::overdue);
-                overdue += partial.overdue().max(last_complete);
-            }
+        // Every group calls this. Summing all groups each time would be the largest cost of an idle node.
+        let own = surveys.get(&self.leader.group.id()).map_or(0, overdue_count);
+        if own == 0 && parts.metrics.work_overdue.get() == 0 {
+            return;
         }
 
-        parts.metrics.work_overdue.set(overdue);
+        parts
+            .metrics
+            .work_overdue
+            .set(surveys.values().map(overdue_count).sum::<u64>());
     }
+}
+
+fn overdue_count(survey: &GroupSurvey) -> u64 {
+    let mut overdue = 0;
+    for (index, partial) in &survey.partial {
+        // The pass in progress may already have found more than the last complete one.
+        let last_complete = survey.complete.get(index).map_or(0, WorkSummary::overdue);
+        overdue += partial.overdue().max(last_complete);
+    }
+    overdue
 }
 
 /// Removes the group from this node's overdue counts, because the next leader takes over counting.

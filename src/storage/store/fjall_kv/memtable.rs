@@ -2,11 +2,10 @@
 //!
 //! Knows no file and no lock. `layers.rs` reads it, `flusher.rs` writes it to disk.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
 use fjall::Slice;
 
+use crate::store::fjall_kv::row_map::RowMap;
+pub(super) use crate::store::fjall_kv::row_map::{RowKey, RowRef, Value};
 use crate::store::fjall_kv::tombstones::RowCount;
 use crate::store::key::Table;
 
@@ -15,38 +14,26 @@ const ROW_BYTES: usize = 128;
 /// Key and value weigh at least so many times their length. They go to disk twice, and that must fit into the disk's reserve.
 const DISK_FACTOR: usize = 3;
 
-/// The key of a row, with the order of its bytes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct RowKey {
-    /// The first 16 bytes, filled up with zeros. They decide nearly every comparison, without a look at other memory.
-    head: (u64, u64),
-    pub(super) bytes: Slice,
-}
-
-impl RowKey {
-    pub(super) fn new(bytes: &[u8]) -> Self {
-        let mut head = [[0; 8]; 2];
-        let length = bytes.len().min(16);
-        head.as_flattened_mut()[..length].copy_from_slice(&bytes[..length]);
-        Self {
-            head: (u64::from_be_bytes(head[0]), u64::from_be_bytes(head[1])),
-            bytes: bytes.into(),
-        }
-    }
-}
-
-/// The value of a row. `None` hides an older row with the same key.
-pub(super) type Value = Option<Slice>;
-pub(super) type RowRef<'a> = (&'a RowKey, &'a Value);
-
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Memtable {
-    tables: [BTreeMap<RowKey, Value>; Table::ALL.len()],
+    tables: [RowMap; Table::ALL.len()],
     tombstones: [u64; Table::ALL.len()],
-    /// The weight of the rows that it has, in bytes. Never less than their memory.
+    /// The weight of the rows that it has, in bytes. Never less than their memory, apart from the unused part
+    /// of each bucket's first node, which is about a megabyte in all with 64 groups.
     pub(super) held_bytes: usize,
     /// The same with the rows that were replaced. It tells how much of the log a start after a crash must apply again.
     pub(super) written_bytes: usize,
+}
+
+impl Default for Memtable {
+    fn default() -> Self {
+        Self {
+            tables: Table::ALL.map(RowMap::new),
+            tombstones: Default::default(),
+            held_bytes: 0,
+            written_bytes: 0,
+        }
+    }
 }
 
 fn weight(key_bytes: usize, value: Option<&Slice>) -> usize {
@@ -85,7 +72,7 @@ impl Memtable {
 
     /// The rows from `from` on.
     pub(super) fn rows<'a>(&'a self, table: Table, from: &RowKey) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
-        self.tables[table as usize].range((Bound::Included(from), Bound::Unbounded))
+        self.tables[table as usize].rows_from(from)
     }
 }
 
@@ -105,22 +92,4 @@ pub(super) fn newest<'a>(
         }
         Some(first)
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn keys_have_the_order_of_their_bytes(
-            common in prop::collection::vec(0_u8..2, 0..20),
-            ends in prop::array::uniform2(prop::collection::vec(0_u8..3, 0..12)),
-        ) {
-            let [one, other] = ends.map(|end| [common.clone(), end].concat());
-            prop_assert_eq!(RowKey::new(&one).cmp(&RowKey::new(&other)), one.cmp(&other));
-        }
-    }
 }

@@ -52,7 +52,7 @@ impl Node {
             value: Some(value.clone()),
         });
         let mut writes: Vec<Write> = writes.collect();
-        writes.extend(Commits::default().rows(GROUP, &meta(applied), &[]));
+        writes.extend(Commits::default().rows(GROUP, &meta(applied)));
         self.kv.commit(writes).expect("there is room");
     }
 

@@ -176,7 +176,7 @@ fn a_checkpoint_opens_only_on_its_own_tables() {
 #[test]
 fn a_checkpoint_without_a_stamp_opens_unless_the_tables_have_later_commits() {
     let (group, mut commits) = (GroupId(3), Commits::default());
-    let [first, second, third] = [(); 3].map(|()| commits.rows(group, &GroupMeta::default(), &[]));
+    let [first, second, third] = [(); 3].map(|()| commits.rows(group, &GroupMeta::default()));
     let installed = Write {
         table: Table::State,
         key: key::fact(Fact::Installing, group).to_vec(),
