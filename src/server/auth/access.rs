@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use hyper::Uri;
-use hyper::header::{AUTHORIZATION, HeaderMap};
+use hyper::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName};
 use hyper::http::Extensions;
 use hyper::http::uri::PathAndQuery;
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ pub(crate) const ANYBODY: &str = "anybody";
 pub(crate) const OPERATOR: &str = "operator";
 
 /// Every callback has this header, in every release. A task can neither set it nor have a proxy remove it (`core/form/headers.rs`).
-const CALLBACK: &str = "xcron-task-id";
+const CALLBACK: HeaderName = HeaderName::from_static("xcron-task-id");
 
 /// How often the token of a request is checked again while its response is sent.
 const REVOKED_INTERVAL: Duration = Duration::from_secs(1);
@@ -222,11 +222,13 @@ impl Access {
 
     /// Completes when the token of a running request is not valid any more. Never for a request without a token.
     pub(crate) fn revoked(&self, headers: &HeaderMap) -> impl Future<Output = ()> + Send + 'static {
-        let (access, digest) = (self.clone(), self.token(headers).map(TokenDigest::of));
+        let watched = self.token(headers).map(|token| (self.clone(), token.to_owned()));
         async move {
-            let Some(digest) = digest else {
+            let Some((access, token)) = watched else {
                 return std::future::pending().await;
             };
+            // Only a streamed response polls this future, so other requests hash their token just once.
+            let digest = TokenDigest::of(&token);
             while access.owner(digest).is_ok() {
                 tokio::time::sleep(REVOKED_INTERVAL).await;
             }
@@ -238,7 +240,11 @@ impl Access {
     fn token<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
         let is_good = |token: &&str| !self.0.rules.is_open || self.owner(TokenDigest::of(token)).is_ok();
         let own = bearer(headers).filter(|token| token.starts_with(TOKEN_PREFIX));
-        own.or_else(|| cookie(headers, TOKEN_COOKIE).filter(is_good))
+        // The dashboard's crate is not optimised, so requests without cookies must not call into it.
+        if own.is_some() || !headers.contains_key(COOKIE) {
+            return own;
+        }
+        cookie(headers, TOKEN_COOKIE).filter(is_good)
     }
 
     fn without_token(&self, path: &str, client: IpAddr) -> Result<Caller, Unidentified> {

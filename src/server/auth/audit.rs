@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use hyper::header::HeaderName;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -30,7 +31,7 @@ const PATH_CHARS_MAX: usize = 256;
 const FILTER_CHARS_MAX: usize = 4_096;
 const PERSON_CHARS_MAX: usize = 128;
 /// The header in which a sign-on proxy names the person. Nothing but the audit log reads it.
-pub(crate) const PERSON: &str = "xcron-person";
+pub(crate) const PERSON: HeaderName = HeaderName::from_static("xcron-person");
 
 /// What a handler has changed, for the audit log. The handler adds it to the extensions of its response.
 #[derive(Clone, Debug)]

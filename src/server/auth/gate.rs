@@ -1,5 +1,7 @@
 //! The first step of every route: checks the caller's access, and writes the audit log.
 
+use std::pin::pin;
+
 use axum::RequestExt;
 use axum::extract::{Path, Request};
 use axum::response::Response;
@@ -82,7 +84,8 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     }
 
     let origin = Origin::of(&request);
-    let (response, recurring_task) = recurring::watch(next(request)).await;
+    // Pinning the handler here keeps `watch` from holding several copies of it.
+    let (response, recurring_task) = recurring::watch(pin!(next(request))).await;
     let Some(task) = recurring_task else { return response };
 
     let mut note = Box::pin(note(endpoint, context, &mut origin.into_request())).await;

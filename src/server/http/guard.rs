@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::response::Response;
 use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN, TRANSFER_ENCODING};
@@ -34,6 +34,10 @@ pub struct Guard {
     pub hosts: Arc<[String]>,
 }
 
+/// A connection's first `Host`, if that is acceptable for every path. Clients repeat it in every request.
+#[derive(Debug, Default)]
+pub(crate) struct AcceptedHost(OnceLock<Option<Box<[u8]>>>);
+
 /// Why a request is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Refused {
@@ -48,6 +52,29 @@ enum Refused {
 }
 
 impl Guard {
+    /// Whether the request passes without the full checks of [`Self::refuse`]: it has the connection's accepted `Host`,
+    /// and nothing else for which a request can be refused.
+    pub(crate) fn is_ordinary<B>(&self, request: &Request<B>, accepted: &AcceptedHost) -> bool {
+        let mut given_host = None;
+        for (name, value) in request.headers() {
+            if name == ORIGIN || name == TRANSFER_ENCODING || name == SEC_FETCH_SITE {
+                return false;
+            }
+            if name == HOST && given_host.replace(value.as_bytes()).is_some() {
+                return false;
+            }
+        }
+        let Some(given_host) = given_host else { return false };
+
+        let accepted = accepted
+            .0
+            .get_or_init(|| match host(request.headers(), request.version()) {
+                Ok(Some(host)) if !self.is_loopback || self.is_own(&host) => Some(given_host.into()),
+                _ => None,
+            });
+        accepted.as_deref() == Some(given_host) && request.uri().authority().is_none()
+    }
+
     /// The response to a request that is refused. `None` if the request may pass. `is_proxied`: a trusted proxy has forwarded it.
     pub(crate) fn refuse<B>(&self, request: &Request<B>, is_proxied: bool, id: Uuid) -> Option<Response> {
         let refused = self.check(request, is_proxied).err()?;
@@ -360,5 +387,31 @@ mod tests {
             guard(true).check(&request, false),
             Err(Refused::Name("evil.example".to_owned()))
         );
+    }
+
+    #[test]
+    fn an_accepted_request_opens_its_connection_to_no_refused_one() {
+        let guard = Guard {
+            is_loopback: true,
+            hosts: Arc::default(),
+        };
+        let get = |target: &str, host: &str| Request::get(target).header(HOST, host);
+        let accepted = AcceptedHost::default();
+        assert!(guard.is_ordinary(&get("/", "localhost").body(()).expect("valid"), &accepted));
+
+        for refused in [
+            Request::get("/"),
+            get("/", "evil.example"),
+            get("http://evil.example/", "localhost"),
+            get("/", "localhost").header(HOST, "localhost"),
+            get("/", "localhost").header(ORIGIN, "http://evil.example"),
+            get("/", "localhost").header(SEC_FETCH_SITE, "cross-site"),
+            get("/", "localhost").header(TRANSFER_ENCODING, "gzip"),
+        ] {
+            let request = refused.body(()).expect("valid");
+            assert!(guard.check(&request, false).is_err(), "{request:?}");
+            assert!(!guard.is_ordinary(&request, &accepted), "{request:?}");
+            assert!(!guard.is_ordinary(&request, &AcceptedHost::default()), "{request:?}");
+        }
     }
 }

@@ -146,9 +146,11 @@ impl<T: PathParameter> Input for Path<T> {
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        let text = axum::extract::Path::<Vec<String>>::from_request_parts(&mut request.parts, &()).await;
-        let text = text.map_err(|_| ApiError::malformed("the path must be percent-encoded UTF-8"))?;
-        T::parse(text.0.into_iter().nth(T::PLACE).unwrap_or_default()).map(Self)
+        let parameters = axum::extract::RawPathParams::from_request_parts(&mut request.parts, &()).await;
+        let parameters = parameters.map_err(|_| ApiError::malformed("the path must be percent-encoded UTF-8"))?;
+
+        let (_name, text) = parameters.iter().nth(T::PLACE).unwrap_or_default();
+        T::parse(text.to_owned()).map(Self)
     }
 }
 

@@ -1,11 +1,12 @@
 //! The metrics of the API.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use hyper::StatusCode;
 
 use xcron_runtime::metrics::buckets::API_SECONDS;
-use xcron_runtime::metrics::{Counter, Counters, Gauge, Histograms, declare};
+use xcron_runtime::metrics::{Counter, Counters, Gauge, Histogram, Histograms, declare};
 
 declare! {
     pub struct Metrics {
@@ -31,6 +32,28 @@ declare! {
         certificate_expiry: Gauge = "api_certificate_expiry_seconds";
         /// Failed TLS handshakes, such as when a client rejects an expired certificate.
         tls_failures: Counter = "api_tls_failures";
+    }
+}
+
+/// The series that count a route's usual response. Looking a series up by its labels costs more than counting.
+#[derive(Default)]
+pub(crate) struct RouteSeries(OnceLock<(u16, Counter, Histogram)>);
+
+impl RouteSeries {
+    /// Like [`Metrics::answered`]. The route's first success decides which code is the usual one.
+    pub(crate) fn answered(&self, metrics: &Metrics, call: &'static str, code: u16, duration: Duration) {
+        if code < 300 {
+            self.0
+                .get_or_init(|| (code, metrics.answers.of((call, code)), metrics.duration.of(call)));
+        }
+
+        match self.0.get() {
+            Some((usual_code, answers, durations)) if *usual_code == code => {
+                answers.inc();
+                durations.observe(duration);
+            }
+            _ => metrics.answered(call, code, duration),
+        }
     }
 }
 

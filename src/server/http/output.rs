@@ -152,8 +152,16 @@ impl<R: Output> Output for Tagged<R> {
 
     fn into_response(self) -> Response {
         let Self(revision, inner) = self;
-        let tag = (revision > 0).then(|| format!("\"{revision}\""));
-        with_header(inner.into_response(), ETAG, tag)
+        let mut response = inner.into_response();
+
+        let tag = match revision {
+            0 => return response,
+            // Nearly all tasks are timers that never change, and a static value needs no allocation.
+            1 => HeaderValue::from_static("\"1\""),
+            _ => HeaderValue::try_from(format!("\"{revision}\"")).expect("digits and quotes"),
+        };
+        response.headers_mut().insert(ETAG, tag);
+        response
     }
 }
 

@@ -17,7 +17,7 @@ use crate::http::context::Context;
 use crate::http::error::ApiError;
 use crate::http::handler::Handler;
 use crate::http::input::Incoming;
-use crate::http::metrics::Metrics;
+use crate::http::metrics::{Metrics, RouteSeries};
 use crate::http::operation::Operation;
 use crate::http::problem::OriginalCode;
 use crate::http::response_memory;
@@ -61,6 +61,7 @@ type BoxedHandler<S> = Box<dyn Fn(Arc<S>, Incoming) -> BoxFuture<'static, Result
 struct Route<S> {
     endpoint: Arc<Endpoint>,
     handler: BoxedHandler<S>,
+    series: RouteSeries,
 }
 
 impl<S: RouteState> Default for Routes<S> {
@@ -82,7 +83,11 @@ impl<S: RouteState> Routes<S> {
     fn boxed(mut self, operation: Operation, signature: Signature, handler: BoxedHandler<S>) -> Self {
         let endpoint = Arc::new(Endpoint { operation, signature });
         self.endpoints.push(endpoint.clone());
-        let route = Arc::new(Route { endpoint, handler });
+        let route = Arc::new(Route {
+            endpoint,
+            handler,
+            series: RouteSeries::default(),
+        });
         let serve = move |State(state): State<Arc<S>>, request: Request| route.serve(state, request);
         let method = Method::from_bytes(operation.method.as_bytes()).ok();
         let method = method.and_then(|method| MethodFilter::try_from(method).ok());
@@ -169,7 +174,8 @@ impl<S: RouteState> Route<S> {
                     None if is_original => 0,
                     None => response.status().as_u16(),
                 };
-                metrics.answered(operation.id, code, clock.monotonic().saturating_sub(start));
+                self.series
+                    .answered(metrics, operation.id, code, clock.monotonic().saturating_sub(start));
             }
             response
         }

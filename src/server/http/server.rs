@@ -24,6 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use tracing::{debug, warn};
 
 use crate::http::context::Server;
+use crate::http::guard::AcceptedHost;
 use crate::http::tls;
 use crate::{Access, Audit, Bodies, Certificate, Guard, Metrics};
 use admission::Admission;
@@ -268,7 +269,8 @@ async fn connection(
         audit: admission.parts.audit.clone(),
         clock: admission.parts.clock.clone(),
     });
-    let service = service_fn(move |request| admission.respond(request, client, &own_slot, &server));
+    let accepted_host = AcceptedHost::default();
+    let service = service_fn(move |request| admission.respond(request, client, &own_slot, &server, &accepted_host));
     let io = Stalling::new(
         io,
         slot.clone(),
@@ -350,9 +352,10 @@ async fn linger<Io: AsyncRead + AsyncWrite + Unpin>(mut io: Io) {
     let rest = async {
         // If the client has closed the connection, the loop below ends too.
         drop(io.shutdown().await);
-        let mut dropped = vec![0; 16 << 10];
+        let mut dropped = Vec::with_capacity(16 << 10);
         let mut left = LINGER_BYTES_MAX;
-        while let Ok(read @ 1..) = io.read(&mut dropped).await {
+        while let Ok(read @ 1..) = io.read_buf(&mut dropped).await {
+            dropped.clear();
             left = left.saturating_sub(read);
             if left == 0 {
                 return;

@@ -230,7 +230,7 @@ fn start(
     let now_ms = api.clock.wall_ms();
     let counted_ms = order.check(token, api.cluster.id(), now_ms)?;
     let id = new_id(api.entropy.as_ref());
-    let path = location("operations", id, order.namespace.as_str());
+    let path = location("operations", &id.to_string(), order.namespace.as_str());
     let operation = api
         .operations
         .begin(id, order.action, order.namespace, order.filter, now_ms);

@@ -133,10 +133,10 @@ pub(super) fn task_id(name: &str, id: &str, namespace: &Namespace) -> Result<Tas
 }
 
 /// The path of a resource, with its namespace unless that is `default`.
-pub(super) fn location(collection: &str, id: impl std::fmt::Display, namespace: &str) -> String {
+pub(super) fn location(collection: &str, id: &str, namespace: &str) -> String {
     match namespace {
-        xcron_types::id::DEFAULT => format!("/v1/{collection}/{id}"),
-        _ => format!("/v1/{collection}/{id}?namespace={namespace}"),
+        xcron_types::id::DEFAULT => ["/v1/", collection, "/", id].concat(),
+        _ => ["/v1/", collection, "/", id, "?namespace=", namespace].concat(),
     }
 }
 

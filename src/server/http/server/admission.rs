@@ -18,6 +18,7 @@ use crate::auth::access::party::Party;
 use crate::http::context::finish;
 use crate::http::context::{Context, Server, new_id};
 use crate::http::error::ApiError;
+use crate::http::guard::AcceptedHost;
 use crate::http::server::ServerParts;
 use crate::http::server::forwarded::Source;
 use crate::http::server::shares::{LimitReached, Permits, Shares};
@@ -50,6 +51,7 @@ impl Admission {
         peer: SocketAddr,
         slot: &Arc<Slot>,
         server: &Arc<Server>,
+        accepted_host: &AcceptedHost,
     ) -> BoxFuture<'static, Result<Response, Infallible>> {
         slot.set_busy();
         let parts = &self.parts;
@@ -75,7 +77,12 @@ impl Admission {
             server: server.clone(),
         };
 
-        let (permits, refusal) = match parts.guard.refuse(&request, source.is_trusted, context.id) {
+        let refusal = if parts.guard.is_ordinary(&request, accepted_host) {
+            None
+        } else {
+            parts.guard.refuse(&request, source.is_trusted, context.id)
+        };
+        let (permits, refusal) = match refusal {
             Some(refusal) => (Permits::default(), Some(refusal)),
             None => match self.shares.take(&request, &caller, &party) {
                 Ok(permits) => (permits, None),
