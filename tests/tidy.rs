@@ -19,13 +19,12 @@ use rules::{check_rust, check_text, same_names};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// Folders and files of the project.
-const OWN: [&str; 13] = [
+const OWN: [&str; 12] = [
     "src",
     "tests",
     "sim",
     "scripts",
     "doc",
-    ".cargo",
     ".ci",
     ".config",
     "README.md",

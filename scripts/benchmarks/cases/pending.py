@@ -16,6 +16,11 @@ def reads(trial: Trial, when: str) -> Figures:
     return {f"forecast {when} s": forecast, f"a namespace's {when} s": own, f"slowest page {when} ms": max(pages.values())}
 
 
+def bytes_per_timer(trial: Trial, path: str) -> float:
+    timers: int = trial.arguments.millions * MILLION
+    return int(trial.run(f"du -sB1 {path}").split()[0]) / timers
+
+
 def pending(trial: Trial) -> Figures:
     """Imports --millions of orders into one node, then measures its pages, disk, memory, restart and lateness."""
     trial.found(1)
@@ -32,10 +37,12 @@ def pending(trial: Trial) -> Figures:
     figures["machine's speed, last/first"] = steps[0]["own CPU s"] / steps[-1]["own CPU s"]
     until(trial.is_idle)
     figures |= {"MB": trial.memory_mb(), "peak MB": trial.memory_mb("VmHWM")}
-    figures |= {f"bytes in {path}": int(trial.run(f"du -sB1 {path}").split()[0]) / len(steps) / MILLION for path in ("data", "data/0/state")}
+    figures |= {f"bytes in {path}": bytes_per_timer(trial, path) for path in ("data", "data/0/state")}
     trial.kill()
     trial.start(1)
     figures["ready s"] = timed(trial.settle)
+    # A running verification keeps files that a merge has replaced. A restart deletes them.
+    figures["bytes in state after the restart"] = bytes_per_timer(trial, "data/0/state")
     figures |= reads(trial, "at the end")
     late = trial.bench("-n 10000 --rate 1000 --delay 2 --exact --beside 1 --no-probes")["callbacks"]["lateness_ms"]
     return figures | {"lateness p50 ms": late["p50"], "p99 ms": late["p99"]}
