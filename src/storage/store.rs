@@ -7,6 +7,7 @@ mod backup;
 mod commits;
 pub mod departure;
 mod error;
+mod facet_counts;
 mod facets;
 pub mod fjall_kv;
 pub mod group;

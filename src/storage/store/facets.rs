@@ -4,11 +4,10 @@
 //! all tasks, so they have no rows, and a create costs nothing for them. This depends on the sizes of the applied
 //! batches, so replicas may differ in it.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
 use crate::store::error::StoreError;
+use crate::store::facet_counts::{FacetCount, KnownFacets};
 use crate::store::fjall_kv::write_batch::WriteBatch;
 use crate::store::group::GroupStore;
 use crate::store::key::{self, Table};
@@ -22,40 +21,6 @@ use xcron_types::limits::TARGET_ROWS_MAX;
 pub type Indexed = Scanned<(Vec<u8>, TaskKey), Vec<u8>>;
 /// When a fire has failed, and its task.
 type FailedAt = (u64, TaskKey);
-
-/// Number of tasks in a group that have a facet. Only counted for targets, failed fires, and pending tasks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FacetCount {
-    /// Of a common facet, the number when it became one.
-    pub tasks: u64,
-    /// More than `TARGET_ROWS_MAX` tasks have had it at the same time. From then on it has no rows and is not counted.
-    pub is_common: bool,
-}
-
-impl FacetCount {
-    fn encode(self) -> [u8; 9] {
-        let mut bytes = [self.is_common.into(); 9];
-        bytes[..8].copy_from_slice(&self.tasks.to_be_bytes());
-        bytes
-    }
-
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (is_common, tasks) = bytes.split_last()?;
-        Some(Self {
-            tasks: u64::from_be_bytes(tasks.try_into().ok()?),
-            is_common: *is_common != 0,
-        })
-    }
-}
-
-/// The writer's knowledge of a group's facets, which saves reading their counts.
-#[derive(Clone, Debug, Default)]
-pub(super) struct KnownFacets {
-    /// Facets that are known to have no rows, because too many tasks have them.
-    common: BTreeSet<Facet>,
-    /// The counts that the last batch has written, sorted by facet. The next batch mostly changes the same ones.
-    last_counts: Vec<(Facet, FacetCount)>,
-}
 
 impl GroupStore {
     pub fn facet_count(&self, facet: Facet) -> Result<FacetCount, StoreError> {

@@ -12,7 +12,7 @@ use xcron_core::auxiliary::{AuxRow, Freeze, FreezeStage, GroupTracking, Recordin
 use crate::header_keys::HeaderKeys;
 use crate::store::commits::{Commits, GroupMeta};
 use crate::store::error::StoreError;
-use crate::store::facets::KnownFacets;
+use crate::store::facet_counts::KnownFacets;
 use crate::store::fjall_kv::write_batch::WriteBatch;
 use crate::store::key::{self, Fact, Table};
 use crate::store::kv::{Kv, Row, Scanned, Write, lock_unless_stalled};

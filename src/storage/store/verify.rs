@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::store::facets::FacetCount;
+use crate::store::facet_counts::FacetCount;
 use crate::store::key::{self, Table};
 use crate::store::kv::{KvError, ReadKv};
 use xcron_core::apply::{GroupState, digest_of_row, timers_of};
