@@ -97,6 +97,7 @@ pub(super) struct Fields {
 }
 
 impl Fields {
+    /// Builds the alert rule that the flags describe. Fails if a label is given twice.
     fn definition(self) -> anyhow::Result<AlertRuleDefinition> {
         let conditions = self.conditions();
 
@@ -200,6 +201,7 @@ const ALERTS: Table<AlertRule> = Table {
     if_empty: "no alert rules; create one with 'xcron alert set NAME --channel CHANNEL'",
 };
 
+/// Runs one `xcron alert` subcommand against a node.
 pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {

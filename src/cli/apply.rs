@@ -104,6 +104,7 @@ pub(super) struct ApplyArgs {
     force_rename: bool,
 }
 
+/// `xcron plan`: prints the changes that `xcron apply` would make, without making them.
 pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
     if args.schema {
         print(&(serde_json::to_string_pretty(&manifest::schema())? + "\n"))?;
@@ -135,11 +136,13 @@ pub fn is_apply_file(name: &str, text: &str) -> bool {
     manifest::read(&[(text.to_owned(), name.to_owned())], &|name| Some(name.to_owned())).is_ok()
 }
 
+/// `xcron apply`: prints the plan, asks for confirmation, and makes the changes.
 pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (client, mut plan) = runtime.block_on(args.sources.plan())?;
     print(&report::text(&plan))?;
 
+    // An objection means that a new task looks like a renamed one, and could repeat or miss the old one's work.
     if !plan.objections.is_empty() && !args.force_rename {
         return Err(manifest::refusal(&plan.objections));
     }
@@ -164,6 +167,7 @@ impl Sources {
         if self.files.is_empty() {
             return Err(usage("pass a file with -f; 'xcron export --as yaml' writes one"));
         }
+        // `pins` holds the namespace and the cluster to which the files restrict themselves, if any.
         let (items, pins) = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
 
         let api = self.online.api()?;
@@ -191,8 +195,8 @@ impl Sources {
         renames::check(&client, &items, options.prunes, &mut plan).await?;
         losses::add_notes(&client, &items, &mut plan).await?;
         planner::add_runs(&client, &mut plan, now).await?;
-        let team = caller.identity.namespace.as_deref();
-        limits::check(&client, &items, &plan.steps, namespace.as_str(), team).await?;
+        let token_namespace = caller.identity.namespace.as_deref();
+        limits::check(&client, &items, &plan.steps, namespace.as_str(), token_namespace).await?;
 
         let cluster = caller.cluster.map_or(String::new(), |id| format!(" of cluster {id}"));
         complain(&format!("target: namespace {namespace}{cluster} at {}", api.url()));
@@ -217,11 +221,12 @@ fn target_namespace(api: &Api, caller: &IdentityInCluster, pins: &Pins) -> anyho
         .unwrap_or("one whose release does not tell its id");
     check_pin(pins, "cluster", cluster)?;
 
-    let (name, place) = match pins.get("namespace") {
-        Some((name, place)) => (name.as_str(), place.as_str()),
+    // Only a name from the files has a file and line for the error to point to.
+    let (name, file_position) = match pins.get("namespace") {
+        Some((name, file_position)) => (name.as_str(), file_position.as_str()),
         None => (selected.unwrap_or(DEFAULT), ""),
     };
-    Namespace::parse(name).map_err(|reason| manifest::refusal(&[format!("{place}: `namespace` {reason}")]))
+    Namespace::parse(name).map_err(|reason| manifest::refusal(&[format!("{file_position}: `namespace` {reason}")]))
 }
 
 /// Fails if the files set the top-level `key` to another value than `actual`.

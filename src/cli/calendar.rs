@@ -164,6 +164,7 @@ pub fn is_calendar_file(bytes: &[u8]) -> bool {
         .is_ok()
 }
 
+/// Runs one `xcron calendar` subcommand against a node.
 pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {
@@ -195,6 +196,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
 
 /// `xcron calendar set`: adds and removes single dates.
 async fn set_dates(api: &Api, show: Show, change: &Change, dates: &Dates) -> anyhow::Result<()> {
+    // The change is applied to `base`: a copy of the stored calendar, or an empty one with `--replace`.
     let (stored, base) = change.stored(api).await?;
     for date in &dates.removed {
         if !base.holidays.contains(date) && !base.workdays.contains(date) {
@@ -221,6 +223,7 @@ async fn import_file(
     file: &Path,
     flags: &entry::ImportFlags,
 ) -> anyhow::Result<()> {
+    // The file is applied to `base`: a copy of the stored calendar, or an empty one with `--replace`.
     let (stored, base) = change.stored(api).await?;
     let defaults = CalendarDefinition {
         weekend: change.weekend().or(base.weekend.clone()),
@@ -245,6 +248,7 @@ async fn import_file(
         }
     }
 
+    // The differences are printed already, so no further lines go with the result.
     change.write(api, show, &new, &dates, Vec::new()).await
 }
 
@@ -281,7 +285,8 @@ impl Change {
         new
     }
 
-    /// Saves or previews the calendar, and prints `lines` with the result.
+    /// Saves the calendar `new`, or previews it with `--dry-run`. Prints `lines` before the result, and then warns of
+    /// likely mistakes in `dates`, the user's input.
     async fn write(
         &self,
         api: &Api,
@@ -338,11 +343,13 @@ fn describe_saved(name: &str, calendar: &CalendarDefinition) -> String {
     format!("saved {name} (holidays: {holidays}, workdays: {workdays}{validity})")
 }
 
+/// Formats the runs that a change of the calendar would affect, and a summary line.
 fn describe_dry_run(name: &str, effect: CalendarEffect) -> String {
     let table = if effect.changes.is_empty() {
         format!("{}\n", RUNS.if_empty)
     } else {
-        RUNS.render(effect.changes, false)
+        let is_wide = false;
+        RUNS.render(effect.changes, is_wide)
     };
 
     let tasks = effect.tasks;

@@ -106,6 +106,7 @@ pub(super) struct Fields {
 }
 
 impl Fields {
+    /// Builds the channel that the flags describe, and reads its secrets from their files or variables.
     fn definition(self) -> anyhow::Result<ChannelDefinition> {
         // `HIDDEN` tells the server to keep the stored value.
         let url = secret(self.url, self.url_file, self.url_env)?.unwrap_or_else(|| HIDDEN.to_owned());
@@ -191,6 +192,7 @@ const CHANNELS: Table<Channel> = Table {
     if_empty: "no channels; create one with 'xcron channel set NAME --kind slack --url-env VARIABLE'",
 };
 
+/// Runs one `xcron channel` subcommand against a node.
 pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {

@@ -137,6 +137,7 @@ impl Args {
         }
     }
 
+    /// Prints the runs that the flags select. Fails after printing if some Raft groups did not respond.
     async fn list(&self, api: &Api) -> anyhow::Result<()> {
         let since = self.resolve_time(api, self.since).await?;
         let until = self.resolve_time(api, self.until).await?;
@@ -177,6 +178,7 @@ impl Args {
         limit: u32,
         notes: &mut Vec<String>,
     ) -> anyhow::Result<Items<Run>> {
+        // The latest time before which, according to any page, runs have been discarded.
         let mut truncated_before = None;
         let on_page = |page: &RunPage| truncated_before = truncated_before.max(page.truncated_before);
         let mut runs = Items::read_with(api.sdk().list_runs(filter), "runs", limit, on_page).await?;
@@ -193,7 +195,7 @@ impl Args {
         // Discarded runs matter only if the list reaches back to them.
         let oldest_end = runs.rows.last().and_then(|row| row.value.ended_at);
         if let Some(before) = truncated_before
-            && (!runs.has_more || oldest_end < Some(before))
+            && (!runs.has_more || oldest_end.is_none_or(|end| end < before))
         {
             let before = self.show.times(None).format(before);
             notes.push(format!("some runs that ended before {before} are no longer kept"));
@@ -206,6 +208,7 @@ impl Args {
         Ok(runs)
     }
 
+    /// `xcron runs --failed`: prints the failed runs that still need to be retried or resolved.
     async fn list_open_failures(&self, api: &Api, since: Option<Timestamp>) -> anyhow::Result<()> {
         let mut request = api.sdk().list_open_failures(&FailedFilter {
             verdict: Some(FailedVerdict::Failed),

@@ -85,6 +85,7 @@ fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
+/// `xcron setup`: installs a cluster's first node, unless a flag asks only for a new certificate or a join file.
 pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
     block_on(async {
         if args.renew {
@@ -100,24 +101,26 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
     })
 }
 
+/// Creates a cluster on this machine: generates its keys, initialises and starts its node, and writes the join file
+/// with which the other machines follow.
 async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
-    let mut cluster = new_join_file(args)?;
+    let mut join_file = new_join_file(args)?;
     check_hosts(args)?;
     let alerting = args.alerting.read()?;
-    alerting.add_watchdog(&mut cluster);
-    let own_node = cluster.find_self(args.machine.host.as_ref())?;
+    alerting.add_watchdog(&mut join_file);
+    let own_node = join_file.find_self(args.machine.host.as_ref())?;
 
     // An error before `start` drops the node, which deletes the files that were written for it.
     let files = NewFiles::begin(&args.machine.directory, &args.machine.data)?;
-    let mut node = NewNode::write(&args.machine, &cluster, &own_node, files)?;
+    let mut node = NewNode::write(&args.machine, &join_file, &own_node, files)?;
     if let Some(location) = &args.backup {
-        prepare_backup(location, &node, &mut cluster).await?;
+        prepare_backup(location, &node, &mut join_file).await?;
     }
-    node.initialise_cluster(&mut cluster, &alerting).await?;
+    node.initialise_cluster(&mut join_file, &alerting).await?;
 
-    let join_text = cluster.sealed_text()?;
+    let join_text = join_file.sealed_text()?;
     let join_path = node.files.write("join.json", Readers::Operator, &join_text)?;
-    node.start(&cluster, args.backup.is_some())?;
+    node.start(&join_file, args.backup.is_some())?;
 
     print(&format!(
         "  next: copy {} to each other machine, and run 'xcron join FILE' there.\n        \
@@ -173,7 +176,7 @@ fn check_hosts(args: &SetupArgs) -> anyhow::Result<()> {
 
 /// Checks that the backup location is unused and writable, and stores the backup service's environment variables in the
 /// join file.
-async fn prepare_backup(location: &str, node: &NewNode, cluster: &mut JoinFile) -> anyhow::Result<()> {
+async fn prepare_backup(location: &str, node: &NewNode, join_file: &mut JoinFile) -> anyhow::Result<()> {
     // The check creates a missing directory, which must then belong to the service's user.
     let is_new = !Path::new(location).exists();
     probe::check_unused(location).await?;
@@ -182,7 +185,7 @@ async fn prepare_backup(location: &str, node: &NewNode, cluster: &mut JoinFile) 
         if is_new {
             node.files.give_to_node(&directory)?;
         }
-        cluster
+        join_file
             .backup
             .insert(LOCATION.to_owned(), directory.display().to_string());
     } else {
@@ -192,14 +195,14 @@ async fn prepare_backup(location: &str, node: &NewNode, cluster: &mut JoinFile) 
                 && let Ok(value) = value.into_string()
                 && (name.starts_with("AWS_") || name == "SSL_CERT_FILE")
             {
-                cluster.backup.insert(name, value);
+                join_file.backup.insert(name, value);
             }
         }
-        cluster.backup.insert(LOCATION.to_owned(), location.to_owned());
+        join_file.backup.insert(LOCATION.to_owned(), location.to_owned());
     }
 
     let (user, group) = node.files.owner;
-    probe::probe_as_service(&cluster.backup, user, group, node.uses_systemd)
+    probe::probe_as_service(&join_file.backup, user, group, node.uses_systemd)
 }
 
 pub(super) fn join(args: &JoinArgs) -> anyhow::Result<ExitCode> {

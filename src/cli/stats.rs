@@ -55,12 +55,14 @@ const BUCKETS: Table<StatsBucket> = Table {
 
 pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(args.count(&args.online.api()?))?;
+    runtime.block_on(args.print_counts(&args.online.api()?))?;
     Ok(ExitCode::SUCCESS)
 }
 
 impl Args {
-    async fn count(&self, api: &Api) -> anyhow::Result<()> {
+    /// Prints how many runs ended with each outcome, per time step and in total. Fails after printing if some Raft
+    /// groups did not respond.
+    async fn print_counts(&self, api: &Api) -> anyhow::Result<()> {
         let query = StatsQuery {
             since: on_node_clock(api, self.since).await?,
             until: on_node_clock(api, self.until).await?,

@@ -50,6 +50,7 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
              run it in a Linux container, or pass --check to check the file here",
         ));
     }
+    // As process 1 of a container, this process must act as init, and runs the worker as its child.
     if !args.check && rustix::process::getpid().is_init() {
         return init::run();
     }
@@ -81,6 +82,7 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
     result.map(|()| ExitCode::SUCCESS)
 }
 
+/// Serves the worker's jobs until it is told to stop. A reload reads the configuration from `path` again.
 async fn serve(path: &Path, config: WorkerConfig, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
     let address = config.listen;
     let jobs = counted(config.job_count() as u64, "job");

@@ -145,6 +145,8 @@ impl Comparer<'_> {
         }
     }
 
+    /// Compares a calendar, flow, channel or alert rule with its stored version. `changes` is `None` in the result if
+    /// the resource must be created.
     async fn compare_resource(
         &self,
         kind: &ResourceKind,
@@ -153,13 +155,13 @@ impl Comparer<'_> {
     ) -> Result<Comparison, ComparisonError> {
         // Calendars and channels need a dry run, because only a node knows the affected runs and the stored secrets.
         // Other kinds are compared locally, because a dry run requires write permission.
-        let (preview, new) = if ["calendar", "channel"].contains(&kind.word) {
+        let (preview, new_definition) = if ["calendar", "channel"].contains(&kind.word) {
             let dry_run = resource::put(self.client, kind.word, name, definition).param("dry_run", true);
             resource::split(kind, dry_run.await?.as_str())?
         } else {
             (Stored::default(), (kind.normalize)(definition)?)
         };
-        self.check_channels(&new).await?;
+        self.check_channels(&new_definition).await?;
 
         let mut comparison = Comparison {
             runs: preview.effect.map(runs::of_calendar).unwrap_or_default(),
@@ -172,16 +174,21 @@ impl Comparer<'_> {
         let Some(response) = found(resource::get(self.client, kind.word, name).await)? else {
             return Ok(comparison);
         };
-        let (stored, old) = resource::split(kind, response.as_str())?;
+        let (stored, old_definition) = resource::split(kind, response.as_str())?;
         comparison.stored_name = Some(stored.name);
 
         // The API returns an unknown flow as one without limits, so setting a limit counts as a create.
-        if old.as_str() == NO_LIMITS {
-            comparison.changes = if old == new { Some(Vec::new()) } else { None };
+        if old_definition.as_str() == NO_LIMITS {
+            comparison.changes = if old_definition == new_definition {
+                Some(Vec::new())
+            } else {
+                None
+            };
             return Ok(comparison);
         }
 
-        let mut differences = changes(&old, &new)?;
+        let mut differences = changes(&old_definition, &new_definition)?;
+        // The API masks a channel's URL and secrets, so only the dry run reveals that one of them has changed.
         if differences.is_empty() && preview.changed == Some(true) {
             differences.push(text_change("url or secret", Some(HIDDEN), Some(HIDDEN)));
         }
@@ -204,6 +211,8 @@ impl Comparer<'_> {
 
     /// Decides whether a stored resource passes to `--owner`. Several owners' files may define the same resource, so an
     /// owner that differs or is missing is not a change by itself.
+    ///
+    /// Sets `comparison.owner` to the owner to write, or to `None` to keep the stored one.
     fn decide_owner(&self, comparison: &mut Comparison, stored_owner: Option<&str>) {
         let new_owner = self.options.owner;
         comparison.owner = None;
@@ -223,6 +232,8 @@ impl Comparer<'_> {
         }
     }
 
+    /// Compares a task with its stored version, through a dry run on the node. A new task has no diff. If the
+    /// callback's body is unchanged, `task` may get the stored body's exact bytes.
     async fn compare_task(&self, id: &str, task: &mut TaskSpec) -> Result<Comparison, ComparisonError> {
         let calendar = task.schedule.calendar.as_ref().and_then(|rule| rule.name.as_deref());
         let is_calendar_in_files = calendar.is_some_and(|name| self.files_define("calendar", name));
@@ -251,6 +262,7 @@ impl Comparer<'_> {
             if let Some(note) = self.check_task_owner(changes)? {
                 return Ok(Comparison::skipped(note));
             }
+            // The node's notes describe a write, and an unchanged task is not written.
             if changes.is_empty() {
                 notes.clear();
             }
@@ -272,6 +284,8 @@ impl Comparer<'_> {
 
     /// Refuses to change another owner's task without `--take-over`. If the only difference is a missing `--owner`,
     /// returns the note with which the task is skipped.
+    ///
+    /// `Ok(None)` means that the task may be changed.
     fn check_task_owner(&self, changes: &[FieldChange]) -> Result<Option<String>, ComparisonError> {
         let owner_change = changes.iter().find(|change| change.field == "owner");
         let owner = match owner_change.and_then(|change| change.from.as_ref()) {
@@ -337,6 +351,8 @@ impl Comparer<'_> {
 
     /// Dry-runs the write of a task, and repeats it without `needs` if the node refuses that field. The parents may be
     /// created by this same apply, and `needs.rs` has already checked them.
+    ///
+    /// The outer error means that the task cannot be serialised. The inner result is that of the request.
     async fn dry_run(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
         match self.dry_run_with_pause(id, task).await? {
             Err(error) if error.code() == Some(&Code::BadNeeds) => {}
@@ -387,9 +403,13 @@ impl Comparer<'_> {
 
         // The new calendar does not exist yet, so dry-run the task with its old one. If it had none, the node refuses
         // business-day placeholders such as `{{due-1bd}}`, and only the schedule and the owner can be compared.
-        let mut probe = task.clone();
-        probe.schedule.calendar.clone_from(&old.definition.schedule.calendar);
-        let request = put(self.client, id, &probe, false, self.knows_periods)?;
+        let mut with_old_calendar = task.clone();
+        with_old_calendar
+            .schedule
+            .calendar
+            .clone_from(&old.definition.schedule.calendar);
+        let is_new = false;
+        let request = put(self.client, id, &with_old_calendar, is_new, self.knows_periods)?;
         if let Ok(Explanation { diff: Some(diff), .. }) = request.dry_run().await {
             differences.retain(|change| change.field.starts_with("schedule.calendar"));
             differences.extend(diff.changes.into_iter().map(Into::into));

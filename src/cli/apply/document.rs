@@ -87,7 +87,7 @@ fn check_depth(line: usize, depth: usize) -> Result<(), ParseError> {
     Ok(())
 }
 
-fn map(members: Vec<(String, Node)>) -> Result<Value, ParseError> {
+fn map_without_duplicates(members: Vec<(String, Node)>) -> Result<Value, ParseError> {
     let mut lines = BTreeMap::new();
     for (name, node) in &members {
         if let Some(first) = lines.insert(name, node.line) {
@@ -117,7 +117,7 @@ fn json_node(raw: &RawValue, source: &str, lines: &LineIndex, depth: usize) -> R
             for (name, member) in members {
                 children.push((name.into_owned(), json_node(member, source, lines, depth + 1)?));
             }
-            map(children)?
+            map_without_duplicates(children)?
         }
         b'[' => {
             let items: Vec<&RawValue> = serde_json::from_str(json).map_err(with_line)?;
@@ -154,7 +154,7 @@ fn toml_node(value: &DeValue<'_>, line: usize, lines: &LineIndex) -> Result<Node
         },
         DeValue::Float(number) => {
             let digits = number.as_str().trim_start_matches('+');
-            literal(digits).ok_or((line, format!("JSON has no number {number}")))?
+            json_number(digits).ok_or((line, format!("JSON has no number {number}")))?
         }
         DeValue::Array(items) => {
             let children = items
@@ -176,7 +176,7 @@ fn toml_node(value: &DeValue<'_>, line: usize, lines: &LineIndex) -> Result<Node
 }
 
 /// Returns `text` as a literal if it is a valid JSON number, and `None` otherwise.
-fn literal(text: &str) -> Option<Value> {
+fn json_number(text: &str) -> Option<Value> {
     let is_number =
         text.starts_with(|c: char| c == '-' || c.is_ascii_digit()) && serde_json::from_str::<&RawValue>(text).is_ok();
     is_number.then(|| Value::Literal(text.to_owned()))
@@ -195,7 +195,7 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, ParseError> {
     let mut reader = YamlReader {
         events,
         anchors: BTreeMap::new(),
-        is_plain: false,
+        last_was_unquoted: false,
     };
 
     let mut documents = Vec::new();
@@ -237,10 +237,10 @@ fn check_aliases(text: &str) -> Result<(), ParseError> {
         }
 
         // The reader keeps a copy of each node that has an anchor. The id 0 means that it has none.
-        if let Some((anchor, start)) = completed_node
+        if let Some((anchor, bytes_before)) = completed_node
             && anchor != 0
         {
-            let size = expanded_bytes - start;
+            let size = expanded_bytes - bytes_before;
             anchor_sizes.insert(anchor, size);
             copied_bytes += size;
         }
@@ -258,7 +258,7 @@ fn check_aliases(text: &str) -> Result<(), ParseError> {
 pub(super) fn numbers_kept_as_text(text: &str) -> impl Iterator<Item = (usize, String)> {
     let events = Parser::new_from_str(text).map_while(Result::ok);
     events.filter_map(|(event, span)| match event {
-        Event::Scalar(text, ScalarStyle::Plain, ..) if literal(&text).is_none() && is_yaml_number(&text) => {
+        Event::Scalar(text, ScalarStyle::Plain, ..) if json_number(&text).is_none() && is_yaml_number(&text) => {
             Some((span.start.line(), text.into_owned()))
         }
         _ => None,
@@ -280,7 +280,7 @@ struct YamlReader<I> {
     events: I,
     anchors: BTreeMap<usize, Value>,
     /// Whether the latest parser event was an unquoted scalar. Only an unquoted `<<` is a merge key.
-    is_plain: bool,
+    last_was_unquoted: bool,
 }
 
 impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<I> {
@@ -292,7 +292,7 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
             return Ok(None);
         };
         check_depth(line, depth)?;
-        self.is_plain = matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..));
+        self.last_was_unquoted = matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..));
 
         let (value, anchor) = match event {
             Event::Scalar(.., Some(tag)) | Event::SequenceStart(_, Some(tag)) | Event::MappingStart(_, Some(tag)) => {
@@ -335,7 +335,7 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
                 let message = "a key must be a string; a value that begins with {{ needs quotes";
                 return Err((line, message.to_owned()));
             };
-            let is_merge_key = name == "<<" && self.is_plain;
+            let is_merge_key = name == "<<" && self.last_was_unquoted;
 
             let Some(Node { value, .. }) = self.node(depth)? else {
                 continue;
@@ -359,7 +359,7 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
             }
         }
 
-        map(members)
+        map_without_duplicates(members)
     }
 }
 
@@ -379,6 +379,6 @@ fn scalar(text: &str, style: ScalarStyle) -> Value {
         _ if style != ScalarStyle::Plain => Value::Text(text.to_owned()),
         "" | "~" | "null" | "Null" | "NULL" => Value::Literal("null".to_owned()),
         "true" | "True" | "TRUE" | "false" | "False" | "FALSE" => Value::Literal(text.to_lowercase()),
-        _ => literal(text).unwrap_or_else(|| Value::Text(text.to_owned())),
+        _ => json_number(text).unwrap_or_else(|| Value::Text(text.to_owned())),
     }
 }

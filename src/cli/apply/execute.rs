@@ -60,6 +60,8 @@ async fn write_or_skip(client: &Client, step: &Step, knows_periods: bool) -> any
     )))
 }
 
+/// Sends the request of one step. A task is written only if it is still as the plan found it: absent, or at the same
+/// revision.
 async fn write(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Result<()> {
     let kind = step.kind.word();
     let name = &step.name;
@@ -69,10 +71,10 @@ async fn write(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Res
             let request = resource::put(client, kind, name, definition.as_str());
             let response = resource::with_owner(request, step.owner.as_deref()).await?;
 
-            let groups = serde_json::from_str::<Stored>(response.as_str())?.unconfirmed_groups;
-            if !groups.is_empty() {
+            let lagging_groups = serde_json::from_str::<Stored>(response.as_str())?.unconfirmed_groups;
+            if !lagging_groups.is_empty() {
                 complain(&format!(
-                    "warning: groups {groups:?} get {kind} {name} once they have a leader"
+                    "warning: groups {lagging_groups:?} get {kind} {name} once they have a leader"
                 ));
             }
         }
@@ -81,6 +83,7 @@ async fn write(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Res
             let request = put(client, name, task, is_new, knows_periods)?;
             match step.revision {
                 Some(revision) => request.if_match(revision).await?,
+                // `revive` allows the id of a deleted task to be reused.
                 None => request.revive().if_absent().await?,
             };
         }
@@ -89,6 +92,7 @@ async fn write(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Res
     Ok(())
 }
 
+/// Deletes the step's resource, or its task if that is still at the revision that the plan found.
 async fn delete(client: &Client, step: &Step) -> Result<(), Error> {
     let kind = step.kind.word();
     let name = &step.name;

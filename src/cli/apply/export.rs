@@ -19,6 +19,8 @@ use xcron_types::v1::TaskSpec;
 /// Maximum number of tasks in a YAML export, because `xcron apply` reads the whole file into memory.
 const TASKS_MAX: usize = 100_000;
 
+/// Writes the namespace's resources and pending tasks as a YAML file for `xcron apply`. With `owner`, only that owner's
+/// tasks are included.
 pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) -> anyhow::Result<()> {
     let client = api.lookup();
     let (tasks, omitted) = tasks(client, owner).await?;
@@ -27,15 +29,16 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
     let mut lists = Vec::new();
     for kind in RESOURCES {
         let mut resources = resource::list(client, kind).await?;
+        // A flow without limits has nothing to declare.
         resources.retain(|(_, definition)| definition.as_str() != NO_LIMITS);
 
         let named = resources
             .into_iter()
             .map(|(stored, definition)| (stored.name, definition));
-        let list = to_raw_value(&items("name", named)?)?;
+        let list = to_raw_value(&named_objects("name", named)?)?;
         lists.push(format!("\"{}s\":{list}", kind.word));
     }
-    let task_list = to_raw_value(&items("id", tasks)?)?;
+    let task_list = to_raw_value(&named_objects("id", tasks)?)?;
     let json = RawValue::from_string(format!("{{{},\"tasks\":{task_list}}}", lists.join(",")))?;
 
     // Escape `${`, which `xcron apply` would read as a variable.
@@ -108,7 +111,7 @@ fn for_git(mut definition: TaskSpec) -> TaskSpec {
 }
 
 /// Serialises each definition as a JSON object, with its name inserted as the first field under `key`.
-fn items<T: Serialize>(
+fn named_objects<T: Serialize>(
     key: &str,
     named: impl IntoIterator<Item = (String, T)>,
 ) -> serde_json::Result<Vec<Box<RawValue>>> {

@@ -11,26 +11,34 @@ use xcron_core::task::HIDDEN;
 use xcron_types::json::RawJson;
 use xcron_types::limits::FLOWS_MAX;
 
-/// Fails at the first step that would exceed a limit. `team` is the namespace that the token is limited to, if any.
+/// Fails at the first step that would exceed a limit. `token_namespace` is `None` unless the token is limited to one
+/// namespace.
 pub(super) async fn check(
     client: &Client,
     items: &[Item],
     steps: &[Step],
     namespace: &str,
-    team: Option<&str>,
+    token_namespace: Option<&str>,
 ) -> anyhow::Result<()> {
     if steps.iter().any(|step| step.kind != Kind::TASK) {
         let mut directory = stored_directory(client, namespace).await?;
         for step in steps {
-            simulate_step(&mut directory, step, namespace, team).map_err(|reason| step_error(items, step, reason))?;
+            simulate_step(&mut directory, step, namespace, token_namespace)
+                .map_err(|reason| step_error(items, step, reason))?;
         }
     }
 
     check_task_quota(client, items, steps, namespace).await
 }
 
-/// Applies a step that writes a resource to the local `directory`, or returns why the cluster would refuse it.
-fn simulate_step(directory: &mut Directory, step: &Step, namespace: &str, team: Option<&str>) -> Result<(), String> {
+/// Applies a step that writes a resource to `directory`, a local copy of the cluster's settings, or returns why the
+/// cluster would refuse it. A token that is limited to a namespace may use only a share of the space.
+fn simulate_step(
+    directory: &mut Directory,
+    step: &Step,
+    namespace: &str,
+    token_namespace: Option<&str>,
+) -> Result<(), String> {
     let Some(Body::Resource(kind, definition)) = &step.body else {
         return Ok(());
     };
@@ -39,8 +47,10 @@ fn simulate_step(directory: &mut Directory, step: &Step, namespace: &str, team: 
     };
 
     directory.check_alerting(&edit).map_err(|error| error.to_string())?;
-    if let Some(team) = team {
-        directory.allows(team, &edit).map_err(|error| error.to_string())?;
+    if let Some(token_namespace) = token_namespace {
+        directory
+            .allows(token_namespace, &edit)
+            .map_err(|error| error.to_string())?;
     }
 
     match directory.edited(&edit) {

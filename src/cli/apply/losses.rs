@@ -31,10 +31,10 @@ pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) 
         return Ok(());
     }
 
-    let mut has_periods = false;
+    let mut any_has_period = false;
     for id in deleted_tasks.iter().take(TASKS_MAX) {
         let task = client.tasks().get(id).await?;
-        has_periods |= task.definition.period.is_some();
+        any_has_period |= task.definition.period.is_some();
         for loss in lost_state(client, &task).await? {
             plan.notes.push(format!("deleting task {id} {loss}"));
         }
@@ -45,7 +45,7 @@ pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) 
         ));
     }
 
-    for (referrer, task_ids) in task_references(client, items, has_periods).await? {
+    for (referrer, task_ids) in task_references(client, items, any_has_period).await? {
         if deleted.contains(&referrer) {
             continue;
         }
@@ -66,6 +66,7 @@ pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) 
 /// Describes the effects of deleting `task`. Each text continues the words "deleting task ID".
 async fn lost_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
     let id = &task.id;
+    // The task's ledger, which records the periods (such as days) that are done, outlives the delete.
     if task.definition.period.is_some() {
         let periods = periods_of(client, id).await?;
         let loss = match labels(&periods, |period| !is_closed(period)) {
@@ -78,10 +79,10 @@ async fn lost_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<Stri
     }
 
     let mut losses = Vec::new();
-    let open = count_open_failures(client, id).await?;
-    if open > 0 {
+    let open_failures = count_open_failures(client, id).await?;
+    if open_failures > 0 {
         losses.push(format!(
-            "discards its failed runs that are still open ({open}): retry or resolve them first"
+            "discards its failed runs that are still open ({open_failures}): retry or resolve them first"
         ));
     }
 

@@ -201,6 +201,7 @@ fn insert_unique(items: &mut BTreeMap<(Kind, String), Item>, item: Item) -> Resu
 
 /// Points out a non-ASCII space in `line` or the line before it, because an editor shows it like a plain one.
 fn special_space_hint(text: &str, line: usize) -> Option<String> {
+    // `line` counts from 1, so these are the last two of the first `line` lines.
     let nearby_lines = text.lines().take(line).skip(line.saturating_sub(2));
     let space = nearby_lines
         .flat_map(str::chars)
@@ -272,6 +273,7 @@ fn add_pin(
     file: &str,
     variables: Variables<'_>,
 ) -> Result<(), ParseError> {
+    // The names of namespaces and clusters are no secrets, so the map of fields to mask is discarded.
     substitute(&mut node, name, variables, &mut BTreeMap::new())?;
     let value = match node.value {
         Value::Text(value) => value,
@@ -280,11 +282,11 @@ fn add_pin(
     };
 
     let place = format!("{file}, line {}", node.line);
-    let (first, first_place) = pins.entry(name.to_owned()).or_insert((value.clone(), place));
-    if *first != value {
+    let (first_value, first_place) = pins.entry(name.to_owned()).or_insert((value.clone(), place));
+    if *first_value != value {
         return Err((
             node.line,
-            format!("`{name}` is {value:?}, but {first:?} in {first_place}"),
+            format!("`{name}` is {value:?}, but {first_value:?} in {first_place}"),
         ));
     }
     Ok(())
@@ -299,8 +301,11 @@ fn parse_item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) 
         used_variables.borrow_mut().push((name.to_owned(), value.clone()));
         Some(value)
     };
+
+    // `hidden` collects the fields that use variables, so that the plan does not print their values.
     let mut hidden = BTreeMap::new();
-    substitute(&mut node, "", &look_up, &mut hidden)
+    let root_path = "";
+    substitute(&mut node, root_path, &look_up, &mut hidden)
         .map_err(|(line, reason)| format!("{file}, line {line}: {reason}"))?;
 
     let name = take_name(kind, &mut node, file)?;
@@ -312,7 +317,7 @@ fn parse_item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) 
         variables: used_variables.into_inner(),
     };
 
-    let body = body(kind, json.as_bytes()).map_err(|invalid| {
+    let body = parse_body(kind, json.as_bytes()).map_err(|invalid| {
         // A field name with a space suggests that YAML split an unquoted value at a comma, and read the rest as a key.
         let hint = match invalid.field() {
             Some(field) if field.contains(' ') => "; within { }, a value with a comma needs quotes",
@@ -372,7 +377,7 @@ fn forbidden_field(task: &TaskSpec) -> Option<(&'static str, &'static str)> {
     }
 }
 
-fn body(kind: Kind, json: &[u8]) -> Result<Body, Invalid> {
+fn parse_body(kind: Kind, json: &[u8]) -> Result<Body, Invalid> {
     Ok(match kind.resource() {
         Some(kind) => Body::Resource(kind, (kind.parse)(json)?),
         None => Body::Task(Box::new(xcron_types::json::from_members(JsonMembers::parse(json)?)?)),
@@ -466,6 +471,7 @@ pub(super) fn schema() -> serde_json::Value {
     }
 
     let mut generator = SchemaSettings::draft07().into_generator();
+    // Generate the task's definitions first, in order to drop that of the field `ledger`, which a file must not set.
     generator.subschema_for::<TaskSpec>();
     generator.definitions_mut().remove("ExportedLedger");
     let mut schema = generator.into_root_schema_for::<File>().to_value();

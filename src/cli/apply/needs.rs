@@ -35,6 +35,8 @@ pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTr
             continue;
         };
 
+        // The walk does no I/O: it names one ancestor at a time, and is given that ancestor's parents. `None` tells it
+        // that the ancestor does not exist, or has no `period`.
         let mut walk = Ancestors::new(&item.name, direct_parents.into_iter());
         while let Some(ancestor) = walk.wanted().cloned() {
             if !parents_by_id.contains_key(&ancestor) {

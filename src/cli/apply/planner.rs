@@ -72,12 +72,15 @@ pub(super) enum Action {
 }
 
 /// Plans a create or an update for each item that differs from the cluster. Fails with a list of all invalid items.
+///
+/// `knows_periods` says whether the node's release supports the field `period`.
 pub(super) async fn plan(
     client: &Client,
     items: &[Item],
     options: Options<'_>,
     knows_periods: bool,
 ) -> anyhow::Result<Plan> {
+    // Sorting by rank puts each task after the tasks that it `needs`.
     let ranks = needs::ranks(client, items).await?;
 
     let comparer = Comparer {
@@ -115,6 +118,8 @@ pub(super) async fn plan(
 
 impl Plan {
     /// Records a compared item, with a step that writes `body` unless the item is unchanged.
+    ///
+    /// `ranks` has the number of ancestors of each task that `needs` others, so that parents can be written first.
     fn add(&mut self, item: &Item, body: Body, comparison: Comparison, ranks: &BTreeMap<String, usize>) {
         let stored_name = comparison.stored_name.unwrap_or(item.name.clone());
         self.names.insert((item.kind, stored_name));
@@ -214,13 +219,14 @@ fn moves_runs(step: &Step) -> bool {
     step.kind == Kind::TASK && (step.action != Action::Update || changes_schedule)
 }
 
-/// Fills in `step.runs` for a task.
+/// Fills in `step.runs` with the runs of a task that the step would add, move, remove or cancel.
 async fn preview_runs(
     client: &Client,
     step: &mut Step,
     changed_calendars: &BTreeSet<String>,
     now: Timestamp,
 ) -> anyhow::Result<()> {
+    // A create has no old task, and a delete has no new one.
     let old = match step.revision {
         Some(_) => Some(client.tasks().get(&step.name).await?),
         None => None,

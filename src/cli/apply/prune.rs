@@ -13,7 +13,7 @@ use xcron_client::Client;
 use xcron_types::tasks::Filter;
 
 /// For each calendar's name, the number of the owner's pending tasks that use it.
-type CalendarUsers = BTreeMap<String, u64>;
+type TaskCounts = BTreeMap<String, u64>;
 
 pub(super) async fn add_deletes(
     client: &Client,
@@ -23,12 +23,14 @@ pub(super) async fn add_deletes(
 ) -> anyhow::Result<()> {
     let Some(owner) = options.owner else { return Ok(()) };
 
-    let calendar_users = prune_tasks(client, owner, options.prunes, plan).await?;
-    prune_resources(client, items, owner, options.prunes_all, &calendar_users, plan).await
+    let tasks_per_calendar = prune_tasks(client, owner, options.prunes, plan).await?;
+    prune_resources(client, items, owner, options.prunes_all, &tasks_per_calendar, plan).await
 }
 
 /// Finds the owner's tasks that the files lack. Plans their deletes if `prunes`, and otherwise adds a note.
-async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan) -> anyhow::Result<CalendarUsers> {
+///
+/// Returns how many of the owner's pending tasks use each calendar.
+async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan) -> anyhow::Result<TaskCounts> {
     let filter = Filter {
         owner: Some(owner.to_owned()),
         ..Filter::default()
@@ -36,7 +38,7 @@ async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan
     let mut pages = client.tasks().list().query(&filter).page_size(1_000).pages();
 
     let mut orphans = BTreeSet::new();
-    let mut calendar_users = CalendarUsers::new();
+    let mut tasks_per_calendar = TaskCounts::new();
     while let Some(page) = pages.try_next().await? {
         anyhow::ensure!(
             page.value.incomplete.is_empty(),
@@ -48,13 +50,14 @@ async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan
             if let Some(calendar) = calendar
                 && task.next_due_at.is_some()
             {
-                *calendar_users.entry(calendar).or_default() += 1;
+                *tasks_per_calendar.entry(calendar).or_default() += 1;
             }
 
             if plan.names.contains(&(Kind::TASK, task.id.clone())) {
                 continue;
             }
             orphans.insert((task.id.clone(), task.revision));
+            // Keep the task for the later check of whether a new task is a rename of it.
             if task.definition.period.is_some() {
                 plan.dropped.insert(task.id.clone(), task);
             }
@@ -63,7 +66,7 @@ async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan
 
     if prunes {
         for (id, revision) in orphans {
-            plan.steps.push(delete(Kind::TASK, id, Some(revision)));
+            plan.steps.push(delete_step(Kind::TASK, id, Some(revision)));
         }
     } else if let Some((example, _)) = orphans.first() {
         plan.notes.push(format!(
@@ -71,23 +74,25 @@ async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan
             orphans.len()
         ));
     }
-    Ok(calendar_users)
+    Ok(tasks_per_calendar)
 }
 
 /// Finds the owner's calendars, flows, channels and alert rules that the files lack. Plans the deletes of the unused
 /// ones if `prunes`, and adds a note for each that stays.
+///
+/// `tasks_per_calendar` counts only this owner's tasks.
 async fn prune_resources(
     client: &Client,
     items: &[Item],
     owner: &str,
     prunes: bool,
-    calendar_users: &CalendarUsers,
+    tasks_per_calendar: &TaskCounts,
     plan: &mut Plan,
 ) -> anyhow::Result<()> {
     // Go in reverse order of creation, so that an alert rule is deleted before the channels that it refers to.
     for kind in Kind::all().rev() {
         let Some(resource) = kind.resource() else { continue };
-        let word = resource.word;
+        let kind_name = resource.word;
 
         for (stored, definition) in resource::list(client, resource).await? {
             let name = stored.name;
@@ -95,25 +100,26 @@ async fn prune_resources(
                 continue;
             }
 
-            let note = format!("{word} {name} of {owner} is not in the files");
+            let note = format!("{kind_name} {name} of {owner} is not in the files");
             if !prunes {
                 plan.notes.push(note + "; --prune-all deletes it");
                 continue;
             }
 
-            let is_used_by_files = items.iter().any(|item| depends_on(&item.body, word, &name));
+            let is_used_by_files = items.iter().any(|item| depends_on(&item.body, kind_name, &name));
             let mut is_used_by_others = stored.used_by.iter().any(|rule| !changes_alert_rule(plan, rule));
-            if word == "calendar" {
+            if kind_name == "calendar" {
                 // A dry run counts the calendar's tasks, including those of other owners.
-                let dry_run = resource::put(client, word, &name, definition.as_str()).param("dry_run", true);
-                let all_users = dry_run.decode_as::<Stored>().await?.effect.unwrap_or_default().tasks;
-                is_used_by_others |= all_users > calendar_users.get(&name).copied().unwrap_or(0);
+                let dry_run = resource::put(client, kind_name, &name, definition.as_str()).param("dry_run", true);
+                let all_tasks = dry_run.decode_as::<Stored>().await?.effect.unwrap_or_default().tasks;
+                let own_tasks = tasks_per_calendar.get(&name).copied().unwrap_or(0);
+                is_used_by_others |= all_tasks > own_tasks;
             }
 
             if is_used_by_files || is_used_by_others {
                 plan.notes.push(note + ", but stays while it is in use");
             } else {
-                plan.steps.push(delete(kind, name, None));
+                plan.steps.push(delete_step(kind, name, None));
             }
         }
     }
@@ -139,7 +145,7 @@ fn depends_on(body: &Body, word: &str, name: &String) -> bool {
     }
 }
 
-fn delete(kind: Kind, name: String, revision: Option<u32>) -> Step {
+fn delete_step(kind: Kind, name: String, revision: Option<u32>) -> Step {
     Step {
         action: Action::Delete,
         kind,

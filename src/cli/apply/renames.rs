@@ -21,33 +21,36 @@ const LABELS_SHOWN: usize = 10;
 
 /// Checks each new task that looks like a rename of an old one. If the rename could repeat or miss periods, adds a
 /// message to `plan.objections`, which stops `apply` unless `--force-rename` is given. A safe rename only adds a note.
+///
+/// For example, if `clearing` has processed every day up to 5 March, a copy under a new id that begins with 1 March
+/// would process five days again, because the record of finished periods stays with the old id.
 pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &mut Plan) -> Result<(), Error> {
-    let mut retired = None;
+    let mut retired_ledgers_cache = None;
     for step in plan.steps.iter().filter(|step| step.action == Action::Create) {
         let id = &step.name;
         let Some(Body::Task(new)) = &step.body else { continue };
         let Some(old) = likeliest_predecessor(&plan.dropped, id, new) else {
-            let objection = repeats_retired(client, id, new, &mut retired).await?;
+            let objection = repeats_retired(client, id, new, &mut retired_ledgers_cache).await?;
             plan.objections.extend(objection);
             continue;
         };
 
         let old_id = &old.id;
-        let periods = periods_of(client, old_id).await?;
-        let first = first_period(client, id, new).await?;
-        let mut harm = describe_harm(&periods, first.as_deref(), is_parent(items, id));
+        let old_periods = periods_of(client, old_id).await?;
+        let new_first = first_period(client, id, new).await?;
+        let mut harm = describe_harm(&old_periods, new_first.as_deref(), is_parent(items, id));
 
         // Check whether some periods would be run by neither task or by both, but only if the callback bodies match
         // too. Tasks that share just a URL path, such as the jobs of one worker, may be unrelated.
         if harm.is_none() && old.next_due_at.is_some() && body_of(&old.definition) == body_of(new) {
             harm = if prunes {
-                describe_gap(client, old_id, first.as_deref()).await?
+                describe_gap(client, old_id, new_first.as_deref()).await?
             } else {
                 Some("both would run every period from now on".to_owned())
             };
         }
 
-        let newest = periods.last().map_or("none", |newest| &newest.period);
+        let newest = old_periods.last().map_or("none", |newest| &newest.period);
         let finding = format!("task {id} looks like a rename of {old_id} (newest period: {newest})");
         if let Some(harm) = harm {
             plan.objections.push(format!(
@@ -55,15 +58,15 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
                  period after the last closed one, and apply with --prune. If the id {id} was used before, also resolve the periods that \
                  it left behind. To go on regardless, apply with --force-rename"
             ));
-        } else if let Some(first) = first {
-            let taken_over = match labels(&periods, |period| period.period >= first) {
+        } else if let Some(new_first) = new_first {
+            let taken_over = match labels(&old_periods, |period| period.period >= new_first) {
                 Some(labels) => format!(
                     ". It takes over {labels}: after this apply, resolve these under {old_id}, and do not retry them"
                 ),
                 None => String::new(),
             };
             plan.notes.push(format!(
-                "{finding}, and begins with {first} at its next due time{taken_over}"
+                "{finding}, and begins with {new_first} at its next due time{taken_over}"
             ));
         }
     }
@@ -123,7 +126,9 @@ async fn repeats_retired(
 
     for old in ledgers.iter().filter(|old| old.content.ledger.first == *first) {
         let periods = periods_of(client, &old.id).await?;
-        if let Some(harm) = describe_harm(&periods, Some(first), false) {
+        // Look only for repeated periods, regardless of whether other tasks need the new one.
+        let is_needed = false;
+        if let Some(harm) = describe_harm(&periods, Some(first), is_needed) {
             return Ok(Some(format!(
                 "task {id} looks like a rename of the deleted task {}, and {harm}. Set `period.first` of {id} to the period after \
                  the last closed one. If the tasks do different work, apply with --force-rename",
@@ -200,6 +205,8 @@ fn describe_harm(periods: &[PeriodStatus], first: Option<&str>, is_needed: bool)
 
 /// Asks the node for the oldest period that a new task would run. Falls back to `period.first` if the node cannot tell,
 /// because the task's calendar does not exist yet or the node runs release 0.3.0.
+///
+/// Returns the period's label, such as `2027-03-02`. Labels sort by date.
 async fn first_period(client: &Client, id: &str, task: &TaskSpec) -> Result<Option<String>, Error> {
     // Leave `needs` out of the dry run, because the parent tasks may not exist until this apply creates them.
     let mut without_needs = task.clone();

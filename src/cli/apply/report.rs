@@ -11,6 +11,7 @@ use xcron_types::text::escaped;
 const RUNS_SHOWN: usize = 3;
 const VALUE_CHARS_MAX: usize = 200;
 
+/// Formats a plan like a diff: a line for each step with its details below, and then the totals.
 pub(super) fn text(plan: &Plan) -> String {
     let mut lines = Vec::new();
     for step in &plan.steps {

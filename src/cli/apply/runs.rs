@@ -15,7 +15,7 @@ use xcron_types::v1::{Explanation, OnHoliday, PreviewRequest, Schedule, TaskInfo
 const DAY_MS: u64 = 86_400_000;
 const HORIZON_MS: u64 = 30 * DAY_MS;
 /// Maximum number of upcoming runs that are previewed and compared for one task.
-const COUNT: usize = 1_000;
+const PREVIEWED_RUNS_MAX: usize = 1_000;
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Runs {
@@ -91,10 +91,11 @@ pub(super) async fn of_task(
     new: Option<&TaskSpec>,
     now: Timestamp,
 ) -> Result<Runs, Error> {
-    let pending = old.filter(|old| old.next_due_at.is_some()).map(|old| &old.definition);
-    let old_schedule = pending.map(|task| &task.schedule);
+    let old_if_pending = old.filter(|old| old.next_due_at.is_some()).map(|old| &old.definition);
+    let old_schedule = old_if_pending.map(|task| &task.schedule);
     let new_schedule = new.map(|task| &task.schedule);
 
+    // A fixed delay counts from the end of each run, so its due times cannot be predicted.
     let mut schedules = old_schedule.into_iter().chain(new_schedule);
     if schedules.any(|schedule| schedule.fixed_delay == Some(true)) {
         return Ok(Runs {
@@ -114,13 +115,14 @@ pub(super) async fn of_task(
         });
     };
 
-    // A full preview was cut short, so later runs cannot be compared.
+    // A preview of the maximum length may have been cut short, so runs after its last one cannot be compared.
     let known_until = [&old_runs, &new_runs]
         .into_iter()
-        .filter_map(|runs| runs.get(COUNT - 1).copied())
+        .filter_map(|runs| runs.get(PREVIEWED_RUNS_MAX - 1).copied())
         .min();
 
-    if let Some(task) = pending {
+    // A task with `period` runs once per period, so drop its other due times from both lists.
+    if let Some(task) = old_if_pending {
         retain_period_starts(&mut old_runs, task, client.tasks().explain(id)).await?;
     }
     if let Some(mut task) = new.cloned() {
@@ -153,7 +155,9 @@ async fn due_times(
         schedule.anchor.get_or_insert(created_at.into());
     }
 
-    let request = PreviewRequest::new(schedule).with_count(COUNT as u64).with_id(id);
+    let request = PreviewRequest::new(schedule)
+        .with_count(PREVIEWED_RUNS_MAX as u64)
+        .with_id(id);
     match client.tasks().preview_schedule(&request).await {
         Ok(preview) => Ok(Some(preview.next.iter().map(|run| run.at).collect())),
         Err(error) if error.problem().is_some_and(|problem| problem.status == 422) => Ok(None),

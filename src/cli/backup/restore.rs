@@ -30,7 +30,7 @@ The directory has the same digest, and is the only node of a new cluster.
 ";
 const FIRES: &str = "        Tasks that were due since the backup run then, even if they have already run.\n        Periods wait until you retry or resolve them.\n";
 const HELD: &str = "        Runs are on hold until you run 'xcron cluster resume-runs'.\n";
-const RISK: &str = "warning: tasks that were deleted after the backup, such as the timers of paid orders, run as soon as this node starts. \
+const DELETED_TASKS_WARNING: &str = "warning: tasks that were deleted after the backup, such as the timers of paid orders, run as soon as this node starts. \
     To review them first, empty the directory and restore with --hold-runs";
 const REVIEW: &str = "        Tasks that were deleted after the backup are back: 'xcron cluster resume-runs --dry-run' lists what is overdue.\n";
 const EXACT: &str = "        The old cluster was frozen, so nothing is lost or repeated. If it has run since, restore again with --ran-since.\n";
@@ -39,7 +39,7 @@ const REHEARSAL: &str =
     "This is a rehearsal: the new cluster sends no callbacks or alerts, and cannot write to a backup.\n";
 /// Maximum number of retries of one upload step while the node is unavailable.
 const TRIES_MAX: u32 = 240;
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -89,28 +89,28 @@ impl Restore {
         Ok((groups, provenance))
     }
 
-    /// Passes each backup part to `take`. On the way, edits the backup's directory (the replicated cluster settings) to
-    /// record which cluster the new one was restored from, or that it is a rehearsal: a copy for inspection that sends
-    /// no callbacks.
+    /// Passes each backup part to `on_part`. On the way, edits the backup's directory (the replicated cluster settings)
+    /// to record which cluster the new one was restored from, or that it is a rehearsal: a copy for inspection that
+    /// sends no callbacks.
     ///
     /// These records are part of the restored data, so a node can never start without them.
     async fn read_marked(
         &self,
         source: &mut Source,
-        mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
+        mut on_part: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
     ) -> anyhow::Result<BackupCheck> {
         let cluster = source.cluster().to_owned();
-        let seen = source.seen.clone();
+        let backup_ends = source.seen.clone();
         let mut check = BackupCheck::default();
         let mut digest_change = 0;
 
-        let mark = async |mut part: BackupPart| {
+        let mark_and_forward = async |mut part: BackupPart| {
             let is_directory = part.head.group == GroupId::DIRECTORY;
             let starts_group = part.from.is_empty();
             if is_directory && starts_group {
                 let directory = directory_in(&part)?;
                 let now_ms = SystemClock::default().wall_ms();
-                let mut lineage = directory.lineage().restored_from(&cluster, &seen, now_ms);
+                let mut lineage = directory.lineage().restored_from(&cluster, &backup_ends, now_ms);
                 lineage.is_rewound = !self.point.is_latest();
 
                 let directory = self.edit_directory(directory, Edit::lineage(&lineage))?;
@@ -123,15 +123,17 @@ impl Restore {
             }
 
             check.add(&part)?;
-            take(part).await
+            on_part(part).await
         };
 
-        source.read(mark).await?;
+        source.read(mark_and_forward).await?;
         Ok(check)
     }
 
+    /// Adapts the backup's cluster settings to the new cluster. `lineage` records which cluster it was restored from. A
+    /// rehearsal, which is only for inspection, is marked as such instead, and has no continuous backup.
     fn edit_directory(&self, mut directory: Directory, lineage: Edit) -> anyhow::Result<Directory> {
-        // The problems of the old cluster's backup follower do not apply to the new cluster.
+        // An empty text clears the problem that the old cluster's backup process has reported.
         let mut edits = vec![Edit::follower_problem("")];
         if self.rehearsal {
             edits.extend([Edit::followed(None), Edit::rehearsal()]);
@@ -139,6 +141,7 @@ impl Restore {
             edits.push(lineage);
         }
 
+        // These marks are stored in the table of flows, so an edit fails if that table is full.
         for edit in edits {
             match directory.edited(&edit) {
                 Some(edited) => directory = edited,
@@ -170,6 +173,7 @@ impl Restore {
         let (groups, provenance) = self.plan(&source)?;
 
         let config = Config { data, groups, ..config };
+        // On hold, the new cluster runs nothing until the operator has reviewed it and resumes its runs.
         let holds_runs = hold_firing || self.rehearsal || self.point.is_given() || source.is_replayed();
         let mut restoring = Restoring::begin(&config)?;
         restoring.set_provenance(provenance);
@@ -177,16 +181,17 @@ impl Restore {
             restoring.hold_firing();
         }
 
-        let unusable = || format!("not restored; empty {} before trying again", config.data.display());
+        let failure_context = || format!("not restored; empty {} before trying again", config.data.display());
         let check = self
             .read_marked(&mut source, async |part| Ok(restoring.add(part)?))
             .await
-            .with_context(unusable)?;
+            .with_context(failure_context)?;
         let is_exact = restoring.is_exact();
-        restoring.finish(check.finish()?).await.with_context(unusable)?;
+        restoring.finish(check.finish()?).await.with_context(failure_context)?;
 
+        // A restore is exact if the old cluster has done nothing since the backup. Otherwise deleted tasks may be back.
         if !holds_runs && !is_exact {
-            complain(RISK);
+            complain(DELETED_TASKS_WARNING);
         }
         Ok(self.report(groups, &source, &[RESTORED, &advice(holds_runs, is_exact)]))
     }
@@ -243,11 +248,13 @@ impl Restore {
             if let Some(cluster) = send(api, &mut request, &finish).await? {
                 break cluster;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         };
 
+        // Nothing is lost or repeated if the old cluster has stayed frozen since the backup.
         let is_exact = check.is_frozen() && !has_run_since;
-        print(&self.report(groups, &source, &[STOP_OLD, &advice(true, is_exact)]))?;
+        let holds_runs = true;
+        print(&self.report(groups, &source, &[STOP_OLD, &advice(holds_runs, is_exact)]))?;
         Ok(cluster)
     }
 }
@@ -295,6 +302,6 @@ async fn send(api: &Api, request: &mut RestoreRequest, step: &RestoreStep) -> an
         }
 
         retries += 1;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }

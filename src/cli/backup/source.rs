@@ -105,9 +105,17 @@ impl Point {
         self.open_for(Purpose::ExportDeleted, text, scratch, config).await
     }
 
-    async fn open_for(&self, purpose: Purpose, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
+    /// Opens the backup at `location`, as of this restore point. A continuous backup is replayed in the directory
+    /// `scratch`. `purpose` affects only the wording of errors.
+    async fn open_for(
+        &self,
+        purpose: Purpose,
+        location: &str,
+        scratch: &Path,
+        config: &Config,
+    ) -> anyhow::Result<Source> {
         let loader = Loader {
-            root: Location::open(text).await?,
+            root: Location::open(location).await?,
             keys: self.keys.source().for_reading(),
             until_ms: self.until.unwrap_or(LATEST),
             wanted_cluster: self.history.as_ref(),
@@ -131,6 +139,8 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
+    /// Loads the location's continuous backup, whose subdirectories each hold one series (a snapshot and its log). If
+    /// there is none, loads the backup at the location's root.
     async fn load(self) -> anyhow::Result<Source> {
         let (manifest, listing) = tokio::join!(self.root.manifest(), series::names(&self.root));
 
@@ -231,6 +241,9 @@ impl Loader<'_> {
     }
 
     /// Returns the index and the manifest of the latest series whose base snapshot ended by the restore point.
+    ///
+    /// `history` lists the series (each a snapshot and its log) from latest to earliest. If all are too recent, the
+    /// error names the earliest time that can be restored.
     async fn choose_base(&self, history: &[BackupSeries]) -> anyhow::Result<(usize, Manifest)> {
         let mut earliest_ms = None;
         for (index, series) in history.iter().enumerate() {
@@ -293,6 +306,7 @@ fn goes_further(unfinished: &BackupSeries, replayed: &BackupSeries, end_ms: u64)
 }
 
 impl Source {
+    /// Opens the backup with the key that its manifest names, if it is encrypted. No log is replayed yet.
     fn unlock(mut location: Location, manifest: Manifest, keys: &Keys) -> anyhow::Result<Self> {
         location.key = keys.find(manifest.details.key.as_ref())?;
         if location.key.as_ref().is_some_and(|key| key.is_public) {
@@ -341,36 +355,37 @@ impl Source {
     async fn replay(
         &mut self,
         replaying: &mut Replaying,
-        length: u64,
+        object_count: u64,
         until_ms: u64,
         purpose: Purpose,
     ) -> anyhow::Result<u64> {
         let location = &self.location;
-        let mut objects = stream::iter(1..=length)
+        let mut objects = stream::iter(1..=object_count)
             .map(|number| location.log_object(number))
             .buffered(REQUESTS_AT_ONCE);
-        let progress = ProgressBar::new(length);
+        let progress = ProgressBar::new(object_count);
 
-        let mut link = ChainLink::default();
+        let mut previous_checksum = ChainLink::default();
         let mut applied_objects = 0;
         let mut reached_ms = self.manifest.details.ended_ms.unwrap_or(0);
         let mut next_point_ms = None;
 
         while let Some(object) = objects.next().await {
             progress.inc(1);
-            let damaged = |cause: anyhow::Error| {
+            let damage_error = |cause: anyhow::Error| {
                 let text = format!("{}/{}: {cause:#}", location.text, log_name(applied_objects + 1));
                 purpose.suggest_point(text, reached_ms)
             };
 
-            let object = match object.and_then(|object| check_chain(object, &link, &self.manifest.cluster)) {
+            let object = match object.and_then(|object| check_chain(object, &previous_checksum, &self.manifest.cluster))
+            {
                 Ok(object) => object,
                 // The restore point has been reached exactly, so this object is not needed.
                 Err(_) if reached_ms == until_ms => break,
                 Err(error) if error.is::<BackupError>() => {
                     return Err(error.context(format!("cannot read the log after {}", rfc3339_ms(reached_ms))));
                 }
-                Err(error) => return Err(damaged(error)),
+                Err(error) => return Err(damage_error(error)),
             };
 
             let batch = object.read;
@@ -378,23 +393,26 @@ impl Source {
                 next_point_ms = Some(batch.ended_ms);
                 break;
             }
+
             replaying
                 .replay_with(&batch, None)
-                .map_err(|error| damaged(error.into()))?;
+                .map_err(|error| damage_error(error.into()))?;
 
-            link = object.checksum;
+            previous_checksum = object.checksum;
             applied_objects += 1;
             reached_ms = reached_ms.max(batch.ended_ms);
             for (position, slice) in self.positions.iter_mut().zip(&batch.slices) {
                 *position = slice.last().max(*position);
             }
+            // The time of the restored state advances only with a batch that has a digest for every Raft group.
             if batch.is_whole() {
                 self.manifest.began_at = rfc3339_ms(batch.began_ms);
             }
             self.manifest.details.secrets = batch.secrets;
         }
 
-        self.later.push((location.clone(), applied_objects + 1..=length));
+        // Keep the numbers of the remaining objects, for `read_later`.
+        self.later.push((location.clone(), applied_objects + 1..=object_count));
         if until_ms == LATEST || until_ms == reached_ms {
             return Ok(reached_ms);
         }
@@ -404,7 +422,7 @@ impl Source {
         let reason = match next_point_ms {
             Some(_) if until_ms <= complete_until_ms + SHORTFALL_MS_MAX => return Ok(reached_ms),
             Some(at_ms) => format!("the next one is {}", rfc3339_ms(at_ms)),
-            None => format!("it ends with {}", log_name(length)),
+            None => format!("it ends with {}", log_name(object_count)),
         };
         let text = format!("{} has no point at {}: {reason}", location.text, rfc3339_ms(until_ms));
         Err(purpose.suggest_point(text, reached_ms))
@@ -464,17 +482,18 @@ fn check_chain(object: LogObject, link: &ChainLink, cluster: &str) -> anyhow::Re
 /// repeat because consecutive series overlap.
 fn skip_known_entries(batch: &mut LogRead, positions: &mut [u64]) -> anyhow::Result<()> {
     for (position, slice) in positions.iter_mut().zip(&mut batch.slices) {
-        let Some(known) = position.checked_sub(slice.after) else {
+        // `position` is the index of the group's last known entry, and the slice starts after the index `slice.after`.
+        let Some(known_count) = position.checked_sub(slice.after) else {
             anyhow::bail!("the backup has a gap before {}", rfc3339_ms(batch.began_ms));
         };
-        let known = usize::try_from(known)?;
+        let known_count = usize::try_from(known_count)?;
 
-        if known > slice.entries.len() {
+        if known_count > slice.entries.len() {
             // The digest describes an earlier state than the one that the group has reached.
             slice.digest = None;
             slice.entries.clear();
         } else {
-            slice.entries.drain(..known);
+            slice.entries.drain(..known_count);
         }
 
         slice.after = *position;

@@ -30,7 +30,9 @@ pub(super) fn is_meant_as_date(cell: &str) -> bool {
     let starts_with_digit = cell.starts_with(char::is_numeric);
     match numbers.count() {
         0 | 1 => false,
+        // A date without a year, such as 12/24 or 12月24日.
         2 if starts_with_digit && cell.contains(['/', '月']) => true,
+        // A date such as "24 Dec 2027". A long text is more likely prose.
         2 => cell.len() < 32 && has_month_name(cell),
         _ => starts_with_digit,
     }
@@ -71,6 +73,7 @@ pub(super) fn date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Op
         return Ok(None);
     };
     match candidates[..] {
+        // The other formats have a two-digit year, and are never chosen without the user's consent.
         [only @ ("dmy" | "mdy")] => Ok(Some(only)),
         [] => Err(format!(
             "{place}: {cell:?} has another format than later dates: write them all alike"
@@ -150,6 +153,9 @@ impl UnclearContent {
 }
 
 /// Maps each heading to its column's role. Fails if a column with an unknown role could affect the dates.
+///
+/// A role comes from `--column`, or else from a known heading, or else from the cells. `Column::Other` stands for an
+/// unknown role. `format` is the file's date format.
 pub(super) fn roles<'r>(
     rows: &'r [Row],
     flags: &ImportFlags,
@@ -171,12 +177,12 @@ pub(super) fn roles<'r>(
     }
 
     // Set the start dates aside, and judge the other columns by their content.
-    let start = start_column(&columns, &roles, rows.len(), format);
-    if let Some(heading) = start {
+    let start_heading = start_column(&columns, &roles, rows.len(), format);
+    if let Some(heading) = start_heading {
         columns.remove(heading);
     }
     for (&heading, cells) in &columns {
-        let content = match roles[heading] {
+        let unclear_content = match roles[heading] {
             Column::Other | Column::Remark if has_dates(cells, format) => UnclearContent::Dates,
             Column::Other if cells.len() == rows.len() && is_redundant(cells) => {
                 roles.insert(heading, Column::Ignored);
@@ -190,12 +196,12 @@ pub(super) fn roles<'r>(
                 UnclearContent::YesOrNo
             }
             Column::Other | Column::Remark if cells.iter().all(is_length) => UnclearContent::Durations,
-            Column::Other if start.is_some() && cells.iter().all(|cell| is_meant_as_date(cell.text)) => {
+            Column::Other if start_heading.is_some() && cells.iter().all(|cell| is_meant_as_date(cell.text)) => {
                 UnclearContent::UnreadableDates
             }
             _ => continue,
         };
-        return Err(content.question(heading, &cells[0]));
+        return Err(unclear_content.question(heading, &cells[0]));
     }
 
     let has_names = roles.values().any(|role| *role == Column::Name);
@@ -213,6 +219,7 @@ fn start_column<'r>(
     format: Option<&str>,
 ) -> Option<&'r str> {
     let candidates = columns.iter().filter(|(heading, cells)| {
+        // The heading is unknown, or announces holidays or business days.
         let may_hold_starts = matches!(roles[*heading], Column::Other | Column::Of(Mark::Off | Mark::Listed));
         may_hold_starts && has_dates(cells, format)
     });

@@ -90,8 +90,9 @@ impl Dates {
     /// and a file of workdays leaves the holidays alone.
     pub(super) fn replacing_span(mut self, stored: &CalendarDefinition) -> Self {
         let Some((first, last)) = self.span() else { return self };
-        let has_holidays = self.covers.is_some() || self.of(Kind::Holiday).next().is_some();
-        let has_workdays = self.covers.is_some() || self.of(Kind::Workday).next().is_some();
+        let covers_every_day = self.covers.is_some();
+        let has_holidays = covers_every_day || self.of(Kind::Holiday).next().is_some();
+        let has_workdays = covers_every_day || self.of(Kind::Workday).next().is_some();
 
         let mut removed: Vec<Date> = Vec::new();
         if has_holidays {
@@ -116,7 +117,8 @@ impl Dates {
     /// The date up to which `stored` is complete after the import of a file that ends on `last`.
     fn infer_valid_until(&self, last: Date, stored: &CalendarDefinition) -> Date {
         let mut end = last;
-        if self.covers.is_none() {
+        let lists_only_exceptions = self.covers.is_none();
+        if lists_only_exceptions {
             // Assume that the file is complete up to the end of its last date's year. A last date in January does not
             // count for that year, because files often end with the next New Year's Day.
             let year_end = Date(last.0.saturating_sub(1.month()).last_of_year());

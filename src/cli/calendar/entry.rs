@@ -224,12 +224,15 @@ impl Entry {
         }
 
         // A name can restrict a stated holiday, or turn an ordinary day into a workday.
-        self.mark = match (self.mark, name_mark) {
-            (Some(Mark::Off), Some(Mark::Regional | Mark::Ordinary))
-            | (Some(Mark::Ordinary), Some(Mark::Worked))
-            | (None, _) => name_mark,
-            (stated, _) => stated,
+        let name_overrides = match self.mark {
+            None => true,
+            Some(Mark::Off) => matches!(name_mark, Some(Mark::Regional | Mark::Ordinary)),
+            Some(Mark::Ordinary) => name_mark == Some(Mark::Worked),
+            Some(_) => false,
         };
+        if name_overrides {
+            self.mark = name_mark;
+        }
 
         if self.mark.is_none() {
             let doubtful_name = self.names.iter().find(|name| words::is_doubtful(name, is_weekend));

@@ -216,20 +216,21 @@ impl Event {
         values.map(|value| Ok(date_of(value)?.0)).collect()
     }
 
-    /// Returns the number of days that the event spans, and whether it ends with a whole day. `rule` is `--end`.
-    fn length(&self, start: civil::Date, rule: Option<End>) -> Result<(i64, bool), String> {
+    /// Returns the number of days that the event spans, and whether it ends with a whole day. `end_flag` is `--end`.
+    fn length(&self, start: civil::Date, end_flag: Option<End>) -> Result<(i64, bool), String> {
         if let Some(end_text) = self.get("DTEND") {
             let (end, is_local_midnight) = date_of(end_text)?;
             // A start without a time makes this an all-day event, even if its end has a time.
             let starts_without_time = self.get("DTSTART").is_some_and(|start| start.len() == "YYYYMMDD".len());
-            let is_whole = is_local_midnight || starts_without_time;
+            let ends_with_whole_day = is_local_midnight || starts_without_time;
 
-            let includes_end = match rule {
-                Some(rule) => rule == End::Inclusive,
-                None => !is_whole && !end_text.ends_with("T000000Z"),
+            // By default, the end date counts only if the event lasts into it, beyond midnight in local time or in UTC.
+            let includes_end = match end_flag {
+                Some(end_flag) => end_flag == End::Inclusive,
+                None => !ends_with_whole_day && !end_text.ends_with("T000000Z"),
             };
             let days = end.duration_since(start).as_hours() / 24 + i64::from(includes_end);
-            return Ok((days, is_whole));
+            return Ok((days, ends_with_whole_day));
         }
 
         let Some(duration) = self.get("DURATION") else {
@@ -241,6 +242,9 @@ impl Event {
 
     /// Builds an entry with the event's name, kind of day and regions, but no dates. Publishers put the kind of day at
     /// the start of the description.
+    ///
+    /// `Mark::Ordinary` is a day that is not off, such as an observance. In Apple's files, that is every event without
+    /// Apple's own property for days off and workdays.
     fn described(&self, is_apple_file: bool) -> Entry {
         let description = self.text("DESCRIPTION");
         let first_line = description.split("\\n").next().unwrap_or_default();
@@ -300,6 +304,8 @@ impl Event {
     }
 
     /// Converts the event to an entry, with one span of dates for each occurrence.
+    ///
+    /// An endless series stops at `until`.
     fn entry(&self, until: Option<Date>, flags: &ImportFlags, is_apple_file: bool) -> Result<Entry, String> {
         let mut entry = self.described(is_apple_file);
         let location = self.text("LOCATION");
@@ -319,7 +325,9 @@ impl Event {
         // An event with a time of day is ambiguous, unless it is a working day: those often list their office hours.
         let is_all_day = starts_at_midnight && ends_with_whole_day;
         if !is_all_day {
-            let mark = entry.mark.or(words::mark_in_name(&entry.names[0], true));
+            // A marker such as "workday" in a name counts only on a weekend. Here, accept it on any day.
+            let assume_weekend = true;
+            let mark = entry.mark.or(words::mark_in_name(&entry.names[0], assume_weekend));
             if !matches!(mark, Some(Mark::Worked | Mark::Ordinary)) {
                 entry.mark = Some(Mark::Ordinary);
                 entry.mark_unclear(TIMED);
@@ -421,7 +429,7 @@ impl YearlyRule {
     fn expand(&self, start: civil::Date, valid_until: Option<Date>) -> Result<Vec<civil::Date>, String> {
         let last = match (self.until, valid_until) {
             (Some(until), _) => until,
-            _ if self.count.is_some() => civil::Date::MAX,
+            (None, _) if self.count.is_some() => civil::Date::MAX,
             (None, Some(valid_until)) => valid_until.0,
             (None, None) => {
                 return Err(

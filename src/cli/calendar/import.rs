@@ -71,6 +71,8 @@ fn refuse_remarks(entries: &[Entry]) -> Result<(), String> {
 }
 
 /// Adds the dates that the file implies by omitting them, and fails or warns if the result is implausible.
+///
+/// `meaning` is the value of `--as`.
 fn infer_and_check(
     dates: &mut Dates,
     entries: &[Entry],
@@ -88,18 +90,19 @@ fn infer_and_check(
     }
 
     add_worked_weekends(dates, meaning, weekend)?;
-    let is_list = lists_business_days(entries, meaning);
-    let doubt = reduce_to_exceptions(dates, is_list, weekend).or_else(|| excess_holidays(dates, weekend));
+    let unlisted_are_off = lists_business_days(entries, meaning);
+    let implausibility =
+        reduce_to_exceptions(dates, unlisted_are_off, weekend).or_else(|| excess_holidays(dates, weekend));
 
     // With `--as`, the user has confirmed the meaning of the dates.
-    match (doubt, meaning) {
-        (Some(doubt), None) => {
+    match (implausibility, meaning) {
+        (Some(implausibility), None) => {
             return Err(format!(
-                "{doubt}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
+                "{implausibility}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
             ));
         }
-        (Some(doubt), Some(Meaning::BusinessDays)) => {
-            let warning = format!("check that the file lists every business day: {doubt}");
+        (Some(implausibility), Some(Meaning::BusinessDays)) => {
+            let warning = format!("check that the file lists every business day: {implausibility}");
             dates.warnings.push(warning);
         }
         _ => {}
@@ -187,13 +190,15 @@ fn decode_east_asian(bytes: &[u8]) -> Option<Cow<'_, str>> {
 /// With `--as days-off`, adds the weekend days that the file omits as workdays. Without `--as`, fails if the file lists
 /// nearly all weekend days, because the missing ones are probably worked.
 fn add_worked_weekends(dates: &mut Dates, meaning: Option<Meaning>, weekend: &[Weekday]) -> Result<(), String> {
-    let all = dates.span().into_iter().flat_map(|(first, last)| between(first, last));
-    let (listed, missing): (Vec<_>, Vec<_>) = all
+    let covered_dates = dates.span().into_iter().flat_map(|(first, last)| between(first, last));
+    let (listed, missing): (Vec<_>, Vec<_>) = covered_dates
         .filter(|date| weekend.contains(&date.0.weekday()))
         .partition(|date| dates.days.contains_key(date));
+    let lists_nearly_all = listed.len() > 8 * missing.len();
+
     match (meaning, missing.first()) {
         (Some(Meaning::DaysOff), _) => missing.iter().try_for_each(|date| dates.add(*date, Kind::Workday, "")),
-        (None, Some(date)) if listed.len() > 8 * missing.len() => Err(format!(
+        (None, Some(date)) if lists_nearly_all => Err(format!(
             "it lists most weekend days, but not {date}: pass --as days-off if such days are worked, or else --as holidays"
         )),
         _ => Ok(()),
@@ -209,9 +214,9 @@ fn lists_business_days(entries: &[Entry], meaning: Option<Meaning>) -> bool {
 }
 
 /// Decides whether an entry with this mark is a holiday or a workday. The error says why it is neither.
-fn kind_of(mark: Option<Mark>, meaning: Option<Meaning>, is_list: bool) -> Result<Kind, &'static str> {
+fn kind_of(mark: Option<Mark>, meaning: Option<Meaning>, unlisted_are_off: bool) -> Result<Kind, &'static str> {
     match (mark, meaning) {
-        (Some(Mark::Ordinary), _) if !is_list => Err("it is not a full day off"),
+        (Some(Mark::Ordinary), _) if !unlisted_are_off => Err("it is not a full day off"),
         (Some(Mark::Regional), _) => Err("it is regional"),
         (Some(Mark::Off), _)
         | (None, None)
@@ -222,14 +227,14 @@ fn kind_of(mark: Option<Mark>, meaning: Option<Meaning>, is_list: bool) -> Resul
 
 /// Expands the entries' spans into single days, and adds them to `dates`.
 fn add_entries(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -> Result<(), String> {
-    let is_list = lists_business_days(entries, meaning);
-    let mut expanded = 0;
-    let mut too_early = 0;
+    let unlisted_are_off = lists_business_days(entries, meaning);
+    let mut total_days = 0;
+    let mut days_before_1970 = 0;
 
     for entry in entries {
         let place = &entry.place;
         let name = entry.names.join(" ");
-        let kind = match kind_of(entry.mark, meaning, is_list) {
+        let kind = match kind_of(entry.mark, meaning, unlisted_are_off) {
             Ok(kind) => kind,
             Err(reason) => {
                 dates.skipped.push(format!("{place}: {name:?}: {reason}"));
@@ -242,16 +247,16 @@ fn add_entries(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -
                 return Err(format!("{place}: it ends on {last}, before it begins on {first}"));
             }
 
-            for (index, date) in between(first, last).enumerate() {
-                expanded += 1;
-                if expanded > EXPANDED_MAX || index >= CALENDAR_DATES_MAX || date.0.year() > CALENDAR_YEAR_MAX {
+            for (day_in_span, date) in between(first, last).enumerate() {
+                total_days += 1;
+                if total_days > EXPANDED_MAX || day_in_span >= CALENDAR_DATES_MAX || date.0.year() > CALENDAR_YEAR_MAX {
                     return Err(format!(
                         "{place}: a calendar can have at most {CALENDAR_DATES_MAX} dates, up to the year {CALENDAR_YEAR_MAX}"
                     ));
                 }
 
                 if date.0.year() < 1970 {
-                    too_early += 1;
+                    days_before_1970 += 1;
                 } else {
                     dates
                         .add(date, kind, &name)
@@ -261,20 +266,20 @@ fn add_entries(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -
         }
     }
 
-    if too_early > 0 {
-        dates.skipped.push(format!("dates before 1970: {too_early}"));
+    if days_before_1970 > 0 {
+        dates.skipped.push(format!("dates before 1970: {days_before_1970}"));
     }
     Ok(())
 }
 
-/// Reduces a file that covers every day to its exceptions: weekday holidays and weekend workdays. With `is_list`,
-/// unlisted days count as days off. Returns a message if the workdays look implausible.
-fn reduce_to_exceptions(dates: &mut Dates, is_list: bool, weekend: &[Weekday]) -> Option<String> {
+/// Reduces a file that covers every day to its exceptions: weekday holidays and weekend workdays. `unlisted_are_off` is
+/// for a file that lists all business days. Returns a message if the workdays look implausible.
+fn reduce_to_exceptions(dates: &mut Dates, unlisted_are_off: bool, weekend: &[Weekday]) -> Option<String> {
     let is_weekend = |date: &Date| weekend.contains(&date.0.weekday());
     let (mut first, mut last) = dates.span()?;
     let (worked_weekends, worked_weekdays): (Vec<Date>, Vec<Date>) = dates.of(Kind::Workday).partition(is_weekend);
 
-    if is_list {
+    if unlisted_are_off {
         // If the file lists about a year of business days, extend its range to 1 January and 31 December. The days off
         // at both ends of the year lie outside the listed dates, and would otherwise not become holidays.
         let spans_year = worked_weekdays.len() >= 200;
@@ -323,13 +328,13 @@ fn excess_holidays(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
         .filter(|date| !weekend.contains(&date.0.weekday()))
         .collect();
 
-    for (limit, days) in HOLIDAYS_MAX {
+    for (holidays_max, window_days) in HOLIDAYS_MAX {
         for (index, start) in weekday_holidays.iter().enumerate() {
-            let end = Date(start.0.saturating_add(days.days()));
+            let end = Date(start.0.saturating_add(window_days.days()));
             let count = weekday_holidays[index..].partition_point(|date| *date < end);
-            if count > limit {
+            if count > holidays_max {
                 return Some(format!(
-                    "it makes {count} weekdays holidays in the {days} days from {start}"
+                    "it makes {count} weekdays holidays in the {window_days} days from {start}"
                 ));
             }
         }

@@ -54,9 +54,9 @@ fn collect_rows(name: &str, value: &Value) -> Vec<Row> {
     let mut rows = Vec::new();
     match value {
         Value::Array(items) if is_generic || text(value).split(',').any(is_meant_as_date) => {
-            let list = if name.is_empty() { "the list" } else { name };
+            let list_name = if name.is_empty() { "the list" } else { name };
             for (number, item) in (1..).zip(items) {
-                rows.push((format!("item {number} of {list}"), cells("date", item)));
+                rows.push((format!("item {number} of {list_name}"), cells("date", item)));
             }
         }
         Value::Object(members) => {

@@ -35,13 +35,15 @@ fn category_fields(entries: &[Entry]) -> BTreeSet<Field> {
         }
 
         // Ignore digits, so that "Spring Festival, day 1" and "Spring Festival, day 2" count as one name.
-        let names: BTreeSet<_> = rows
+        let distinct_names: BTreeSet<_> = rows
             .iter()
             .map(|row| row.names.concat().replace(char::is_numeric, ""))
             .collect();
+        // A value is a category if differently named rows share it, or if its column is only partly filled. Free text
+        // needs more evidence, and matters only if the kind of day of some row is still unknown.
         let is_category = match field {
-            Field::Column(_) => names.len() >= 2 || filled_cells[field] < entries.len(),
-            Field::Prose(_) => names.len() >= 3 && rows.iter().any(|row| row.mark.is_none()),
+            Field::Column(_) => distinct_names.len() >= 2 || filled_cells[field] < entries.len(),
+            Field::Prose(_) => distinct_names.len() >= 3 && rows.iter().any(|row| row.mark.is_none()),
         };
         if is_category {
             fields.insert(field.clone());
@@ -80,10 +82,13 @@ struct FileConventions {
 }
 
 impl FileConventions {
+    /// Observes how the file as a whole labels its days, so that rows that deviate can be found.
     fn of(entries: &[Entry], weekend: &[Weekday]) -> Self {
         let is_typed_holiday = |entry: &Entry| entry.is_typed && entry.mark == Some(Mark::Off);
-        let mut denials = entries.iter().filter(|entry| denies_holiday(entry));
-        let denies_only_weekends = denials.all(|entry| starts_on_weekend(entry, weekend));
+        // These rows have "no" in a holiday column. They are workdays if all fall on weekends, or if the file lists
+        // every day.
+        let mut non_holidays = entries.iter().filter(|entry| denies_holiday(entry));
+        let all_on_weekends = non_holidays.all(|entry| starts_on_weekend(entry, weekend));
 
         Self {
             marks_holidays: entries.iter().any(is_typed_holiday),
@@ -91,13 +96,15 @@ impl FileConventions {
                 .iter()
                 .any(|entry| is_typed_holiday(entry) && !is_bank_holiday(entry)),
             has_mixed_kinds: entries.iter().any(|entry| entry.kind != entries[0].kind),
-            denial_means_work: denies_only_weekends || lists_every_day(entries),
+            denial_means_work: all_on_weekends || lists_every_day(entries),
             category_fields: category_fields(entries),
             weekend_names: weekend_names(entries, weekend),
         }
     }
 
     /// The label by which `--kind` can refer to an ambiguous entry. `None` if the entry is clear.
+    ///
+    /// `entry.kind` is the file's own word for the day, and `entry.mark` is its meaning, if that was recognised.
     fn unclear_kind(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
         if let Some(kind) = &entry.kind {
             let is_unknown = entry.mark.is_none() && self.has_mixed_kinds;
@@ -115,8 +122,10 @@ impl FileConventions {
         if entry.mark.is_some() {
             None
         } else if self.weekend_names.contains(&entry.names) {
+            // A name that recurs only on weekends may mean "working Saturday".
             Some(entry.names.join(" "))
         } else if self.marks_holidays || !self.category_fields.is_empty() {
+            // The file labels other rows, so one without a label may not be a holiday.
             Some("unmarked".to_owned())
         } else {
             None
@@ -128,7 +137,11 @@ impl FileConventions {
         let is_weekend = starts_on_weekend(entry, weekend);
         for (field, text) in &entry.unread {
             // A column can cast doubt on a stated holiday, whereas prose matters only in an unmarked row.
-            let is_relevant = matches!((entry.mark, field), (None, _) | (Some(Mark::Off), Field::Column(_)));
+            let is_relevant = match entry.mark {
+                None => true,
+                Some(Mark::Off) => matches!(field, Field::Column(_)),
+                Some(_) => false,
+            };
             if !is_relevant || !is_significant(text) {
                 continue;
             }

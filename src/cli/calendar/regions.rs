@@ -14,9 +14,9 @@ use crate::calendar::warnings::with_list;
 use crate::calendar::words::{Mark, normal};
 
 /// The value of `--region` that takes only the days that apply everywhere.
-const NONE: &str = "none";
+const NO_REGION: &str = "none";
 /// The value of `--region` for a region that the file never names, but that rows such as "All except TI" include.
-const OTHER: &str = "other";
+const UNLISTED_REGION: &str = "other";
 /// Maximum number of regions listed in one message.
 const LISTED_MAX: usize = 60;
 /// Fewest rows with which a label that looks nationwide stops the import. With fewer, it gets a warning.
@@ -33,7 +33,7 @@ pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut 
             .into_iter()
             .partition(|entry| selection.includes(entry));
 
-        check_nationwide_label(&kept, &dropped, flags, dates)?;
+        report_nationwide_label(&kept, &dropped, flags, dates)?;
         dates.warnings.extend(selection.related_labels(&kept, &dropped));
         dates.skipped.extend(describe_dropped(&dropped));
         *entries = kept;
@@ -49,7 +49,7 @@ pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut 
         if labels(entry).next().is_some() {
             entry.mark = Some(Mark::Off);
             entry.is_typed = false;
-        } else if flags.region.as_deref() != Some(NONE) {
+        } else if flags.region.as_deref() != Some(NO_REGION) {
             entry.mark_unclear(&entry.kind.clone().unwrap_or_else(|| "regional".to_owned()));
         }
     }
@@ -100,12 +100,12 @@ fn has_common_days(entries: &[Entry]) -> bool {
 
 /// Builds the error that lists the possible values of `--region`.
 fn region_question(reason: &str, entries: &[Entry]) -> String {
-    let all: BTreeSet<&str> = entries.iter().flat_map(labels).collect();
-    if all.is_empty() {
+    let all_labels: BTreeSet<&str> = entries.iter().flat_map(labels).collect();
+    if all_labels.is_empty() {
         return format!("{reason}, nor any other: omit --region, or pass --column HEADING=region");
     }
 
-    let mut choices: Vec<&str> = all.into_iter().collect();
+    let mut choices: Vec<&str> = all_labels.into_iter().collect();
 
     // The list may be cut, so cantons come before their towns.
     choices.sort_by_key(|label| label.matches(['-', '(']).count());
@@ -113,7 +113,7 @@ fn region_question(reason: &str, entries: &[Entry]) -> String {
         choices.insert(0, "other (for a region that the file does not name)");
     }
     if has_common_days(entries) {
-        choices.insert(0, NONE);
+        choices.insert(0, NO_REGION);
     }
 
     format!("{reason}: pass --region with one or more of {}", join(&choices))
@@ -139,6 +139,7 @@ fn members(label: &str) -> Vec<String> {
         .split(['/', '&', '+', '、', '，', '；', '\n'])
         .flat_map(|part| part.split(" and "))
     {
+        // Spaces separate codes, as in "BW BY", but not the words of a name such as "New York".
         if part.split_whitespace().all(is_code) && !part.contains(char::is_lowercase) {
             members.extend(part.split_whitespace().map(normal));
         } else {
@@ -162,7 +163,7 @@ fn with_parents(region: &str) -> BTreeSet<String> {
         .collect()
 }
 
-fn names_any(entry: &Entry, regions: &BTreeSet<String>) -> bool {
+fn lists_any_region(entry: &Entry, regions: &BTreeSet<String>) -> bool {
     entry
         .regions
         .iter()
@@ -180,42 +181,56 @@ struct Selection {
 
 impl Selection {
     /// Resolves the comma-separated names of `--region` against the regions and countries in the file.
+    ///
+    /// Choosing a region also chooses its country, so `BY` selects Bavaria and Germany. Two values are special: `none`
+    /// selects no region, and `other` stands for one that only rows such as "All except TI" include.
     fn new(wanted: &str, entries: &[Entry]) -> Result<Self, String> {
-        let names: Vec<&str> = wanted.split(',').map(str::trim).filter(|name| *name != NONE).collect();
+        let names: Vec<&str> = wanted
+            .split(',')
+            .map(str::trim)
+            .filter(|name| *name != NO_REGION)
+            .collect();
+
+        // Start with the countries that the user has named. The loop adds those of the named regions.
         let mut countries = countries_of(entries);
         countries.retain(|country| names.iter().any(|name| normal(name) == *country));
 
         let mut regions = Vec::new();
         for name in names {
-            let exact = BTreeSet::from([normal(name)]);
-            let is_country = exact.is_subset(&countries);
-            let mut rows: Vec<&Entry> = entries.iter().filter(|entry| names_any(entry, &exact)).collect();
-            if name == OTHER {
-                rows.extend(entries.iter().filter(|entry| entry.excludes_regions));
+            let only_this_name = BTreeSet::from([normal(name)]);
+            let is_country = only_this_name.is_subset(&countries);
+            let mut region_rows: Vec<&Entry> = entries
+                .iter()
+                .filter(|entry| lists_any_region(entry, &only_this_name))
+                .collect();
+            if name == UNLISTED_REGION {
+                region_rows.extend(entries.iter().filter(|entry| entry.excludes_regions));
             }
 
-            if !rows.is_empty() {
+            if !region_rows.is_empty() {
                 regions.push(with_parents(name));
             } else if !is_country {
                 return Err(region_question(&format!("the file has no region {name:?}"), entries));
             }
 
             // Unless the user has named the country, infer it from the rows of the region.
-            let candidates = countries_of(rows);
-            if is_country || !candidates.is_disjoint(&countries) {
+            let region_countries = countries_of(region_rows);
+            let is_country_chosen = !region_countries.is_disjoint(&countries);
+            if is_country || is_country_chosen {
                 continue;
             }
-            if candidates.len() > 1 {
+            if region_countries.len() > 1 {
                 return Err(format!(
                     "several countries have a region {name:?}: pass --region COUNTRY,REGION"
                 ));
             }
-            countries.extend(candidates);
+            countries.extend(region_countries);
         }
 
         Ok(Self { regions, countries })
     }
 
+    /// Whether the entry applies in one of the chosen regions or countries.
     fn includes(&self, entry: &Entry) -> bool {
         if let Some(country) = &entry.country
             && !self.countries.contains(&normal(country))
@@ -226,13 +241,14 @@ impl Selection {
             return true;
         }
         if self.regions.is_empty() {
-            // A country without a region is not among the exceptions of a row.
+            // Without a chosen region, only rows such as "All except TI" apply, and only if a country was chosen.
             return entry.excludes_regions && !self.countries.is_empty();
         }
 
-        self.regions
-            .iter()
-            .any(|region| names_any(entry, region) != entry.excludes_regions)
+        self.regions.iter().any(|region| {
+            let is_listed = lists_any_region(entry, region);
+            if entry.excludes_regions { !is_listed } else { is_listed }
+        })
     }
 
     /// Warns about the labels of dropped rows that may overlap a chosen region, such as `BY (partly)` for `BY`.
@@ -302,12 +318,16 @@ fn count_labels(entries: &[Entry]) -> Vec<(&str, usize)> {
 /// Looks for a dropped label that means "everywhere" in words that the import does not know, such as "Alle Länder".
 ///
 /// Unlike a real region, such a label is never listed beside another, and shares no date with the chosen regions.
-fn check_nationwide_label(
+///
+/// `kept` and `dropped` are the rows that `--region` selects and rejects. A likely label is an error unless `--as` is
+/// given. Any other becomes a warning in `dates`.
+fn report_nationwide_label(
     kept: &[Entry],
     dropped: &[Entry],
     flags: &ImportFlags,
     dates: &mut Dates,
 ) -> Result<(), String> {
+    // If a kept row has no region, the file marks its nationwide days in a way that the import understands.
     if kept.is_empty() || kept.iter().any(|entry| entry.regions.is_empty()) {
         return Ok(());
     }
@@ -328,27 +348,27 @@ fn check_nationwide_label(
         .flat_map(labels)
         .collect();
 
-    let counts = count_labels(dropped);
-    let Some(&(label, rows)) = counts.iter().find(|(label, _)| !real_regions.contains(label)) else {
+    let dropped_counts = count_labels(dropped);
+    let Some(&(label, row_count)) = dropped_counts.iter().find(|(label, _)| !real_regions.contains(label)) else {
         return Ok(());
     };
 
     // A chosen label that looks nationwide too, and has more rows, is the likelier one.
     let kept_counts = count_labels(kept);
-    if kept_counts.len() > 1
+    let has_likelier_label = kept_counts.len() > 1
         && kept_counts
             .iter()
-            .any(|(chosen, count)| *count > rows && !real_regions.contains(chosen))
-    {
+            .any(|(chosen, count)| *count > row_count && !real_regions.contains(chosen));
+    if has_likelier_label {
         return Ok(());
     }
 
     // Two unrelated markets may share no date either, so only a file that lists regions together is refused.
     let advice = format!(
         "--region leaves out {} of {label:?}: if that includes your region, add it to --region",
-        counted(rows as u64, "row")
+        counted(row_count as u64, "row")
     );
-    let is_likely = !multi_region_rows.is_empty() && rows >= NATIONWIDE_ROWS_MIN && rows > kept.len();
+    let is_likely = !multi_region_rows.is_empty() && row_count >= NATIONWIDE_ROWS_MIN && row_count > kept.len();
     if is_likely && flags.meaning.is_none() {
         return Err(format!("{advice}; if not, pass --as holidays"));
     }
@@ -364,7 +384,7 @@ fn describe_dropped(dropped: &[Entry]) -> Option<String> {
 
     let mut names: Vec<&str> = count_labels(dropped).into_iter().map(|(label, _)| label).collect();
     if dropped.iter().any(|entry| entry.excludes_regions) {
-        names.insert(0, OTHER);
+        names.insert(0, UNLISTED_REGION);
     }
 
     Some(format!("rows of other regions: {} ({})", dropped.len(), join(&names)))

@@ -14,6 +14,8 @@ const LABEL_BYTES_MAX: usize = 80;
 /// Maximum number of dates in one row. This bounds memory use, because each date gets a copy of the row.
 const DATES_PER_ROW_MAX: usize = 31;
 
+/// Converts the rows of a table into calendar entries. The date format, the columns' roles, and whether end dates are
+/// inclusive come from `flags`, or are inferred from the table.
 pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, String> {
     let format = columns::date_format(rows, flags)?;
     let roles = columns::roles(rows, flags, format)?;
@@ -22,7 +24,7 @@ pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, Stri
     let end = match flags.end {
         Some(end) => end,
         None if roles.keys().any(|heading| words::is_in("lastday", heading)) => End::Inclusive,
-        None => proven_end(&parsed_rows)?,
+        None => infer_inclusive_end(&parsed_rows)?,
     };
 
     let mut entries = Vec::new();
@@ -57,7 +59,7 @@ fn parse_rows(rows: &[Row], roles: &BTreeMap<&str, Column>, format: Option<&str>
         }
 
         // A row that leaves the column of holiday markers empty may not be a holiday.
-        let is_classified = row.flag.is_some() || row.kind.is_some();
+        let is_classified = row.yes_no_mark.is_some() || row.described_mark.is_some();
         if let Some(marker) = marker_heading
             && !is_classified
             && cells.iter().all(|(heading, _)| heading != marker)
@@ -82,7 +84,7 @@ fn holiday_marker_heading<'r>(rows: &'r [Row], roles: &BTreeMap<&str, Column>) -
 
 /// Infers that end dates are inclusive if a duration column confirms it, or if more rows end on their start date than
 /// on the day after. Otherwise fails and asks for `--end`.
-fn proven_end(rows: &[ParsedRow]) -> Result<End, String> {
+fn infer_inclusive_end(rows: &[ParsedRow]) -> Result<End, String> {
     let spans = rows.iter().filter_map(|row| Some((row, row.start()?, row.last?)));
     let distances = spans.clone().map(|(_, first, last)| (last.0 - first.0).get_days());
     let same_day_ends = distances.clone().filter(|days| *days == 0).count();
@@ -121,7 +123,7 @@ fn dates_in(cell: &str, format: Option<&str>) -> Option<Vec<Date>> {
         .collect()
 }
 
-fn unreadable(heading: &str, cell: &str) -> String {
+fn unreadable_message(heading: &str, cell: &str) -> String {
     format!("{cell:?} under {heading:?} cannot be read: correct it, or pass --date-format or --column HEADING=ignore")
 }
 
@@ -139,9 +141,9 @@ struct ParsedRow {
     last: Option<Date>,
     length: Option<u16>,
     /// The kind of day according to a yes/no column, such as `is_holiday`.
-    flag: Option<Mark>,
+    yes_no_mark: Option<Mark>,
     /// The kind of day according to a descriptive cell, such as "public holiday".
-    kind: Option<Mark>,
+    described_mark: Option<Mark>,
 }
 
 impl ParsedRow {
@@ -152,47 +154,64 @@ impl ParsedRow {
             .map(|(date, _)| *date)
     }
 
-    /// Parses one cell of a column with this role and heading.
+    /// Records one cell in the row, according to the role of its column. `format` is the file's date format.
     fn add(&mut self, column: Column, heading: &str, cell: &str, format: Option<&str>) -> Result<(), String> {
         if words::names_other_days(cell) && column != Column::Length {
             self.entry.remark = Some(cell.to_owned());
         }
 
-        // These answers only confirm the default.
+        // Skip a yes or no that changes nothing, such as "nationwide: yes", "half day: no" or "observed: yes".
         let answer = words::yes_or_no(cell);
-        if matches!(
-            (column, answer),
-            (Column::IsNational | Column::IsPublic, Some(true))
-                | (Column::Of(Mark::Ordinary), Some(false))
-                | (Column::Observed, Some(_))
-        ) {
+        let changes_nothing = match column {
+            Column::IsNational | Column::IsPublic => answer == Some(true),
+            Column::Of(Mark::Ordinary) => answer == Some(false),
+            Column::Observed => answer.is_some(),
+            _ => false,
+        };
+        if changes_nothing {
             return Ok(());
         }
 
         let dates = dates_in(cell, format).unwrap_or_default();
-        match (column, dates.as_slice()) {
-            (Column::Last, [date]) => self.last = Some(*date),
-            (Column::Last, _) => return Err(unreadable(heading, cell)),
-            (Column::Observed, [date]) => self.observed = Some(*date),
-            (Column::Name, _) | (_, []) => self.add_undated(column, heading, cell, answer)?,
-            (Column::Of(mark), dates) => self.dates.extend(dates.iter().map(|date| (*date, Some(mark)))),
-            (_, dates) => self.dates.extend(dates.iter().map(|date| (*date, None))),
+        if column == Column::Last {
+            // The end of a holiday of several days.
+            let [last_day] = dates[..] else {
+                return Err(unreadable_message(heading, cell));
+            };
+            self.last = Some(last_day);
+        } else if column == Column::Observed && dates.len() == 1 {
+            // The day that is off instead of the holiday's nominal date.
+            self.observed = Some(dates[0]);
+        } else if column == Column::Name || dates.is_empty() {
+            self.add_undated(column, heading, cell, answer)?;
+        } else {
+            // A heading such as "Workdays" gives the kind of day of the dates below it.
+            let column_mark = match column {
+                Column::Of(mark) => Some(mark),
+                _ => None,
+            };
+            self.dates.extend(dates.iter().map(|date| (*date, column_mark)));
         }
         Ok(())
     }
 
     /// Parses a cell that holds no date. `answer` is its value if it says yes or no.
+    ///
+    /// `Column::Of(mark)` has a heading that names a kind of day, such as "Holiday". A row that is marked as unclear
+    /// stops the import, unless the user decides it with a flag.
     fn add_undated(&mut self, column: Column, heading: &str, cell: &str, answer: Option<bool>) -> Result<(), String> {
         let label = format!("{heading}: {cell}");
         let has_digit = cell.contains(char::is_numeric);
 
         match (column, answer) {
-            (Column::Observed, _) if has_digit => return Err(unreadable(heading, cell)),
+            // A digit suggests that the cell was meant as a date or as a number of days.
+            (Column::Observed, _) if has_digit => return Err(unreadable_message(heading, cell)),
             (Column::Length, _) if has_digit => match columns::length(cell) {
                 Some(days) => self.length = Some(days),
                 None => self.entry.mark_unclear(&label),
             },
 
+            // Answers that classify the day. "Public: no" and "half day: yes" both mean that it is not a day off.
             (Column::IsNational, Some(false)) => self.add_mark(Mark::Regional, &label),
             (Column::IsPublic, Some(false)) | (Column::Of(Mark::Ordinary), _) => self.add_mark(Mark::Ordinary, &label),
             (Column::Of(mark), Some(is_yes)) => self.add_answer(mark, is_yes, label),
@@ -202,7 +221,7 @@ impl ParsedRow {
 
             // These columns should hold dates or yes/no values, so any other text is an error or ambiguous.
             (Column::Of(_), _) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
-                return Err(no_date(cell));
+                return Err(not_a_date_message(cell));
             }
             (Column::Of(_) | Column::IsPublic | Column::IsNational, _) if !is_holiday_name(heading, cell) => {
                 self.entry.mark_unclear(&label);
@@ -217,8 +236,8 @@ impl ParsedRow {
     fn add_answer(&mut self, mark: Mark, is_yes: bool, label: String) {
         let says_off = if mark == Mark::Off { is_yes } else { !is_yes };
         // If several yes/no columns disagree, the day is off: a Sunday has "no" under both holiday and workday.
-        let is_off = says_off || self.flag == Some(Mark::Off);
-        self.flag = Some(if is_off { Mark::Off } else { Mark::Worked });
+        let is_off = says_off || self.yes_no_mark == Some(Mark::Off);
+        self.yes_no_mark = Some(if is_off { Mark::Off } else { Mark::Worked });
 
         let kind = if is_off || is_yes {
             label
@@ -230,19 +249,22 @@ impl ParsedRow {
 
     /// Records a text as the row's name, as its kind of day, or else as unrecognised.
     fn add_text(&mut self, column: Column, heading: &str, cell: &str) {
+        // Keep this error in case the row turns out to have no valid date.
         if self.bad_date.is_none() && is_meant_as_date(cell) {
-            self.bad_date = Some(no_date(cell));
+            self.bad_date = Some(not_a_date_message(cell));
         }
 
         match (column, words::mark_of_list(cell)) {
             (Column::Name | Column::Of(_), _) => self.entry.names.push(cell.to_owned()),
             // A regional holiday whose region cell is empty applies in all regions, so ignore the label.
             (Column::Other, Some(Mark::Regional)) if self.has_regions => {}
+            // A known term, such as "public holiday". In a remark, it does not count as an explicit type.
             (_, Some(mark)) => {
                 self.entry.is_typed |= column != Column::Remark;
                 self.add_mark(mark, cell);
             }
             (Column::Kind, None) => self.entry.mark_unclear(cell),
+            // Keep unknown text, because a comparison with the other rows may show that it is a category.
             (_, None) => {
                 let field = if column == Column::Remark || cell.len() > LABEL_BYTES_MAX {
                     Field::Prose(heading.to_owned())
@@ -256,8 +278,10 @@ impl ParsedRow {
 
     /// Records the row's kind of day. A restriction such as "half day" overrides "public holiday" in another cell.
     fn add_mark(&mut self, mark: Mark, kind: &str) {
-        if self.kind.is_none() || mark != Mark::Off && matches!(self.kind, Some(Mark::Off | Mark::Regional)) {
-            self.kind = Some(mark);
+        if self.described_mark.is_none()
+            || mark != Mark::Off && matches!(self.described_mark, Some(Mark::Off | Mark::Regional))
+        {
+            self.described_mark = Some(mark);
             if !self.entry.is_unclear {
                 self.entry.kind = Some(kind.to_owned());
             }
@@ -265,6 +289,8 @@ impl ParsedRow {
     }
 
     /// Converts the row into one entry for each of its dates. Only the start date gets the row's end or duration.
+    ///
+    /// `end` says whether an end date is inclusive. A mark is a kind of day, such as off or worked.
     fn entries(mut self, end: End) -> Result<Vec<Entry>, String> {
         const NO_DATE: &str =
             "it has no date, such as 2027-01-05: remove it and any dated title above it, or pass --date-format";
@@ -281,7 +307,7 @@ impl ParsedRow {
         }
 
         // A regional holiday without named regions must not apply to its whole country.
-        if self.entry.regions.is_empty() && self.kind == Some(Mark::Regional) {
+        if self.entry.regions.is_empty() && self.described_mark == Some(Mark::Regional) {
             self.entry.country = None;
         }
         let row_mark = self.stated_mark()?;
@@ -312,10 +338,10 @@ impl ParsedRow {
 
     /// Combines the row's yes/no columns with its description, which can restrict a holiday but not contradict it.
     fn stated_mark(&self) -> Result<Option<Mark>, String> {
-        match (self.flag, self.kind) {
+        match (self.yes_no_mark, self.described_mark) {
             (Some(Mark::Off), Some(Mark::Worked)) => Err("it is marked both as a holiday and as a workday".to_owned()),
-            (Some(Mark::Off), Some(_)) | (None, _) => Ok(self.kind),
-            _ => Ok(self.flag),
+            (Some(Mark::Off), Some(_)) | (None, _) => Ok(self.described_mark),
+            _ => Ok(self.yes_no_mark),
         }
     }
 
@@ -332,7 +358,7 @@ impl ParsedRow {
     }
 }
 
-fn no_date(cell: &str) -> String {
+fn not_a_date_message(cell: &str) -> String {
     format!(
         "{cell:?} is not a date such as 2027-01-05: correct it, or pass --date-format with a format such as '%d/%m/%y' (%y is a two-digit year). Each date needs its year, \
          and a range needs a second column `end`"

@@ -154,6 +154,7 @@ fn uncovered_new_year(first: Date, last: Date) -> Option<String> {
     )
 }
 
+/// Warns about holidays that have no effect because they fall on the weekend, unless they are part of a longer one.
 fn holidays_on_weekends(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
     let (mut on_weekends, on_weekdays): (Vec<Date>, Vec<Date>) = dates
         .of(Kind::Holiday)

@@ -166,6 +166,8 @@ pub(super) fn parts(name: &str) -> impl Iterator<Item = &str> {
 
 /// Finds the kind of day in a delimited part of a name, such as "(regional holiday)". A workday marker counts only on a
 /// weekend, because on other days it refers to another date.
+///
+/// Returns `None` if no part has a marker, or if the parts disagree.
 pub(super) fn mark_in_name(name: &str, is_weekend: bool) -> Option<Mark> {
     // A part that ends in "work" marks a make-up workday, unless it is negated with 不.
     let is_make_up =
@@ -177,6 +179,7 @@ pub(super) fn mark_in_name(name: &str, is_weekend: bool) -> Option<Mark> {
         return None;
     }
 
+    // A name with a month (月) in it mentions a date, to which the marker may refer.
     let names_a_month = name.contains('月');
     if first == Mark::Worked && (!is_weekend || names_a_month) {
         return None;

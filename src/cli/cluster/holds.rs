@@ -41,6 +41,7 @@ pub(super) async fn freeze(api: &Api, show: Show) -> anyhow::Result<()> {
     Err(CliError::new(Exit::Unavailable, message).next(advice).into())
 }
 
+/// `xcron cluster resume-runs`: ends a hold on runs, as after a restore. A dry run only lists the overdue runs.
 pub(super) async fn resume(api: &Api, show: Show, args: &Resume) -> anyhow::Result<()> {
     if args.dry_run {
         return list_overdue(api, show).await;

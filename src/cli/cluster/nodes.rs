@@ -19,9 +19,11 @@ const FAILED_POLLS_MAX: u32 = 30;
 /// The number of hexadecimal digits in a full node id.
 const ID_DIGITS: usize = 16;
 
-pub(super) async fn drain(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
+/// `xcron cluster drain`: moves all replicas off a live node, which then exits.
+pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
     let cluster = api.lookup().cluster_with_names().await?;
-    let id = resolve(&cluster, prefix, true)?;
+    let prefers_alive = true;
+    let id = resolve(&cluster, name_or_id, prefers_alive)?;
 
     let response = api.sdk().drain_node(&id).raw().await?;
     if let Some(warning) = zone_warning_for_drain(&cluster.status, &id) {
@@ -36,12 +38,14 @@ pub(super) async fn drain(api: &Api, show: Show, prefix: &str, wait: bool) -> an
     Ok(())
 }
 
-pub(super) async fn remove(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
+/// `xcron cluster remove`: gives up a dead node, so that the others take over its replicas.
+pub(super) async fn remove(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
     let cluster = api.lookup().cluster_with_names().await?;
-    let is_full_id = prefix.len() == ID_DIGITS && prefix.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let id = match resolve(&cluster, prefix, false) {
+    let is_full_id = name_or_id.len() == ID_DIGITS && name_or_id.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let prefers_alive = false;
+    let id = match resolve(&cluster, name_or_id, prefers_alive) {
         // Accept a full id that is not listed, because the node may have been removed already.
-        Err(_) if is_full_id => prefix.to_owned(),
+        Err(_) if is_full_id => name_or_id.to_owned(),
         id => id?,
     };
 
@@ -80,6 +84,7 @@ fn find(status: &ClusterStatus, prefix: &str) -> anyhow::Result<String> {
     Err(error.next("'xcron cluster status' lists the nodes").into())
 }
 
+/// Polls until the cluster no longer lists the draining node as alive, and prints each change in its progress.
 async fn wait_until_left(api: &Api, id: &str) -> anyhow::Result<()> {
     let mut failed_polls = 0;
     let mut printed_line = String::new();
@@ -112,6 +117,7 @@ async fn wait_until_left(api: &Api, id: &str) -> anyhow::Result<()> {
     }
 }
 
+/// Polls until the removed node holds no replicas. Fails if some groups stay without a leader for too long.
 async fn wait_until_replaced(api: &Api, show: Show, id: String) -> anyhow::Result<()> {
     let mut leaderless_polls = 0;
     let mut printed_count = None;

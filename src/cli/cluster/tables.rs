@@ -45,9 +45,9 @@ pub(super) const GROUPS: Table<GroupStatus> = Table {
             or_dash(group.leader.as_deref().map(short))
         }),
         Column::text("generation", |group: &GroupStatus| group.generation.to_string()).minor(),
-        Column::text("voters", |group: &GroupStatus| shorts(&group.voters)),
-        Column::text("learners", |group: &GroupStatus| shorts(&group.learners)),
-        Column::text("planned", |group: &GroupStatus| shorts(&group.planned)).minor(),
+        Column::text("voters", |group: &GroupStatus| join_short_ids(&group.voters)),
+        Column::text("learners", |group: &GroupStatus| join_short_ids(&group.learners)),
+        Column::text("planned", |group: &GroupStatus| join_short_ids(&group.planned)).minor(),
         Column::text("copies", |group: &GroupStatus| count(group.copies)),
         Column::text("lag", |group: &GroupStatus| group.lag.to_string()),
     ],
@@ -142,13 +142,14 @@ pub(super) fn builds(status: &ClusterStatus) -> String {
         let line = if is_uniform {
             format!("all live nodes run {build}\n")
         } else {
-            format!("{build} runs on {}\n", shorts(nodes))
+            format!("{build} runs on {}\n", join_short_ids(nodes))
         };
         text.push_str(&line);
     }
     text
 }
 
+/// Formats the table of the Raft groups whose replicas or leader are not yet where they are planned to be.
 pub(super) fn moves_table(status: &ClusterStatus, is_wide: bool) -> String {
     let groups = status.groups.len();
     let moves: Vec<Move> = status
@@ -166,15 +167,18 @@ pub(super) fn moves_table(status: &ClusterStatus, is_wide: bool) -> String {
 }
 
 /// Compares a group's members and leader with its planned placement. `None` if they agree.
+///
+/// The result lists the nodes that will gain a replica, lose one, or take the lead.
 fn pending_move(status: &ClusterStatus, group: &GroupStatus) -> Option<Move> {
     let members = group.voters.iter().chain(&group.learners);
-    let gain = shorts(group.planned.iter().filter(|node| !group.holds(node)));
-    let lose = shorts(members.filter(|node| !group.planned.contains(node)));
+    let gain = join_short_ids(group.planned.iter().filter(|node| !group.holds(node)));
+    let lose = join_short_ids(members.filter(|node| !group.planned.contains(node)));
 
     // Show a planned leader only if it is alive, because a dead node cannot take over.
     let is_alive = |id: &String| status.nodes.iter().any(|node| node.id == *id && node.alive);
     let planned_leader = group.planned.first();
-    let lead = shorts(planned_leader.filter(|node| group.leader.as_ref() != Some(node) && is_alive(node)));
+    let new_leader = planned_leader.filter(|node| group.leader.as_ref() != Some(node) && is_alive(node));
+    let lead = join_short_ids(new_leader);
 
     if gain.is_empty() && lose.is_empty() && lead.is_empty() {
         return None;
@@ -199,7 +203,7 @@ fn short(id: &str) -> &str {
     id.get(..ID_DIGITS).unwrap_or(id)
 }
 
-fn shorts<'a>(ids: impl IntoIterator<Item = &'a String>) -> String {
+fn join_short_ids<'a>(ids: impl IntoIterator<Item = &'a String>) -> String {
     ids.into_iter().map(|id| short(id)).collect::<Vec<_>>().join(" ")
 }
 

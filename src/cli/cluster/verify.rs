@@ -13,6 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// to finish.
 const POLLS_WITHOUT_WORK_MAX: u32 = 20;
 
+/// `xcron cluster verify`: has all replicas checked, and prints the result. Fails unless all are known to be intact.
 pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {
     let (body, verification) = verify(api).await?;
     if show.is_for_people() {
@@ -53,6 +54,7 @@ async fn verify(api: &Api) -> anyhow::Result<(bytes::Bytes, Verification)> {
 
         let verification = response.value;
         if verification.pending == 0 {
+            // No check is running. Groups that are still unverified may be electing a leader, so wait a little.
             idle_polls += 1;
             if verification.unverified.is_empty() || idle_polls > POLLS_WITHOUT_WORK_MAX {
                 return Ok((response.body, verification));
@@ -67,6 +69,7 @@ async fn verify(api: &Api) -> anyhow::Result<(bytes::Bytes, Verification)> {
     }
 }
 
+/// Formats a summary, followed by lines with `!` for faulty replicas, and with `?` for those that were not checked.
 fn report(verification: &Verification) -> String {
     let (unknown, faults): (Vec<_>, Vec<_>) = verification
         .findings
@@ -76,6 +79,7 @@ fn report(verification: &Verification) -> String {
     let summary = if !faults.is_empty() {
         format!("replicas that failed verification: {}", faults.len())
     } else if verification.intact == verification.groups {
+        // One group is the directory, which holds the cluster's settings instead of tasks.
         let task_groups = verification.groups - 1;
         format!("all replicas are intact ({task_groups} groups and the directory)")
     } else {

@@ -101,7 +101,11 @@ fn obstacle(status: &ClusterStatus) -> Option<String> {
     if has_absent_node && status.eligible_nodes() < status.copies_wanted {
         return Some("a node is missing, and no other can hold its replicas".to_owned());
     }
-    (status.has_impaired_node()).then(|| "a node has a broken link, or has stood down".to_owned())
+
+    if status.has_impaired_node() {
+        return Some("a node has a broken link, or has stood down".to_owned());
+    }
+    None
 }
 
 #[cfg(test)]

@@ -42,13 +42,14 @@ pub(super) async fn write(
     // Replay the rest, and write each task as it is deleted.
     let from_ms = source.at_ms()?;
     let mut to_ms = from_ms;
-    let mut count = 0_u64;
+    let mut exported_count = 0_u64;
     let replay = source.read_later(async |changes| {
+        // `on_delete` cannot return an error, so it keeps the first one here, and writes nothing after that.
         let mut write_result = Ok(());
         let mut on_delete = |view: TaskView| {
             let is_selected = namespace.is_none_or(|namespace| namespace == view.task.id.namespace());
             if is_selected && write_result.is_ok() {
-                count += 1;
+                exported_count += 1;
                 write_result = write_task(view, &keys, out);
             }
         };
@@ -64,7 +65,7 @@ pub(super) async fn write(
     let from = rfc3339_ms(from_ms);
     let to = rfc3339_ms(to_ms);
     complain(&format!(
-        "exported {count} tasks that were deleted between {from} and {to}, where the backup ends"
+        "exported {exported_count} tasks that were deleted between {from} and {to}, where the backup ends"
     ));
     Ok(())
 }

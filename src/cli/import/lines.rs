@@ -88,6 +88,8 @@ impl<R: BufRead> Lines<R> {
 
     /// Parses `text`, appending further lines until the JSON object is complete. Release 0.1.0 exported the line breaks
     /// in a body unchanged, so one task can span several lines.
+    ///
+    /// The outer error means that the input cannot be read, and the inner one that the JSON is invalid.
     fn complete(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<Box<LimitLine>>> {
         loop {
             let incomplete = match LimitLine::from_json(text) {

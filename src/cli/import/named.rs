@@ -17,6 +17,8 @@ pub(super) struct Named {
 }
 
 /// Creates the resource if the cluster lacks it, and otherwise checks that the stored one is the same.
+///
+/// The inner `Err` says why the resource was not imported, and lets the import continue.
 pub(super) async fn import(client: &Client, named: &Named) -> anyhow::Result<Outcome> {
     let Named { kind, line, owner } = named;
     let definition = line.definition.as_str();

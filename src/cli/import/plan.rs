@@ -19,6 +19,7 @@ pub(super) fn text(found: &Found, previews: &[Preview], updates: &Updates) -> St
 
     let mut notes = Vec::new();
     for (job, preview) in found.jobs.iter().zip(previews) {
+        // Only a job whose task exists and needs an update has changes.
         let changes = match updates.get(&job.id) {
             Some(Some(update)) => update.changes.as_slice(),
             _ => &[],
@@ -50,6 +51,7 @@ fn jobs_table(jobs: &[Job], previews: &[Preview], updates: &Updates) -> String {
         let (source_times, xcron_times, differs) = next_runs(job, preview);
         differing += usize::from(differs);
 
+        // A job is in `updates` only if it already has a task. Its value is `None` if that task needs no change.
         let action = match updates.get(&job.id) {
             None if job.task.contains_key("paused") => "create paused",
             None => "create",
@@ -99,6 +101,7 @@ fn next_runs(job: &Job, preview: &Preview) -> (String, String, bool) {
         .collect();
     let xcron_times = local_times.join("\n");
 
+    // The source's times are unknown if they depend on when that scheduler was started.
     let Some(source_ms) = &job.dues_ms else {
         return ("counted from its start".to_owned(), xcron_times, false);
     };

@@ -26,6 +26,8 @@ pub(super) struct Policies {
 
 impl Policies {
     /// Sets the policies of the jobs that have no task yet, and adds notes that state them.
+    ///
+    /// `updates` has an entry for each job that already has a task.
     pub(super) fn apply(self, found: &mut Found, updates: &Updates, now_ms: u64) {
         let overlap = self.overlap.unwrap_or(Overlap::QueueOne);
         for job in found.jobs.iter_mut().filter(|job| !updates.contains_key(&job.id)) {
@@ -46,7 +48,8 @@ impl Policies {
             }
         }
 
-        if found.jobs.len() > updates.len() {
+        let has_new_jobs = found.jobs.len() > updates.len();
+        if has_new_jobs {
             found.note("new tasks", describe_overlap(overlap));
             found.note("new tasks", self.describe_overdue_after());
         }

@@ -29,6 +29,7 @@ pub(super) async fn raise_generations(client: &Client) {
 /// Creates one batch of tasks, and restores their next run times. Tasks whose next run still differs from the export
 /// are added to `part.losses`.
 pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Result<Vec<Imported>> {
+    // A task's position is its exported next due time, which takes a second request to restore.
     let with_position: BTreeMap<_, _> = part
         .tasks
         .iter()

@@ -75,9 +75,14 @@ pub(super) struct Update {
 }
 
 impl Existing {
-    /// Recognises a task that a crontab import created for the URL `to`, and returns `None` for any other task.
-    /// `shells` maps the job names in the worker's configuration to their commands.
-    pub(super) fn of(id: String, definition: TaskSpec, to: &str, shells: &BTreeMap<String, String>) -> Option<Self> {
+    /// Recognises a task that a crontab import created for `url_template`, and returns `None` for any other task.
+    /// `worker_commands` maps the job names in the worker's configuration to their commands.
+    pub(super) fn of(
+        id: String,
+        definition: TaskSpec,
+        url_template: &str,
+        worker_commands: &BTreeMap<String, String>,
+    ) -> Option<Self> {
         // The id of an imported task ends in eight hexadecimal digits.
         let (_, digest) = id.rsplit_once('-')?;
         if digest.len() != 8 || u32::from_str_radix(digest, 16).is_err() {
@@ -85,7 +90,7 @@ impl Existing {
         }
 
         let callback = &definition.callback;
-        let url = to.replace("{id}", &id);
+        let url = url_template.replace("{id}", &id);
         if callback.url != url && callback.url != masked(&url) {
             return None;
         }
@@ -94,7 +99,7 @@ impl Existing {
         let body: Value = serde_json::from_str(callback.body.as_ref()?.as_str()).ok()?;
         let command = match body["command"].as_str() {
             Some(command) => command.to_owned(),
-            None if body["job"] == id => shells.get(&id).cloned().unwrap_or_default(),
+            None if body["job"] == id => worker_commands.get(&id).cloned().unwrap_or_default(),
             None => return None,
         };
 
@@ -120,13 +125,13 @@ impl Existing {
         self.definition.schedule.timezone.as_deref().unwrap_or("UTC")
     }
 
-    fn has_line(&self, job: &Job) -> bool {
+    fn has_schedule(&self, job: &Job) -> bool {
         job.task["schedule"]["cron"].as_str() == self.definition.schedule.cron.as_deref()
     }
 
     /// Builds the patch that makes the task match its crontab line, or `None` if it already does. Settings that were
     /// added after the import, such as a calendar, are kept.
-    fn update(&self, job: &Job, source: &str) -> anyhow::Result<Option<Update>> {
+    fn update(&self, job: &Job, crontab_name: &str) -> anyhow::Result<Option<Update>> {
         let stored = &self.definition;
         let mut patch = TaskPatch::default();
         let mut changes = Vec::new();
@@ -160,8 +165,8 @@ impl Existing {
             changes.push(format!("it gets the name {name:?}"));
         }
         if self.source.is_none() {
-            patch.labels = BTreeMap::from([(LABEL.to_owned(), Some(source.to_owned()))]).into();
-            changes.push(format!("it gets the label {LABEL}={source}"));
+            patch.labels = BTreeMap::from([(LABEL.to_owned(), Some(crontab_name.to_owned()))]).into();
+            changes.push(format!("it gets the label {LABEL}={crontab_name}"));
         }
 
         if changes.is_empty() {
@@ -197,7 +202,7 @@ pub(super) fn reconcile(
     found: &mut Found,
     mut existing: Vec<Existing>,
     import: &Reimport<'_>,
-    to: &str,
+    url_template: &str,
 ) -> anyhow::Result<Updates> {
     let source = import.source;
     let mut taken_ids: Vec<String> = existing.iter().map(|task| task.id.clone()).collect();
@@ -216,7 +221,7 @@ pub(super) fn reconcile(
         if let Some(command) = commands_by_old_id.remove(&job.id) {
             found.commands.insert(id.clone(), command);
         }
-        rename(job, id, to);
+        rename(job, id, url_template);
         job.task.insert("labels".to_owned(), json!({ LABEL: source }));
 
         if let Some(task) = task {

@@ -59,6 +59,7 @@ pub(super) struct Revive {
 }
 
 impl Revive {
+    /// Undoes the deletes of the selected tasks in the export `lines`, several at a time, and reports each result.
     pub(super) async fn run(
         &self,
         api: &Api,
@@ -211,11 +212,11 @@ impl Report {
         } else {
             format!("{}/{}", task.namespace, task.id)
         };
-        let word = match &result {
+        let result_label = match &result {
             Ok(response) => self.word(response.result),
             Err(_) => "rejected",
         };
-        *self.counts.entry(word).or_default() += 1;
+        *self.counts.entry(result_label).or_default() += 1;
 
         let response = match result {
             Ok(response) => response,
@@ -246,7 +247,7 @@ impl Report {
             self.has_header = true;
             print_row(["DELETED AT", "BY", "RESULT", "NEXT RUN", "IN DOUBT", "TASK"])?;
         }
-        print_task(&name, word, &response)
+        print_task(&name, result_label, &response)
     }
 
     /// Prints the totals and the warnings, and returns the exit code.
@@ -275,6 +276,7 @@ impl Report {
         self.counts.get(self.word(result)).copied().unwrap_or(0)
     }
 
+    /// Prints a count and advice for each kind of result that needs the user's attention.
     fn print_warnings(&self) {
         let warnings = [
             (

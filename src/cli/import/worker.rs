@@ -46,6 +46,8 @@ struct Settings<'a> {
 }
 
 /// The URL at which the nodes reach the worker.
+///
+/// This is `--to` if it is given. The default works only for a node on this machine.
 pub(super) fn url(to: Option<&str>, api: &Api) -> anyhow::Result<String> {
     if let Some(to) = to {
         // Check the URL now, before the import does any work.
@@ -68,6 +70,7 @@ pub(super) fn url(to: Option<&str>, api: &Api) -> anyhow::Result<String> {
     Ok(format!("http://{DEFAULT_LISTEN}/"))
 }
 
+/// Derives the address on which the worker listens from `to`, the URL at which the nodes reach it.
 fn listen_address(to: &str) -> anyhow::Result<SocketAddr> {
     let invalid = || usage("--to must be the worker's URL, such as http://10.0.0.7:8700/");
     let url = Url::parse(to).map_err(|_| invalid())?;
@@ -113,17 +116,17 @@ pub(super) fn shells(path: &Path) -> BTreeMap<String, String> {
 /// Refuses to add jobs to an existing worker configuration (`previous`) whose jobs may belong to another Unix user,
 /// because all jobs of a file run as one user. A crontab without a user column does not reveal its owner, so a known
 /// and an unknown user are accepted together only if the old and new jobs share an id.
-fn check_user(previous: &str, new: &Settings<'_>) -> anyhow::Result<()> {
+fn check_user(previous: &str, settings: &Settings<'_>) -> anyhow::Result<()> {
     // `with_jobs` reports a file that cannot be parsed.
-    let Ok(old) = previous.parse::<toml::Table>() else {
+    let Ok(old_file) = previous.parse::<toml::Table>() else {
         return Ok(());
     };
-    let old_user = old.get("user").and_then(toml::Value::as_str);
-    let is_same_crontab = old
+    let old_user = old_file.get("user").and_then(toml::Value::as_str);
+    let is_same_crontab = old_file
         .get("jobs")
-        .is_some_and(|jobs| new.jobs.keys().any(|id| jobs.get(id).is_some()));
+        .is_some_and(|jobs| settings.jobs.keys().any(|id| jobs.get(id).is_some()));
 
-    let reason = match (old_user, new.user) {
+    let reason = match (old_user, settings.user) {
         (Some(old), Some(new)) if old == new => return Ok(()),
         (Some(old), Some(new)) => format!("they run as {new}, but its jobs as {old}"),
         _ if is_same_crontab => return Ok(()),
@@ -218,7 +221,7 @@ fn concurrency_warning(text: &str, found: &Found) -> Option<String> {
 impl WorkerFile {
     /// Builds the worker file without writing it. Fails if the worker would refuse the result, or if `path` is an
     /// existing file that no import wrote.
-    pub(super) async fn prepare(path: &Path, to: &str, found: &Found, api: &Api) -> anyhow::Result<Self> {
+    pub(super) async fn prepare(path: &Path, worker_url: &str, found: &Found, api: &Api) -> anyhow::Result<Self> {
         let secret = match api.lookup().get_secret(SIGNED_WITH).await.map_err(anyhow::Error::new) {
             Ok(response) => Some(response.secrets.join(" ")),
             Err(error) if Exit::of_error(&error) == Exit::Unauthorised => None,
@@ -230,7 +233,7 @@ impl WorkerFile {
             .iter()
             .filter_map(|job| Some((job.id.as_str(), found.commands.get(&job.id)?)));
         let mut settings = Settings {
-            listen: listen_address(to)?,
+            listen: listen_address(worker_url)?,
             origins: [Url::parse(api.url())?.origin().ascii_serialization()],
             ca_file: api.ca_file().map(std::path::absolute).transpose()?,
             // Use a placeholder secret for now, so that the other settings can be validated even if the real one is
@@ -241,6 +244,7 @@ impl WorkerFile {
             concurrency: (found.jobs.len() + overlapping_runs(found)).clamp(DEFAULT_CONCURRENCY, WORKER_RUNS_MAX),
             jobs: commands.collect(),
         };
+        // Validate the settings as the worker would, with no environment variables set.
         WorkerConfig::parse(path, &toml::to_string(&settings)?, &|_| None, crate::tls::config)
             .context("the worker could not run these jobs")?;
 
@@ -306,6 +310,7 @@ impl WorkerFile {
         self.path.with_added_extension("bak")
     }
 
+    /// The message that tells the user what to do after the worker's file has been created or updated.
     pub(super) fn next_steps(&self) -> String {
         let path = self.path.to_string_lossy();
         let was_updated = self.previous.as_ref().is_some_and(|previous| *previous != self.text);

@@ -98,6 +98,7 @@ pub(super) fn published(event: &str) -> String {
 
     let (before, target) = event.split_at(target_start);
     if let Some(path) = target.strip_prefix("xcron_") {
+        // `TARGETS` lists a module before its submodules, so the last match is the most specific.
         for (published, module) in TARGETS.iter().rev() {
             if let Some(after) = path.strip_prefix(module) {
                 return format!("{before}xcron::{published}{after}");

@@ -37,6 +37,7 @@ impl Transport for Curl {
 }
 
 impl Curl {
+    /// Formats the request as a curl command that can be pasted into a shell.
     fn command(&self, request: &Request<Bytes>) -> String {
         let body = String::from_utf8_lossy(request.body());
         let mut words = vec!["curl -s".to_owned()];

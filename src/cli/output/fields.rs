@@ -54,6 +54,7 @@ impl Style<'_> {
 
     /// Formats the JSON value at `path`, which is not an object.
     fn value(&self, path: &str, json: &RawValue) -> anyhow::Result<String> {
+        // The user's own data, such as a callback's body, is never reformatted.
         let is_verbatim = VERBATIM.iter().any(|start| path.starts_with(start));
         let is_string = json.get().starts_with('"');
         if is_string {

@@ -168,6 +168,7 @@ pub(super) struct Grid<T: 'static> {
 }
 
 impl<T> Grid<T> {
+    /// Formats the cells of the columns to show. `times` returns the timestamp formatter for a row's time zone.
     pub(super) fn new(table: &Table<T>, rows: &[Row<T>], is_wide: bool, times: impl Fn(Option<&str>) -> Times) -> Self {
         let columns: Vec<_> = table
             .columns
@@ -177,8 +178,13 @@ impl<T> Grid<T> {
 
         let mut cells = Vec::with_capacity(rows.len());
         for row in rows {
-            let times = times(row.zone.as_deref());
-            cells.push(columns.iter().map(|column| column.cell(&row.value, &times)).collect());
+            let row_times = times(row.zone.as_deref());
+            cells.push(
+                columns
+                    .iter()
+                    .map(|column| column.cell(&row.value, &row_times))
+                    .collect(),
+            );
         }
 
         Self {
@@ -205,14 +211,15 @@ impl<T> Grid<T> {
         table.load_style(NOTHING).set_header(headings).add_rows(&self.cells);
 
         let Some(widths) = self.widths(&table.column_max_content_widths(), width) else {
+            // No table fits, so print each row as a block of lines, which hides nothing.
             return (self.records(), Vec::new());
         };
 
         let mut hidden = Vec::new();
         for (index, column) in table.column_iter_mut().enumerate() {
             column.set_padding((0, GAP));
-            if let Some(width) = widths[index] {
-                column.set_constraint(ColumnConstraint::Absolute(Width::Fixed(width + GAP)));
+            if let Some(column_width) = widths[index] {
+                column.set_constraint(ColumnConstraint::Absolute(Width::Fixed(column_width + GAP)));
             } else {
                 column.set_constraint(ColumnConstraint::Hidden);
                 hidden.push(for_people(self.columns[index].name));
@@ -229,10 +236,12 @@ impl<T> Grid<T> {
 
     /// Chooses the width of each column, with an inner `None` for a hidden one. The outer `None` means that even the
     /// columns that cannot be hidden do not fit.
-    fn widths(&self, natural: &[u16], available: u16) -> Option<Vec<Option<u16>>> {
+    ///
+    /// `natural_widths` has the width that each column needs without wrapping.
+    fn widths(&self, natural_widths: &[u16], available: u16) -> Option<Vec<Option<u16>>> {
         // Start with each column as narrow as wrapping allows.
         let mut widths = Vec::new();
-        for (column, &natural) in self.columns.iter().zip(natural) {
+        for (column, &natural) in self.columns.iter().zip(natural_widths) {
             widths.push(match column.content {
                 Content::Id(_) | Content::Time(_) => Some(natural),
                 Content::Text(_) | Content::Lines(_) => Some(WRAP_WIDTH_MIN.min(natural)),
@@ -250,7 +259,7 @@ impl<T> Grid<T> {
         };
 
         // Give the remaining space to the wrapped columns, from left to right.
-        for (width, natural) in widths.iter_mut().zip(natural) {
+        for (width, natural) in widths.iter_mut().zip(natural_widths) {
             let Some(width) = width else { continue };
             let extra = spare.min(natural - *width);
             *width += extra;

@@ -49,6 +49,7 @@ impl Flags {
         })
     }
 
+    /// Builds the chat's channel, with the URL and the signing secret from the file or variables that the flags name.
     fn read_chat(&self, kind: ChannelKind) -> anyhow::Result<ChannelDefinition> {
         if matches!(kind, ChannelKind::Email | ChannelKind::Webhook) {
             return Err(usage(format!(

@@ -21,6 +21,7 @@ pub(super) fn new_key() -> anyhow::Result<String> {
     Ok(KeyPair::generate()?.serialize_pem())
 }
 
+/// The parameters that all certificates share: the common `name`, the `hosts`, and a validity of `days` from now.
 fn params(name: &str, hosts: Vec<String>, days: u32) -> anyhow::Result<CertificateParams> {
     let mut params = CertificateParams::new(hosts)?;
 

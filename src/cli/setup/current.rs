@@ -123,6 +123,7 @@ async fn admin_token(file: &JoinFile, cluster: &RunningCluster, directory: &Path
         }
     }
 
+    // Eight random hexadecimal digits keep the name apart from those of earlier tokens.
     let name = format!("admin-{:08x}", SystemEntropy::default().next_u64() >> 32);
     let token = new_admin_token(&cluster.api, &name).await?;
     complain(&format!(

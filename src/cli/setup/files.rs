@@ -57,6 +57,8 @@ impl NewFiles {
         Ok(files)
     }
 
+    /// Creates the settings `directory` and the `data` directory if they are missing. The node will run as the owner of
+    /// `data`.
     fn create(directory: &Path, data: &Path) -> anyhow::Result<Self> {
         for (path, mode) in [(directory, 0o755), (data, 0o700)] {
             if path.exists() {
@@ -82,12 +84,15 @@ impl NewFiles {
         })
     }
 
+    /// Writes a new file that only `readers` can read, and records it for a rollback. An existing file is an error,
+    /// except in a repeated join, which moves it aside.
     pub(super) fn write(&mut self, name: &str, readers: Readers, text: &str) -> anyhow::Result<PathBuf> {
         let path = self.directory.join(name);
-        if let Some(replaced) = &self.replaced
+        if let Some(old_files_directory) = &self.replaced
             && path.exists()
         {
-            fs::rename(&path, replaced.join(name)).with_context(|| format!("cannot move {}", path.display()))?;
+            fs::rename(&path, old_files_directory.join(name))
+                .with_context(|| format!("cannot move {}", path.display()))?;
         }
 
         // The file starts as private, so that nobody can open it before its permissions are set.

@@ -22,57 +22,60 @@ use xcron_types::cluster::{ClusterStatus, NodeSettings};
 const CONTACT_DEADLINE: Duration = Duration::from_secs(40);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// `xcron join`: installs and starts a node on this machine. Its settings come from the running cluster, or from the
+/// join file if no cluster responds, as before a restore. `replace` names a dead node whose place it takes.
 pub(super) async fn run(mut file: JoinFile, machine: &Machine, replace: Option<&str>) -> anyhow::Result<()> {
-    let mut own = file.find_self(machine.host.as_ref())?;
+    let mut own_node = file.find_self(machine.host.as_ref())?;
     let earlier_config = load_file(&machine.directory.join(SETTINGS)).ok();
     let cluster = RunningCluster::find(&file).await?;
 
     let known_zones = if let Some(cluster) = &cluster {
         if let Some(earlier) = &earlier_config
-            && is_already_running(earlier, &own, machine)
+            && is_already_running(earlier, &own_node, machine)
         {
             print("this machine already runs a node; nothing was changed\n")?;
-            return wait_until_joined(&file, &own, cluster).await;
+            return wait_until_joined(&file, &own_node, cluster).await;
         }
 
-        own.name = choose_name(&own, replace, cluster)?;
-        take_settings(&mut file, &own, cluster).await?;
+        own_node.name = choose_name(&own_node, replace, cluster)?;
+        refresh_join_file(&mut file, &own_node, cluster).await?;
         cluster.members().map(|node| node.zone.clone()).collect()
     } else {
-        report_no_cluster(&file, &own, replace)?;
+        report_no_cluster(&file, &own_node, replace)?;
         vec![file.first_zone.clone()]
     };
 
-    let files = begin(machine, earlier_config.as_ref())?;
-    let mut node = NewNode::write(machine, &file, &own, files)?;
+    let files = prepare_files(machine, earlier_config.as_ref())?;
+    let mut node = NewNode::write(machine, &file, &own_node, files)?;
     if let Some(warning) = zone::warning(machine.zone.as_deref(), &known_zones) {
         complain(&format!(
             "warning: {warning}. To correct this, set `zone` in {SETTINGS} and restart the node"
         ));
     }
-    node.start(&file, false)?;
+    let starts_backup = false;
+    node.start(&file, starts_backup)?;
 
     // Without systemd, the user starts the node later, so there is nothing to wait for.
     if !node.uses_systemd {
         return Ok(());
     }
     match &cluster {
-        Some(cluster) => wait_until_joined(&file, &own, cluster).await,
-        None => wait_for_own_node(&file, &own).await,
+        Some(cluster) => wait_until_joined(&file, &own_node, cluster).await,
+        None => wait_for_own_node(&file, &own_node).await,
     }
 }
 
 /// Whether the node of an `earlier` join is running, with the host and the zone that this join would give it.
-fn is_already_running(earlier: &Config, own: &OwnNode, machine: &Machine) -> bool {
+fn is_already_running(earlier: &Config, own_node: &OwnNode, machine: &Machine) -> bool {
     let zone = machine.zone.as_deref().unwrap_or_default();
-    let is_same_node = earlier.host() == own.host && earlier.zone == zone;
+    let is_same_node = earlier.host() == own_node.host && earlier.zone == zone;
     is_same_node && has_data(&earlier.data) && is_locked(&earlier.data)
 }
 
 /// Asks the new node whether it has joined, when no other host's API has responded. A firewall may block the API port
 /// but not the peer port.
-async fn wait_for_own_node(file: &JoinFile, own: &OwnNode) -> anyhow::Result<()> {
-    let api = file.connect_as_operator(&own.host)?;
+async fn wait_for_own_node(file: &JoinFile, own_node: &OwnNode) -> anyhow::Result<()> {
+    let api = file.connect_as_operator(&own_node.host)?;
     let has_joined = until_available(async || Ok(api.sdk().cluster().await?)).await.is_ok();
     if has_joined {
         return wait_until_replicated(&api).await;
@@ -87,7 +90,7 @@ async fn wait_for_own_node(file: &JoinFile, own: &OwnNode) -> anyhow::Result<()>
 
 /// Prepares to write the node's files. If an `earlier` join has left a configuration, its node must be stopped and must
 /// never have joined a cluster.
-fn begin(machine: &Machine, earlier: Option<&Config>) -> anyhow::Result<NewFiles> {
+fn prepare_files(machine: &Machine, earlier: Option<&Config>) -> anyhow::Result<NewFiles> {
     let Some(earlier) = earlier else {
         return NewFiles::begin(&machine.directory, &machine.data);
     };
@@ -116,7 +119,7 @@ fn check_unused(data_directories: &[&Path]) -> anyhow::Result<()> {
 }
 
 /// Tells the user that no cluster responds. That is an error only with `--replace`, because a restore begins this way.
-fn report_no_cluster(file: &JoinFile, own: &OwnNode, replace: Option<&str>) -> anyhow::Result<()> {
+fn report_no_cluster(file: &JoinFile, own_node: &OwnNode, replace: Option<&str>) -> anyhow::Result<()> {
     let problem = format!("no cluster responds on port {} of {}", file.port, file.hosts.join(", "));
     if replace.is_some() {
         let error = CliError::new(Exit::Unavailable, format!("cannot replace a node: {problem}"));
@@ -127,7 +130,7 @@ fn report_no_cluster(file: &JoinFile, own: &OwnNode, replace: Option<&str>) -> a
         "{problem}: using the settings in the join file, which may be out of date.\n  \
          If the whole cluster was lost, join every machine, then run 'xcron cluster init --from-backup' (doc/backup.md)."
     ));
-    if !file.hosts.contains(&own.host) {
+    if !file.hosts.contains(&own_node.host) {
         complain(
             "  This node looks only for those hosts. If the cluster has other machines now, repeat with --hosts and all of them.",
         );
@@ -137,17 +140,17 @@ fn report_no_cluster(file: &JoinFile, own: &OwnNode, replace: Option<&str>) -> a
 
 /// Chooses the new node's name: the dead node's name with `--replace`, or else one that no running node has. Nothing
 /// more is needed for `--replace`, because an empty node takes over from a dead node of the same name.
-fn choose_name(own: &OwnNode, replace: Option<&str>, cluster: &RunningCluster) -> anyhow::Result<String> {
+fn choose_name(own_node: &OwnNode, replace: Option<&str>, cluster: &RunningCluster) -> anyhow::Result<String> {
     if let Some(wanted) = replace {
         return name_of_dead_node(wanted, cluster);
     }
-    if !is_name_in_use(&own.name, cluster) {
-        return Ok(own.name.clone());
+    if !is_name_in_use(&own_node.name, cluster) {
+        return Ok(own_node.name.clone());
     }
 
     // Another machine may have taken this host's name through `--replace`, so append a number.
     for number in 2..u16::MAX {
-        let name = format!("{}-{number}", own.name);
+        let name = format!("{}-{number}", own_node.name);
         if !is_name_in_use(&name, cluster) {
             return Ok(name);
         }
@@ -182,7 +185,7 @@ fn is_name_in_use(name: &str, cluster: &RunningCluster) -> bool {
 }
 
 /// Checks that the join file has the current keys, and updates its hosts and settings from the running cluster.
-async fn take_settings(file: &mut JoinFile, own: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
+async fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
     for kind in [NodeSettings::SECRET, NodeSettings::HEADER_KEYS] {
         if let Some(key) = cluster.missing_key(file, kind) {
             return Err(usage(format!("the join file lacks {key}: {GET_CURRENT_FILE}")));
@@ -203,12 +206,13 @@ async fn take_settings(file: &mut JoinFile, own: &OwnNode, cluster: &RunningClus
     // the same time, and must find each other after a restore.
     let mut listed_hosts = std::mem::take(&mut file.hosts);
     cluster.update(file);
-    if listed_hosts.contains(&own.host) {
+    if listed_hosts.contains(&own_node.host) {
         listed_hosts.retain(|host| !file.hosts.contains(host));
         file.hosts.append(&mut listed_hosts);
     }
 
-    if cluster.nodes.is_empty() {
+    let reports_no_settings = cluster.nodes.is_empty();
+    if reports_no_settings {
         complain(
             "warning: the cluster runs an older release: using the settings in the join file, which may be out of date",
         );
@@ -230,8 +234,8 @@ fn port_advice(file: &JoinFile) -> String {
 
 /// Waits until this node has joined and the data is replicated. Fails if this node and the cluster's responding host do
 /// not reach each other in time, over both TCP and UDP.
-async fn wait_until_joined(file: &JoinFile, own: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
-    let api = file.connect_as_operator(&own.host)?;
+async fn wait_until_joined(file: &JoinFile, own_node: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
+    let api = file.connect_as_operator(&own_node.host)?;
     let contact = async {
         while !see_same_nodes(&api, &cluster.api).await {
             sleep(POLL_INTERVAL).await;
@@ -243,11 +247,11 @@ async fn wait_until_joined(file: &JoinFile, own: &OwnNode, cluster: &RunningClus
             "the cluster responds at {}, but this node could not join it",
             cluster.host
         );
-        let next = format!(
+        let advice = format!(
             "{}, and see 'journalctl -u xcron'. Then repeat this command",
             port_advice(file)
         );
-        return Err(CliError::new(Exit::Unavailable, text).next(next).into());
+        return Err(CliError::new(Exit::Unavailable, text).next(advice).into());
     }
 
     wait_until_replicated(&api).await

@@ -175,6 +175,7 @@ impl JoinFile {
         }
     }
 
+    /// Names the first field whose value is invalid, for an error message. `None` if all checks pass.
     fn first_invalid_field(&self) -> Option<&'static str> {
         if self.hosts.is_empty() || self.hosts.iter().any(|host| parse_host(host).is_err()) {
             return Some("`hosts`");

@@ -135,18 +135,22 @@ pub(super) struct NewNode {
 }
 
 impl NewNode {
+    /// Writes the new node's settings, keys and certificates, and checks that its ports are free. An error drops
+    /// `files`, which removes everything written so far.
     pub(super) fn write(
         machine: &Machine,
-        cluster: &JoinFile,
-        own: &OwnNode,
+        join_file: &JoinFile,
+        own_node: &OwnNode,
         mut files: NewFiles,
     ) -> anyhow::Result<Self> {
         let zone = machine.zone.as_deref().unwrap_or_default();
-        let text = cluster.node_settings(own, zone, &files.directory, &files.data);
-        let settings = files.write(SETTINGS, Readers::Node, &text)?;
+        let text = join_file.node_settings(own_node, zone, &files.directory, &files.data);
+        let settings_path = files.write(SETTINGS, Readers::Node, &text)?;
 
-        let config = config::load_file(&settings).map_err(|error| usage(error.to_string()))?;
-        if config.fire.ca_file != Path::new("") || config.fire.credentials_file != Path::new("") {
+        let config = config::load_file(&settings_path).map_err(|error| usage(error.to_string()))?;
+        let callbacks_need_files =
+            config.fire.ca_file != Path::new("") || config.fire.credentials_file != Path::new("");
+        if callbacks_need_files {
             xcron_server::node::check_outbound(&config).map_err(|error| {
                 usage(format!(
                     "{error}. The cluster's settings name this file: copy it to this machine first"
@@ -155,27 +159,27 @@ impl NewNode {
         }
 
         // Try the ports now, while a failure can still undo everything.
-        for port in [cluster.port, cluster.port.saturating_add(PEER_PORT_OFFSET)] {
-            std::net::TcpListener::bind((own.address, port))
-                .with_context(|| format!("cannot listen on port {port} of {}", own.host))?;
+        for port in [join_file.port, join_file.port.saturating_add(PEER_PORT_OFFSET)] {
+            std::net::TcpListener::bind((own_node.address, port))
+                .with_context(|| format!("cannot listen on port {port} of {}", own_node.host))?;
         }
 
-        let environment = variables([("XCRON_CONFIG", &*settings.to_string_lossy())]);
+        let environment = variables([("XCRON_CONFIG", &*settings_path.to_string_lossy())]);
         files.write("node.env", Readers::All, &environment)?;
-        files.write("secret", Readers::Node, &cluster.secret)?;
-        if let Some(keys) = &cluster.header_keys {
+        files.write("secret", Readers::Node, &join_file.secret)?;
+        if let Some(keys) = &join_file.header_keys {
             files.write(HEADER_KEYS_FILE, Readers::Node, keys)?;
         }
 
-        files.write("ca.pem", Readers::All, &cluster.authority)?;
-        files.write(AUTHORITY_KEY_FILE, Readers::Operator, &cluster.authority_key)?;
+        files.write("ca.pem", Readers::All, &join_file.authority)?;
+        files.write(AUTHORITY_KEY_FILE, Readers::Operator, &join_file.authority_key)?;
         files.write("node.key", Readers::Node, &certificates::new_key()?)?;
         files.write("node.pem", Readers::All, &certificate(&files.directory)?)?;
 
         Ok(Self {
             files,
             uses_systemd: machine.uses_systemd(),
-            url: cluster.url(&own.host),
+            url: join_file.url(&own_node.host),
         })
     }
 
@@ -197,7 +201,7 @@ impl NewNode {
     /// Runs the node just long enough to initialise the cluster and create its first tokens.
     pub(super) async fn initialise_cluster(
         &mut self,
-        cluster: &mut JoinFile,
+        join_file: &mut JoinFile,
         alerting: &Alerting,
     ) -> anyhow::Result<()> {
         let api = self.api()?;
@@ -217,7 +221,7 @@ impl NewNode {
             .context("cannot start the node")?;
 
         let result = tokio::select! {
-            result = bootstrap(&api, cluster, alerting) => result,
+            result = bootstrap(&api, join_file, alerting) => result,
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         };
 
@@ -231,17 +235,16 @@ impl NewNode {
         result.with_context(|| format!("{node_errors}the cluster was not founded, and nothing was changed"))
     }
 
-    /// Writes the node's remaining files, and starts the node through systemd or prints the command to start it. If
-    /// `follows` is true, the continuous backup (`xcron backup follow`) is started, or its command printed, in the same
-    /// way.
-    pub(super) fn start(&mut self, cluster: &JoinFile, follows: bool) -> anyhow::Result<()> {
+    /// Writes the node's remaining files, and starts the node through systemd or prints the command to start it. With
+    /// `starts_backup`, does the same for the continuous backup (`xcron backup follow`).
+    pub(super) fn start(&mut self, join_file: &JoinFile, starts_backup: bool) -> anyhow::Result<()> {
         let directory = self.files.directory.display().to_string();
-        if let Some(key) = &cluster.backup_key {
+        if let Some(key) = &join_file.backup_key {
             self.files.write("backup.key", Readers::Node, key)?;
 
             let ca_file = format!("{directory}/ca.pem");
             let local = [("XCRON_API", self.url.as_str()), ("XCRON_CA_FILE", ca_file.as_str())];
-            let shared = cluster
+            let shared = join_file
                 .backup
                 .iter()
                 .map(|(name, value)| (name.as_str(), value.as_str()));
@@ -249,7 +252,8 @@ impl NewNode {
             self.files.write("follow.env", Readers::Operator, &environment)?;
         }
 
-        let profile_flag = Profiles::read()?.add_new("production", self.profile(cluster.token.clone()))?;
+        let profile_flag = Profiles::read()?.add_new("production", self.profile(join_file.token.clone()))?;
+        // From here on, a failure no longer removes the files.
         self.files.keep()?;
         print(&format!(
             "this node is {}, with its settings in {directory}/{SETTINGS}\nclients must trust {directory}/ca.pem; 'xcron cluster status{profile_flag}' shows the cluster\n",
@@ -260,7 +264,7 @@ impl NewNode {
             print(&format!(
                 "start the node: xcron serve --config {directory}/{SETTINGS}\n"
             ))?;
-            if follows {
+            if starts_backup {
                 print(&format!(
                     "and its backup: (set -a; . {directory}/follow.env; xcron backup follow \"${LOCATION}\" --key-file {directory}/backup.key)\n"
                 ))?;
@@ -269,26 +273,26 @@ impl NewNode {
         }
 
         start_unit("xcron")?;
-        if follows {
+        if starts_backup {
             start_unit("xcron-follow")?;
         }
         Ok(())
     }
 }
 
-/// Initialises the cluster of a newly started node, and stores its first tokens in the join file `cluster`.
-async fn bootstrap(api: &Api, cluster: &mut JoinFile, alerting: &Alerting) -> anyhow::Result<()> {
+/// Initialises the cluster of a newly started node, and stores its first tokens in the join file.
+async fn bootstrap(api: &Api, join_file: &mut JoinFile, alerting: &Alerting) -> anyhow::Result<()> {
     until_available(async || Ok(api.sdk().init_cluster().await?)).await?;
 
     // Wait with a read until tokens are available, because creating one is not safe to repeat.
     until_available(async || Ok(api.sdk().list_tokens().await?)).await?;
-    cluster.token = new_admin_token(api, "admin").await?;
+    join_file.token = new_admin_token(api, "admin").await?;
 
     until_available(async || alerting.add_chat(api).await).await?;
 
-    if cluster.backup_key.is_some() {
+    if join_file.backup_key.is_some() {
         let token = new_admin_token(api, "backup").await?;
-        cluster.backup.insert("XCRON_TOKEN".to_owned(), token);
+        join_file.backup.insert("XCRON_TOKEN".to_owned(), token);
         // Announce the backup now, so that the cluster reports a problem if the backup service never starts.
         until_available(async || follow::expect(api.sdk(), true).await).await?;
     }

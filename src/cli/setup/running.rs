@@ -128,11 +128,11 @@ impl RunningCluster {
 
         for (key, default) in default_settings() {
             let values: Vec<_> = self.nodes.values().filter_map(|node| node.settings.get(&key)).collect();
-            let count = |value: &String| values.iter().filter(|other| **other == value).count();
-            let Some(value) = values.iter().copied().max_by_key(|value| count(value)) else {
+            let occurrences = |value: &String| values.iter().filter(|other| **other == value).count();
+            let Some(value) = values.iter().copied().max_by_key(|value| occurrences(value)) else {
                 continue;
             };
-            if count(value) < values.len() {
+            if occurrences(value) < values.len() {
                 complain(&format!("warning: the nodes disagree on {key}; using {value}"));
             }
 

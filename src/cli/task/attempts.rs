@@ -32,14 +32,14 @@ fn without_log_path(line: &str) -> &str {
 /// Formats one run: its heading, the details of each attempt, and an empty line.
 pub(super) fn block(heading: &str, log: &[Attempt], times: &Times) -> String {
     let mut writer = AttemptWriter::default();
-    writer.line(0, heading);
+    writer.indented_line(0, heading);
 
     for attempt in log {
         let number = attempt.attempt;
         let started_at = times.format(attempt.started_at);
         let reason = reason(&attempt.reason, attempt.cause.as_deref());
         let took_ms = attempt.took_ms;
-        writer.line(
+        writer.indented_line(
             1,
             &format!("attempt {number} at {started_at}: {reason} after {took_ms} ms"),
         );
@@ -49,8 +49,8 @@ pub(super) fn block(heading: &str, log: &[Attempt], times: &Times) -> String {
         }
         if let Some(error) = &attempt.error {
             match &error.address {
-                Some(address) => writer.line(2, &format!("no response from {address}")),
-                None => writer.line(2, "no response"),
+                Some(address) => writer.indented_line(2, &format!("no response from {address}")),
+                None => writer.indented_line(2, "no response"),
             }
             writer.quote(error.message.as_deref());
         }
@@ -70,7 +70,7 @@ pub(super) fn block(heading: &str, log: &[Attempt], times: &Times) -> String {
 struct AttemptWriter(String);
 
 impl AttemptWriter {
-    fn line(&mut self, depth: usize, line: &str) {
+    fn indented_line(&mut self, depth: usize, line: &str) {
         self.0.extend([&"  ".repeat(depth), &*escaped(line), "\n"]);
     }
 
@@ -91,7 +91,7 @@ impl AttemptWriter {
             response.truncated.then_some("truncated"),
             is_hidden.then_some("the body requires the scope `write`"),
         ];
-        self.line(2, &facts.into_iter().flatten().collect::<Vec<_>>().join(", "));
+        self.indented_line(2, &facts.into_iter().flatten().collect::<Vec<_>>().join(", "));
         self.quote(response.body.as_deref().or(response.body_base64.as_deref()));
     }
 
@@ -102,7 +102,7 @@ impl AttemptWriter {
             None => String::new(),
         };
 
-        self.line(2, &format!("{name} at {reported_at}: {}{progress}", report.status));
+        self.indented_line(2, &format!("{name} at {reported_at}: {}{progress}", report.status));
         self.quote(report.message.as_deref());
         self.quote(report.output.as_deref());
     }

@@ -53,6 +53,7 @@ impl Backfill {
             let response = match request.send().await.map_err(anyhow::Error::from) {
                 Ok(response) => response,
                 Err(error) if Exit::of_error(&error) == Exit::Throttled => {
+                    // The task's queue may be full, so let it drain.
                     tokio::time::sleep(BUSY_DELAY).await;
                     continue;
                 }

@@ -21,6 +21,7 @@ pub(super) fn read(argument: &str) -> anyhow::Result<RawJson> {
     parse(argument).map_err(|error| usage(format!("{error:#}")))
 }
 
+/// Parses a JSON body that is given inline, as `@FILE`, or as `@-` for standard input.
 fn parse(argument: &str) -> anyhow::Result<RawJson> {
     let Some(path) = argument.strip_prefix('@') else {
         return argument.parse().with_context(|| {

@@ -30,6 +30,8 @@ impl ArmingFlags {
         self.revive || self.restart
     }
 
+    /// `xcron task create` with `--revive`, which reuses a deleted task's id, or with `--restart`, which replaces the
+    /// task and starts its countdown again.
     pub(super) async fn run(&self, api: &Api, show: Show, id: &str, definition: DefinitionFlags) -> anyhow::Result<()> {
         let mut request = api.sdk().tasks().put(checked(id)?, &definition.definition()?);
         if self.revive {
@@ -72,6 +74,8 @@ pub(super) async fn delete(api: &Api, show: Show, ids: &[String], if_unsent: boo
     for_each(ids, async |id: &str| delete_task(api, show, id, if_unsent).await).await
 }
 
+/// Deletes one task, and tells the user whether its callback had been sent. With `if_unsent`, the node deletes the task
+/// only if it had not.
 async fn delete_task(api: &Api, show: Show, id: &str, if_unsent: bool) -> anyhow::Result<()> {
     let request = if if_unsent {
         api.sdk().tasks().delete_if_unsent(id)
@@ -90,6 +94,7 @@ async fn delete_task(api: &Api, show: Show, id: &str, if_unsent: bool) -> anyhow
         return show.done(id, &response.body, &format!("deleted {id}: {remark}"));
     }
 
+    // Scripts expect exactly `deleted ID` on standard output, so the remark goes to standard error.
     show.done(id, &response.body, &format!("deleted {id}"))?;
     if show.is_for_people() {
         complain(&format!("{id}: {remark}"));

@@ -42,6 +42,7 @@ pub(super) struct Logs {
 }
 
 impl Logs {
+    /// `xcron task logs`: prints the output of one run, once or with `--follow` until the run ends.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
         api.refuse_curl()?;
@@ -74,6 +75,8 @@ impl Logs {
         }
     }
 
+    /// Prints a running job's output so far, or else the output that the history has kept of the run's last attempt.
+    /// The run's state and other notes go to standard error.
     async fn print_once(&self, client: &Client) -> anyhow::Result<()> {
         let mut run = Run::get(client, &self.id, self.fire_id.as_deref()).await?;
         let live = run.live_output(client, &self.id).await?;

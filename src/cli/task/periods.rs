@@ -139,6 +139,8 @@ pub(super) fn details(period: &PeriodStatus, times: &Times) -> String {
 }
 
 impl Periods {
+    /// `xcron task periods`: lists the days, weeks or months that a task processes, newest first. Adds a note if
+    /// unfinished ("open") periods lie outside the list.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
         let mut query = PeriodQuery::default();

@@ -39,7 +39,7 @@ pub(super) struct UnfinishedRun {
     reason: String,
     in_doubt: bool,
     /// True if the run has failed with no attempts left, and false if it is waiting for its next attempt.
-    is_final: bool,
+    is_open_failure: bool,
     /// The trigger under which the retried run will appear in the history, so that `--wait` can find it.
     trigger: Trigger,
 }
@@ -71,8 +71,10 @@ impl Retry {
         Ok((None, name.clone()))
     }
 
+    /// `xcron task retry` for one run, which the API calls a redrive. With `--wait`, follows the run to its outcome.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
+        // `run` is `None` if the user has named a run that is not listed as unfinished. The node then decides.
         let (run, fire_id) = self.choose(api, id).await?;
 
         let request = RedriveRequest {
@@ -175,7 +177,7 @@ async fn unfinished_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRu
             due_at: failure.outcome.due_at,
             reason: failure.outcome.reason,
             in_doubt: failure.in_doubt,
-            is_final: true,
+            is_open_failure: true,
             trigger: Trigger::Redrive,
         });
     }
@@ -195,7 +197,7 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
 
     // The response of `list_fires` has neither a run's failure reason nor the period (day, week or month) that it
     // processes. Read the reason from the task, and the period from the task's list of periods.
-    let retries = client.tasks().get(id).await?.retrying;
+    let retry_details = client.tasks().get(id).await?.retrying;
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Running];
     let periods = match client.list_periods(id, &query).page_size(PERIODS_UNFINISHED_MAX).await {
@@ -206,7 +208,7 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
 
     let mut runs = Vec::new();
     for run in retrying {
-        let retry = retries
+        let retry = retry_details
             .iter()
             .find(|retry| retry.due_at == run.due_at && Some(retry.retry_at) == run.retry_at);
         let Some(retry) = retry else {
@@ -222,8 +224,9 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
             fire_id: run.fire_id,
             due_at: run.due_at,
             reason: retry.reason.clone(),
+            // A job that has only stopped sending heartbeats may still have done its work.
             in_doubt: retry.reason == "heartbeat_lost",
-            is_final: false,
+            is_open_failure: false,
             trigger: run.trigger,
         });
     }
@@ -234,8 +237,8 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
 /// is waiting for another attempt. Fails if there is not exactly one. `verb` is the subcommand to suggest in the error.
 pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::Result<UnfinishedRun> {
     let mut runs = unfinished_runs(api, id).await?;
-    if runs.iter().any(|run| run.is_final) {
-        runs.retain(|run| run.is_final);
+    if runs.iter().any(|run| run.is_open_failure) {
+        runs.retain(|run| run.is_open_failure);
     }
 
     if runs.is_empty() {

@@ -75,6 +75,7 @@ impl ScheduleFlags {
     pub(super) fn schedule(self) -> Option<Schedule> {
         let mut schedule = Schedule::default();
         if self.cron.len() > 1 {
+            // Several expressions become a combined schedule, which is due whenever any of its entries is.
             let entries = self.cron.iter().map(|cron| {
                 let mut entry = ScheduleEntry::default().with_cron(cron);
                 entry.timezone.clone_from(&self.timezone);

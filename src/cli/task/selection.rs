@@ -45,6 +45,7 @@ impl Selection {
         self.ids.is_empty()
     }
 
+    /// Builds the API filter that selects the tasks for a bulk `action`.
     fn filter(&self, action: BulkAction) -> Filter {
         // By default, select only the tasks that the action can change: pending ones to pause, paused ones to resume.
         let status = self.status.or(match action {
@@ -61,7 +62,8 @@ impl Selection {
         }
     }
 
-    /// Applies the action to all tasks that match the filter.
+    /// Previews the action on the tasks that match the filter, asks for confirmation, and waits until it is applied.
+    /// `pause` has the end time and the note if the action is a pause.
     pub(super) async fn apply(&self, api: &Api, action: BulkAction, pause: Option<PauseRequest>) -> anyhow::Result<()> {
         let mut request = BulkRequest::new(self.filter(action), action);
         let preview: Widened<BulkPreview, Notes> = api.sdk().bulk_preview(&request).decode_as().await?;

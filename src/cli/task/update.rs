@@ -41,24 +41,26 @@ pub(super) struct Update {
 }
 
 impl Update {
+    /// `xcron task update`: sends the flags as a merge patch. Reads the stored task first if the patch depends on it,
+    /// and afterwards reports cancelled jobs, and the fields that a merged body has kept.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
         let mut patch = self.definition.patch(&self.reset)?;
         let resets_schedule = schedule::RESETS.iter().any(|reset| self.reset.contains(reset));
         if patch.schedule.is_keep() && resets_schedule {
-            // `complete` fills this empty schedule from the stored one, without the options to reset.
+            // `complete_patch` fills this empty schedule from the stored one, without the options to reset.
             patch.schedule = Schedule::default().into();
         }
 
-        let new_body = self.replace_body.as_deref().map(body::read).transpose()?;
-        if is_default(&patch) && new_body.is_none() {
+        let replacement_body = self.replace_body.as_deref().map(body::read).transpose()?;
+        if is_default(&patch) && replacement_body.is_none() {
             return Err(usage("nothing to change: give an option such as --cron '0 2 * * *'"));
         }
 
         let callback = patch.callback.value();
-        let merged_body = callback.and_then(|callback| callback.body.value()).cloned();
+        let body_to_merge = callback.and_then(|callback| callback.body.value()).cloned();
         let has_secrets = callback.is_some_and(|callback| !callback.secret_headers.is_keep());
-        let needs_stored_task = has_secrets || !patch.schedule.is_keep() || new_body.is_some();
+        let needs_stored_task = has_secrets || !patch.schedule.is_keep() || replacement_body.is_some();
 
         let mut required_revision = None;
         let mut running_jobs = Vec::new();
@@ -66,11 +68,11 @@ impl Update {
             let stored = api.lookup().tasks().get(id).await?;
             // The patch for `--replace-body` is computed from the body that was just read. Require that revision of the
             // task, so that the request fails if somebody else updates the task in between.
-            if new_body.is_some() {
+            if replacement_body.is_some() {
                 required_revision = Some(stored.revision);
             }
             running_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
-            complete(&mut patch, stored, new_body.as_ref(), &self.reset)?;
+            complete_patch(&mut patch, stored, replacement_body.as_ref(), &self.reset)?;
         }
 
         let mut request = api.sdk().tasks().update(id, &patch);
@@ -91,8 +93,8 @@ impl Update {
         if !running_jobs.is_empty() {
             report_cancelled(api, id, &running_jobs).await;
         }
-        if let Some(merged_body) = merged_body {
-            report_merge(api, id, &merged_body).await;
+        if let Some(body_to_merge) = body_to_merge {
+            report_merge(api, id, &body_to_merge).await;
         }
         Ok(())
     }
@@ -101,7 +103,12 @@ impl Update {
 /// Completes `patch` from the stored task. The API replaces a schedule and the list of secret headers as a whole, so
 /// their unchanged parts must be resent. The API merges a body instead of replacing it, so `new_body` is turned into a
 /// merge patch that removes the old fields explicitly.
-fn complete(patch: &mut TaskPatch, task: TaskInfo, new_body: Option<&RawJson>, resets: &[Reset]) -> anyhow::Result<()> {
+fn complete_patch(
+    patch: &mut TaskPatch,
+    task: TaskInfo,
+    new_body: Option<&RawJson>,
+    resets: &[Reset],
+) -> anyhow::Result<()> {
     let stored = task.definition;
     let mut callback = patch.callback.value().cloned().unwrap_or_default();
 

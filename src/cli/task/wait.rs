@@ -39,6 +39,7 @@ enum RunProgress {
     Ended(Box<Fire>),
 }
 
+/// `xcron task run --wait`: starts a manual run, optionally of one `period`, and follows it to its outcome.
 pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<RunPeriod>) -> anyhow::Result<()> {
     let [id] = ids else {
         return Err(usage("--wait needs exactly one task id"));
@@ -132,6 +133,7 @@ async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trig
         task => task?,
     };
 
+    // The run of a period is matched by its id alone. Any other run must also have the expected trigger.
     let has_period = task.definition.period.is_some();
     let is_followed_run = |run_trigger: Trigger, fire_id: Option<&String>| {
         (has_period || run_trigger == trigger) && fire_id == Some(&started.fire_id)
@@ -212,6 +214,7 @@ fn run_state(task: &TaskInfo, started: &StartedRun, trigger: Trigger) -> Option<
         ));
     }
 
+    // An at-most-once run is recorded as claimed just before its request is sent.
     let is_claimed = task.claimed.iter().any(|run| is_followed(run.due_at, run.run));
     let is_queued = task
         .queued

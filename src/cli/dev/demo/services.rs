@@ -46,6 +46,7 @@ struct Service {
 }
 
 impl Services {
+    /// Starts the demo's three receivers, each on a free loopback port. `apis` has the nodes' URLs, for job reports.
     pub(super) fn start(apis: &[String], client: Client) -> anyhow::Result<Self> {
         let service = Arc::new(Service {
             reporter: Reporter::new(apis)?,
@@ -72,6 +73,7 @@ impl Services {
 struct Endpoint(Arc<Service>);
 
 impl Receive for Endpoint {
+    /// Responds to a demo callback by its path: one starts a long job, two simulate failures, and the rest succeed.
     async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
         let (head, body) = request.into_parts();
         drop(Limited::new(body, BATCHED_BYTES_MAX).collect().await);
@@ -103,7 +105,8 @@ impl Service {
     /// Acts as the clearing job. A run for a past day finishes quickly, so that the demo soon has a history.
     async fn clear(self: Arc<Self>, job: JobHeaders, trigger: String) {
         let is_backfill = trigger == "backfill";
-        if !is_backfill && trigger != "redrive" {
+        let is_manual_retry = trigger == "redrive";
+        if !is_backfill && !is_manual_retry {
             let is_complete = self.report_progress(&job).await;
             if !is_complete {
                 return;
@@ -111,6 +114,7 @@ impl Service {
         }
         sleep(PAST_DAY_TIME).await;
 
+        // Backfilled days count from 1, and one of them fails for show. Any other run gets 0, and succeeds.
         let day = if is_backfill {
             self.backfilled_days.fetch_add(1, Ordering::Relaxed) + 1
         } else {

@@ -113,7 +113,8 @@ impl Columns {
         }
 
         let precedes_command = rest.starts_with(['/', '[']) || (self.is_program)(first_word(rest).0);
-        if precedes_command && (!(self.is_program)(word) || (self.is_account)(word)) {
+        let may_be_user = || !(self.is_program)(word) || (self.is_account)(word);
+        if precedes_command && may_be_user() {
             return Some(format!(
                 "{word:?} is read as the program; if it is a user, pass --users"
             ));

@@ -10,15 +10,17 @@ use crate::import::crontab::words;
 /// hold data, such as a database dump.
 pub(super) fn of_line(shell: &str, home: &str) -> Option<PathBuf> {
     let mut rest = shell.trim_end();
-    let mut has_errors = false;
+    let mut errors_follow_stdout = false;
     while let Some(start) = rest.strip_suffix("2>&1") {
         rest = start.trim_end();
-        has_errors = true;
+        errors_follow_stdout = true;
     }
 
     let (command, file) = rest.rsplit_once('>')?;
     let command = command.trim_end_matches('>');
-    if !has_errors && !command.ends_with(" 2") && !command.ends_with('&') {
+    // The last redirection gets the errors in `> file 2>&1`, `2> file` and `&> file`.
+    let gets_errors = errors_follow_stdout || command.ends_with(" 2") || command.ends_with('&');
+    if !gets_errors {
         return None;
     }
 

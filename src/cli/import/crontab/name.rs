@@ -84,7 +84,8 @@ pub(super) fn id_prefix(name: &str) -> String {
     prefix
 }
 
-/// Picks the first command of the highest rank.
+/// Names a line of shell after the command that is most likely its purpose: the first one of the highest rank. For `cd
+/// /srv && ./payout.sh`, that is `payout.sh`. `None` if no command is recognised.
 fn of_line(line: &str, scope: Scope<'_>) -> Option<Candidate> {
     let commands = split(line);
     let mut directory = scope.directory;
@@ -92,7 +93,9 @@ fn of_line(line: &str, scope: Scope<'_>) -> Option<Candidate> {
 
     for command in &commands {
         let best_rank = best.as_ref().map(|best| best.rank);
-        if command.is_fallback && best_rank >= Some(Rank::Supporting) {
+        // Once real work has been found, the commands after `||` only handle its failure.
+        let has_found_work = best_rank.is_some_and(|rank| rank >= Rank::Supporting);
+        if command.is_fallback && has_found_work {
             break;
         }
         if let [program, path] = &command.words[..]
@@ -102,7 +105,7 @@ fn of_line(line: &str, scope: Scope<'_>) -> Option<Candidate> {
         }
 
         if let Some(candidate) = of_command(&command.words, Scope { directory, ..scope })
-            && Some(candidate.rank) > best_rank
+            && best_rank.is_none_or(|rank| candidate.rank > rank)
         {
             best = Some(candidate);
         }
@@ -111,6 +114,8 @@ fn of_line(line: &str, scope: Scope<'_>) -> Option<Candidate> {
 }
 
 /// Names one simple command. `None` if it has no recognisable program, or if the line has too many commands.
+///
+/// Wrappers are looked through, so `nice python3 report.py` is named `report.py`.
 fn of_command(words: &[String], scope: Scope<'_>) -> Option<Candidate> {
     let steps_left = scope.steps_left.get().checked_sub(1)?;
     scope.steps_left.set(steps_left);
@@ -135,7 +140,7 @@ fn of_command(words: &[String], scope: Scope<'_>) -> Option<Candidate> {
     if program.starts_with(['$', '`']) {
         return of_variable(program, arguments, scope);
     }
-    if !is_plain(program) {
+    if !is_simple_word(program) {
         return None;
     }
 
@@ -170,6 +175,9 @@ fn of_program(path: &str, arguments: &[String], scope: Scope<'_>) -> Candidate {
 }
 
 /// Names what `program` launches. `None` if it is no launcher, or if its arguments are not understood.
+///
+/// A launcher is a program whose arguments name the real work, as in `timeout 60 backup.sh`, `sh -c LINE`, `ssh HOST
+/// LINE` or `rake db:backup`.
 fn of_launcher(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<Candidate> {
     let launcher = Launcher::find(program);
     let operands = launcher.map_or(arguments, |launcher| launcher.skip_options(arguments));
@@ -186,18 +194,21 @@ fn of_launcher(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<
         Operands::Shell(_) if is_command_option(first) => of_line(rest.first()?, scope),
         // The word after an unknown option might be a password.
         _ if first.starts_with('-') => None,
-        Operands::Command(skipped) | Operands::Shell(skipped) => match launcher.skip_options(&operands[skipped..]) {
-            [option, line, ..] if is_command_option(option) => of_line(line, scope),
-            command => of_command(command, scope),
-        },
+        Operands::Command(own_operands) | Operands::Shell(own_operands) => {
+            match launcher.skip_options(&operands[own_operands..]) {
+                [option, line, ..] if is_command_option(option) => of_line(line, scope),
+                command => of_command(command, scope),
+            }
+        }
         Operands::Remote => of_line(&launcher.skip_options(rest).join(" "), scope),
-        Operands::Subcommand(count) => {
+        Operands::Subcommand(words_max) => {
+            // In `docker run IMAGE job.py`, the script says more than the image.
             if program.ends_with(" run")
                 && let Some(script) = script_among(rest, scope)
             {
                 return Some(script);
             }
-            Some(of_subcommand(program, operands, count))
+            Some(of_subcommand(program, operands, words_max))
         }
     }
 }
@@ -209,7 +220,7 @@ fn of_subcommand(program: &str, operands: &[String], count: usize) -> Candidate 
         // Rake takes a task's arguments in brackets.
         let without_arguments = operand.split('[').next().unwrap_or_default();
         let word = file_name(without_arguments);
-        if !is_plain(word) {
+        if !is_simple_word(word) {
             break;
         }
         words.push(word);
@@ -228,7 +239,7 @@ fn of_variable(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<
     }
 
     let variable = program.trim_matches(['$', '{', '}']);
-    let is_name = is_plain(variable) && !variable.contains([':', '-', '+']);
+    let is_name = is_simple_word(variable) && !variable.contains([':', '-', '+']);
     is_name.then(|| Candidate {
         name: variable.to_owned(),
         rank: Rank::Supporting,
@@ -262,15 +273,15 @@ fn request_target(arguments: &[String]) -> Option<String> {
         return None;
     }
 
-    let host = url.host_str().filter(|host| is_plain(host))?;
+    let host = url.host_str().filter(|host| is_simple_word(host))?;
     let endpoint = file_name(url.path());
     // The path of a webhook or a monitor's ping is its secret. A request with a secret header needs no such path.
-    let is_authorised = arguments.iter().any(|word| is_secret_header(word));
-    let is_words = endpoint
+    let has_secret_header = arguments.iter().any(|word| is_secret_header(word));
+    let is_lowercase_words = endpoint
         .chars()
         .all(|letter| matches!(letter, 'a'..='z' | '-' | '_' | '.'));
 
-    if is_plain(endpoint) && is_words && (is_authorised || is_script(endpoint)) {
+    if is_simple_word(endpoint) && is_lowercase_words && (has_secret_header || is_script(endpoint)) {
         Some(format!("{endpoint} {host}"))
     } else {
         Some(host.to_owned())
@@ -279,7 +290,7 @@ fn request_target(arguments: &[String]) -> Option<String> {
 
 fn is_secret_header(word: &str) -> bool {
     let header = word.split_once(": ");
-    header.is_some_and(|(name, _)| is_plain(name) && is_secret(&name.to_ascii_lowercase()))
+    header.is_some_and(|(name, _)| is_simple_word(name) && is_secret(&name.to_ascii_lowercase()))
 }
 
 fn rank_of(path: &str) -> Rank {
@@ -303,6 +314,7 @@ fn with_directory(path: &str, scope: Scope<'_>) -> String {
         return file.to_owned();
     }
 
+    // Only a relative path continues the directory of the line's latest `cd`.
     let base = if path.starts_with(['/', '~', '$']) {
         ""
     } else {
@@ -310,7 +322,7 @@ fn with_directory(path: &str, scope: Scope<'_>) -> String {
     };
     let mut parents = path.rsplit('/').skip(1).chain(base.trim_end_matches('/').rsplit('/'));
     match parents.find(|parent| !is_listed(GENERIC_DIRECTORIES, parent)) {
-        Some(project) if is_plain(project) => format!("{project}/{file}"),
+        Some(project) if is_simple_word(project) => format!("{project}/{file}"),
         _ => file.to_owned(),
     }
 }
@@ -333,11 +345,11 @@ fn extension(file: &str) -> &str {
 }
 
 fn is_script(file: &str) -> bool {
-    let has_extension = is_plain(file) && !file.contains(':') && is_listed(SCRIPT_EXTENSIONS, extension(file));
+    let has_extension = is_simple_word(file) && !file.contains(':') && is_listed(SCRIPT_EXTENSIONS, extension(file));
     has_extension || file == "artisan"
 }
 
-fn is_plain(word: &str) -> bool {
+fn is_simple_word(word: &str) -> bool {
     let is_allowed = |letter: char| letter.is_alphanumeric() || "._-:+".contains(letter);
     !word.is_empty() && !word.starts_with('-') && word.chars().all(is_allowed)
 }

@@ -17,6 +17,8 @@ pub(in crate::import) struct SimpleCommand {
     pub(super) is_fallback: bool,
 }
 
+/// Splits a line of shell into its simple commands, at operators such as `;`, `&&` and `|`. Nothing is expanded. The
+/// last command may be empty.
 pub(in crate::import) fn split(line: &str) -> Vec<SimpleCommand> {
     let mut letters = line.chars().peekable();
     let mut commands = Vec::new();
@@ -29,6 +31,7 @@ pub(in crate::import) fn split(line: &str) -> Vec<SimpleCommand> {
                 letters.next();
             }
             '<' | '>' => {
+                // Skip the whole operator, such as `>>` or `>&`, and the spaces before its target.
                 while letters.next_if(|next| "<>&| \t".contains(*next)).is_some() {}
                 command.redirections.push(read_word(&mut letters));
             }
@@ -38,10 +41,12 @@ pub(in crate::import) fn split(line: &str) -> Vec<SimpleCommand> {
                 if !is_redirection && !command.words.is_empty() {
                     commands.push(take(&mut command));
                 }
+                // `command` is now the one after the operator. After `||`, it runs only on a failure.
                 command.is_fallback |= letter == '|' && letters.peek() == Some(&'|');
             }
             _ => {
                 let word = read_word(&mut letters);
+                // The 2 in `2>file` belongs to the redirection.
                 let is_descriptor = word.parse::<u8>().is_ok() && matches!(letters.peek(), Some('<' | '>'));
                 if !is_descriptor {
                     command.words.push(word);
@@ -54,6 +59,7 @@ pub(in crate::import) fn split(line: &str) -> Vec<SimpleCommand> {
     commands
 }
 
+/// Reads one shell word, and removes its quotes and escapes. A substitution such as `$(date +%F)` is copied as it is.
 fn read_word(letters: &mut Letters<'_>) -> String {
     let mut word = String::new();
     while !is_end_of_word(&word, letters.clone())
@@ -93,6 +99,8 @@ fn read_double_quoted(letters: &mut Letters<'_>, word: &mut String) {
 }
 
 /// Copies `opening` and the text up to the matching bracket or backtick.
+///
+/// Brackets that are quoted or escaped do not count.
 fn copy_substitution(opening: char, letters: &mut Letters<'_>, word: &mut String) {
     let closing = match opening {
         '(' => ')',
@@ -100,7 +108,7 @@ fn copy_substitution(opening: char, letters: &mut Letters<'_>, word: &mut String
         other => other,
     };
     let mut depth = 1_usize;
-    let mut quote = None;
+    let mut open_quote = None;
 
     word.push(opening);
     while depth > 0
@@ -108,10 +116,10 @@ fn copy_substitution(opening: char, letters: &mut Letters<'_>, word: &mut String
     {
         word.push(letter);
         match letter {
-            '\\' if quote != Some('\'') => word.extend(letters.next()),
-            _ if quote == Some(letter) => quote = None,
-            _ if quote.is_some() => {}
-            '\'' | '"' => quote = Some(letter),
+            '\\' if open_quote != Some('\'') => word.extend(letters.next()),
+            _ if open_quote == Some(letter) => open_quote = None,
+            _ if open_quote.is_some() => {}
+            '\'' | '"' => open_quote = Some(letter),
             _ if letter == closing => depth -= 1,
             _ if letter == opening => depth += 1,
             _ => {}

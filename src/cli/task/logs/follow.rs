@@ -20,22 +20,27 @@ const STOPPING_POLLS_MAX: u32 = 60;
 /// A line without its line feed is shown after this many polls without a new line, because it may explain a hang.
 const QUIET_POLLS: u32 = 5;
 
+/// Prints a run's output as it arrives, across its attempts. `fire_id` names the run, if the user did.
+///
+/// A run can have its outcome while its job is still stopping, as after a cancellation. So following ends when the run
+/// has ended and its job has either stopped, or has had [`STOPPING_POLLS_MAX`] polls to do so.
 pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<()> {
     let mut run = started_run(client, id, fire_id).await?;
     let mut printer = AttemptPrinter::new(run.log.last().map_or(1, |last| last.attempt));
-    let mut state = Notice::default();
+    let mut status_line = Notice::default();
     let mut stopping_polls = 0;
 
     loop {
         let awaits_output = run.may_print_more() && stopping_polls < STOPPING_POLLS_MAX;
         printer.print_ended_attempts(&run, awaits_output)?;
         printer.print_live(run.live_output(client, id).await)?;
-        state.show(run.summary());
+        status_line.show(run.summary());
 
-        if run.outcome.is_some() {
-            if !awaits_output {
-                break;
-            }
+        let has_ended = run.outcome.is_some();
+        if has_ended && !awaits_output {
+            break;
+        }
+        if has_ended {
             if stopping_polls == 0 {
                 complain("waiting up to a minute for the job to stop");
             }
@@ -44,7 +49,8 @@ pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> 
 
         sleep(POLL_INTERVAL).await;
         let newer = through_outage(async || Run::get(client, id, Some(&run.fire_id)).await).await?;
-        if newer.trigger != run.trigger || (run.outcome.is_some() && newer.outcome.is_none()) {
+        let was_retried = newer.trigger != run.trigger || (has_ended && newer.outcome.is_none());
+        if was_retried {
             // A manual retry keeps the run's id, but numbers its attempts anew.
             complain("the run was retried");
             printer = AttemptPrinter::new(1);
@@ -68,13 +74,17 @@ async fn started_run(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow
         let task = through_outage(async || Ok(client.tasks().get(id).await?)).await?;
         let run = through_outage(async || Run::find(client, id, fire_id).await).await?;
 
+        // A call to `on_result` is queued like a run, but has none of the job's output.
         let mut queued = task
             .queued
             .iter()
             .filter(|queued| queued.trigger != Trigger::Result.into());
         let is_queued = match &run {
+            // The run has started already.
             Some(run) if run.outcome.is_none() => false,
+            // The named run has ended, but a retry of it may be queued.
             Some(run) if fire_id.is_some() => queued.any(|queued| queued.due_at == run.due_at),
+            // Otherwise, wait for any run that is about to start.
             _ => queued.next().is_some() || task.claimed.is_some(),
         };
         let awaits_first_run =
@@ -142,6 +152,8 @@ impl AttemptPrinter {
         Ok(())
     }
 
+    /// Prints the new complete lines of a running job. If the job stays quiet, also shows its unfinished line. A
+    /// failure to read the output is only noted.
     fn print_live(&mut self, live: anyhow::Result<Option<LiveOutput>>) -> io::Result<()> {
         let live = match live {
             Ok(live) => live.unwrap_or_default(),

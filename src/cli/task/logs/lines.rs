@@ -55,19 +55,20 @@ impl Tail {
         }
     }
 
-    /// The lines that follow those of `previous`, judging by their text.
+    /// Returns the lines that are new since `previous`, by finding where the two tails of the output overlap. After the
+    /// lines `a b c`, the tail `b c d` yields `d`. A marker precedes the result if lines may be missing.
     fn lines_after(&self, previous: &Self) -> String {
-        let shared_max = previous.lines.len().min(self.lines.len());
+        let overlap_max = previous.lines.len().min(self.lines.len());
         // An overlap is a run of lines, up to the index `end`, with which the previous tail ends.
         let is_overlap = |end: &usize| {
-            let start = end.saturating_sub(shared_max);
+            let start = end.saturating_sub(overlap_max);
             start < *end && previous.lines.ends_with(&self.lines[start..*end])
         };
 
         // Try the longest overlap first. The later candidates are for a tail that starts before the previous one.
-        let candidates = (1..=shared_max).rev().chain(shared_max + 1..=self.lines.len());
-        let mut ends = candidates.filter(is_overlap);
-        let Some(end) = ends.next() else {
+        let candidates = (1..=overlap_max).rev().chain(overlap_max + 1..=self.lines.len());
+        let mut overlap_ends = candidates.filter(is_overlap);
+        let Some(end) = overlap_ends.next() else {
             let mark = if self.is_cut && !self.lines.is_empty() {
                 CUT_MARK
             } else {
@@ -77,7 +78,7 @@ impl Tail {
         };
 
         // A second overlap of at least half the length means that the job repeats its lines.
-        let is_ambiguous = self.is_cut && ends.next().is_some_and(|other| other * 2 >= end);
+        let is_ambiguous = self.is_cut && overlap_ends.next().is_some_and(|other| other * 2 >= end);
         let mark = if is_ambiguous { REPEATS_MARK } else { "" };
         format!("{mark}{}", self.lines[end..].concat())
     }
@@ -109,6 +110,7 @@ impl NewLines {
             self.previous = tail;
         }
 
+        // A single unfinished line fills the whole tail, so its start may be missing.
         if self.previous.is_cut && self.previous.lines.is_empty() {
             rest.push_str(CUT_MARK);
         }

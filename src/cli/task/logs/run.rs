@@ -38,6 +38,7 @@ impl Run {
             None => run.trigger != Trigger::Result,
         };
 
+        // The first page is small, because it usually has the wanted run. Running jobs are sorted to its front.
         let mut page = history().page_size(1).await?;
         page.in_progress.sort_by_key(|run| run.status != RunStatus::Running);
         loop {
@@ -53,6 +54,7 @@ impl Run {
             page = history().page_size(PAGE_SIZE).page_token(&token).await?;
         }
 
+        // A failure that is still open may be older than the history.
         match fire_id {
             Some(fire_id) => Ok(open_failure(client, id, fire_id).await?.and_then(Self::finished)),
             None => Ok(None),

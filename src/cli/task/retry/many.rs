@@ -48,12 +48,12 @@ struct OmittedRuns {
     first_tasks: BTreeSet<String>,
 }
 
-/// Continues a retry from its `first` page to its last, and prints the result.
+/// Continues a bulk retry after its first response, and prints the result. Each request retries one page of runs.
 pub(in crate::task) async fn follow(
     api: &Api,
     show: Show,
     mut request: RetryRunsRequest,
-    first: Response<RetryRunsResponse>,
+    first_page: Response<RetryRunsResponse>,
 ) -> anyhow::Result<()> {
     let verb = if request.dry_run {
         "dry run: would retry"
@@ -61,7 +61,7 @@ pub(in crate::task) async fn follow(
         "retrying"
     };
     let mut tally = Tally::default();
-    request.page_token = tally.add(first)?;
+    request.page_token = tally.add(first_page)?;
 
     while request.page_token.is_some() {
         tally.show_progress(verb);
@@ -141,6 +141,8 @@ impl Tally {
         }
     }
 
+    /// Prints the retried runs with their totals, and a note for each reason why other runs were left out. `verb`
+    /// starts the line of totals, as in "retrying 3 runs".
     fn print(&self, show: Show, verb: &str) -> anyhow::Result<()> {
         // An empty table would claim that nothing is unfinished.
         if !self.runs.is_empty() {

@@ -21,6 +21,9 @@ pub(super) struct UpdateContext<'a> {
 }
 
 /// Completes the partial schedule `new` with the parts of `stored` that still apply to it.
+///
+/// For example, `--timezone` alone keeps the stored cron expression, and `--cron` alone keeps the stored zone and
+/// calendar. The field `any` holds the entries of a combined schedule.
 pub(super) fn completed(
     mut new: Schedule,
     mut stored: Schedule,
@@ -29,17 +32,17 @@ pub(super) fn completed(
     // Read the zone first, because `--reset any` drops the entries that may hold it.
     let stored_zone = zone(&stored).map(str::to_owned);
     // The kind of a schedule is cron, an interval, a single time, or manual.
-    let has_kind = has_cron(&new) || new.every.is_some() || !repeats(&new);
+    let sets_kind = has_cron(&new) || new.every.is_some() || !repeats(&new);
 
     if context.resets.contains(&Reset::Any) {
-        if !has_kind {
+        if !sets_kind {
             return Err(usage("--reset any needs the new schedule, such as --cron '0 2 * * *'"));
         }
         stored.any = None;
     }
     reset_options(&mut stored, context.resets);
 
-    if !has_kind {
+    if !sets_kind {
         keep_kind(&mut new, &stored, context.next_due_at);
     } else if has_cron(&new) {
         keep_other_entries(&mut new, stored.any.as_deref().unwrap_or_default())?;
@@ -64,6 +67,8 @@ fn repeats(schedule: &Schedule) -> bool {
 }
 
 /// Sets `stored_zone` wherever `new` needs a time zone and has none.
+///
+/// Cron expressions and local times need a zone. So do the placeholders of a callback, for which `is_template` is set.
 fn keep_zone(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&str>, is_template: bool) {
     let default_zone = stored_zone.unwrap_or("UTC");
     // A zone without a cron expression was set for another purpose, so it outlives a change of the schedule.

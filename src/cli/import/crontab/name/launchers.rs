@@ -95,7 +95,9 @@ impl Launcher {
         }
 
         let has_own_value = word.starts_with("--") && word.contains('=');
-        if word == "--" || has_own_value || letters.parse::<i8>().is_ok() {
+        // A number can be an option, as in `nice -10`.
+        let is_number = letters.parse::<i8>().is_ok();
+        if word == "--" || has_own_value || is_number {
             return Some(1);
         }
 
@@ -105,7 +107,8 @@ impl Launcher {
             let takes_value = self.takes_value(&format!("-{}", letters.next()?))?;
             let is_last = letters.peek().is_none();
             if takes_value || is_last {
-                return Some(1 + usize::from(takes_value && is_last));
+                let value_is_next_word = takes_value && is_last;
+                return Some(1 + usize::from(value_is_next_word));
             }
         }
     }
