@@ -109,21 +109,23 @@ pub fn pick(
 ) -> Option<Burst> {
     let bottleneck = capacity.run_ns();
     let sending_ms = |runs: u64| bottleneck.map(|(ns, _)| runs.saturating_mul(ns) / 1_000_000);
+    let end_ms = |start_ms: u64, runs: u64| start_ms.saturating_add(sending_ms(runs).unwrap_or(0));
 
     // Each burst is its start time and its number of runs.
     let mut bursts: Vec<(u64, u64)> = Vec::new();
     for (&at_ms, &runs) in &counted.seconds {
         match bursts.last_mut() {
-            Some((from_ms, total)) if from_ms.saturating_add(sending_ms(*total).unwrap_or(0)) > at_ms => *total += runs,
+            Some((from_ms, total)) if end_ms(*from_ms, *total) > at_ms => *total += runs,
             _ => bursts.push((at_ms, runs)),
         }
     }
 
     let (at_ms, runs) = match which {
+        // Reversed, so that the earliest burst wins a tie.
         WhichBurst::Largest => bursts.into_iter().rev().max_by_key(|(_, runs)| *runs)?,
         WhichBurst::Last => bursts.pop()?,
     };
-    let is_one_second = counted.seconds[&at_ms] == runs;
+    let is_due_in_one_second = counted.seconds[&at_ms] == runs;
     let runs = if counted.is_estimate { rounded(runs) } else { runs };
     let limited_by = match capacity.pace {
         Some(_) => bottleneck.map(|(_, limit)| limit),
@@ -141,7 +143,7 @@ pub fn pick(
         limited_by,
         text: String::new(),
     };
-    burst.text = in_words(&burst, is_one_second, capacity, language);
+    burst.text = in_words(&burst, is_due_in_one_second, capacity, language);
     Some(burst)
 }
 
@@ -152,43 +154,48 @@ fn rounded(number: u64) -> u64 {
 }
 
 /// Describes a burst in two sentences: how many runs are due, and when they will have been sent.
-fn in_words(burst: &Burst, is_one_second: bool, capacity: &Capacity, language: Language) -> String {
+fn in_words(burst: &Burst, is_due_in_one_second: bool, capacity: &Capacity, language: Language) -> String {
     let format_second = |ms: u64| format!("{}Z", &rfc3339_ms(ms)[..19]);
 
-    let due = match (burst.estimated, is_one_second) {
+    let due_template = match (burst.estimated, is_due_in_one_second) {
         (true, true) => language.t("About {} runs for {} are due at {}."),
         (false, true) => language.t("{} runs for {} are due at {}."),
         (true, false) => language.t("About {} runs for {} are due, the first at {}."),
         (false, false) => language.t("{} runs for {} are due, the first at {}."),
     };
-    let due = due
+    let due_sentence = due_template
         .with(thousands(burst.fires))
         .with(&burst.target)
         .with(format_second(burst.at.as_millis()));
 
-    let limit = match burst.limited_by {
+    let bottleneck = match burst.limited_by {
         None => {
             return language
                 .t("{} The target's speed has not been measured yet.")
-                .with(due)
+                .with(due_sentence)
                 .into();
         }
-        Some(BurstLimit::Pause) => return language.t("{} They wait until the flow is resumed.").with(due).into(),
+        Some(BurstLimit::Pause) => {
+            return language
+                .t("{} They wait until the flow is resumed.")
+                .with(due_sentence)
+                .into();
+        }
         Some(BurstLimit::Rate) => language.t("the flow's rate"),
         Some(BurstLimit::Concurrency) => language.t("the flow's concurrency"),
         Some(BurstLimit::Quota) => language.t("the namespace's quota"),
         Some(BurstLimit::Target) => language.t("the target's measured speed"),
     };
     let limit = match capacity.batch_max {
-        ..=1 => limit.to_string(),
-        max => language.t("{}, in batches of {}").with(limit).with(max).into(),
+        ..=1 => bottleneck.to_string(),
+        max => language.t("{}, in batches of {}").with(bottleneck).with(max).into(),
     };
 
     let run_ns = capacity.run_ns().map_or(0, |(ns, _)| ns);
     let end_ms = burst.ends_at.unwrap_or(burst.at).as_millis();
     let sentence = language
         .t("{} At {} ({}), they end at {}.")
-        .with(due)
+        .with(due_sentence)
         .with(rate(run_ns));
     let rounded_end = format_second(end_ms.saturating_add(500));
     sentence.with(limit).with(rounded_end).into()

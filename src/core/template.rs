@@ -23,7 +23,7 @@ const SAMPLE_MS: u64 = 1_822_221_296_789;
 
 /// The context in which a placeholder appears, which determines how its value is escaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum EscapeContext {
     Url,
     Header,
     Text,
@@ -36,6 +36,8 @@ enum Place {
 /// occur in stored secrets, which [`check`] cannot see.
 pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
     let definition = &task.definition;
+
+    // These inputs are pinned at the run's first attempt, so that every retry sends the same values.
     let pinned = state.fixed(fire);
 
     // A backfill covers only the time since the previous due time, whatever has succeeded since.
@@ -59,20 +61,22 @@ pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
         clock: clock_of(definition),
         calendar: calendar.map(|calendar| calendar.as_of(pinned.calendar_ms)),
     };
-    rewritten(&definition.callback, |_, place, text| render_text(text, place, &values))
+    rewritten(&definition.callback, |_, context, text| {
+        render_text(text, context, &values)
+    })
 }
 
 fn previous_due_ms(task: &Task, due_ms: u64) -> Option<u64> {
     steps::within(SCHEDULE_STEPS_MAX, || task.timetable().ok()??.previous(due_ms))?
 }
 
-fn render_text(template: &str, place: Place, values: &Values<'_>) -> String {
+fn render_text(template: &str, context: EscapeContext, values: &Values<'_>) -> String {
     let mut rendered = String::new();
     for piece in pieces(template) {
         match piece {
             Piece::Text(text) | Piece::Placeholder(text, Err(_)) => rendered.push_str(text),
             Piece::Placeholder(text, Ok(placeholder)) => match placeholder.value(values) {
-                Ok(value) => rendered.push_str(&place.escaped(&value)),
+                Ok(value) => rendered.push_str(&context.escaped(&value)),
                 Err(_) => rendered.push_str(text),
             },
         }
@@ -123,9 +127,9 @@ fn uses(callback: &Callback, test: impl Fn(&Placeholder<'_>) -> bool) -> bool {
 }
 
 /// Visits each text that [`rewritten`] would replace.
-fn for_each_text(callback: &Callback, mut visit: impl FnMut(&str, Place, &str)) {
-    rewritten(callback, |field, place, text| {
-        visit(field, place, text);
+fn for_each_text(callback: &Callback, mut visit: impl FnMut(&str, EscapeContext, &str)) {
+    rewritten(callback, |field, context, text| {
+        visit(field, context, text);
         String::new()
     });
 }
@@ -135,7 +139,7 @@ pub fn check(definition: &Definition) -> Result<(), Invalid> {
     check_placeholders(definition).map_err(DefinitionError::into_invalid)
 }
 
-/// Like [`check`], with a typed error.
+/// Refuses placeholders that are unknown or that this task cannot have, by evaluating each with sample values.
 pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), DefinitionError> {
     let callback = &definition.callback;
     if callback.batch_max().is_some() {
@@ -154,17 +158,17 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
         calendar: None,
     };
 
-    let mut count = 0;
+    let mut placeholder_number = 0;
     let mut result = Ok(());
-    for_each_text(callback, |field, place, template| {
+    for_each_text(callback, |field, context, template| {
         for piece in pieces(template) {
             let Piece::Placeholder(text, parsed) = piece else {
                 continue;
             };
-            count += 1;
+            placeholder_number += 1;
 
             let checked = match parsed {
-                Ok(placeholder) => check_placeholder(&placeholder, count, place, definition, &samples),
+                Ok(placeholder) => check_placeholder(&placeholder, placeholder_number, context, definition, &samples),
                 Err(message) => Err(PlaceholderError::Malformed(message)),
             };
             // Only the first error is reported.
@@ -180,7 +184,7 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
 fn check_placeholder(
     placeholder: &Placeholder<'_>,
     number: usize,
-    place: Place,
+    context: EscapeContext,
     definition: &Definition,
     samples: &Values<'_>,
 ) -> Result<(), PlaceholderError> {
@@ -202,7 +206,7 @@ fn check_placeholder(
         Name::LastSuccess if definition.overlap == Overlap::Allow => Err(PlaceholderError::ExcludesOverlap),
         Name::LastSuccess if has_period => Err(PlaceholderError::ExcludesPeriod),
         Name::Period | Name::PeriodStart | Name::PeriodEnd if !has_period => Err(PlaceholderError::NeedsPeriod),
-        _ if place == Place::Header && !sample.is_ascii() => Err(PlaceholderError::NotAscii),
+        _ if context == EscapeContext::Header && !sample.is_ascii() => Err(PlaceholderError::NotAscii),
         _ => Ok(()),
     }
 }
@@ -265,24 +269,24 @@ fn clock_of(definition: &Definition) -> LocalClock {
 
 /// Copies the callback, passing each text that may contain placeholders through `replace`. `replace` gets the field's
 /// path, the escaping context and the text.
-fn rewritten(callback: &Callback, mut replace: impl FnMut(&str, Place, &str) -> String) -> Callback {
+fn rewritten(callback: &Callback, mut replace: impl FnMut(&str, EscapeContext, &str) -> String) -> Callback {
     let mut copy = callback.clone();
 
     let (origin, path_and_query) = split_origin(&callback.url);
-    copy.url = origin.to_owned() + &replace("callback.url", Place::Url, path_and_query);
+    copy.url = origin.to_owned() + &replace("callback.url", EscapeContext::Url, path_and_query);
 
     for (_, value) in &mut copy.headers {
-        *value = replace("callback.headers", Place::Header, value);
+        *value = replace("callback.headers", EscapeContext::Header, value);
     }
 
     let body = String::from_utf8_lossy(&callback.body);
     match callback.form {
         BodyForm::Json => {
-            copy.body = with_json_values(&body, |text| replace("callback.body", Place::Text, text)).into();
+            copy.body = with_json_values(&body, |text| replace("callback.body", EscapeContext::Text, text)).into();
         }
         BodyForm::Text => {
-            let place = Place::of_media_type(callback.content_type());
-            copy.body = replace("callback.body_text", place, &body).into();
+            let context = EscapeContext::of_media_type(callback.content_type());
+            copy.body = replace("callback.body_text", context, &body).into();
         }
         BodyForm::Bytes => {}
     }
@@ -315,7 +319,7 @@ fn with_json_values(mut json: &str, mut replace: impl FnMut(&str) -> String) -> 
     output + json
 }
 
-impl Place {
+impl EscapeContext {
     fn of_media_type(content_type: &str) -> Self {
         let without_parameters = content_type.split(';').next().unwrap_or_default();
         let media_type = without_parameters.trim().to_ascii_lowercase();

@@ -54,22 +54,16 @@ pub struct Verified {
 ///
 /// A replica is declared damaged only if an intact voter exists, so a group always keeps a replica that may lead.
 pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Integrity> {
-    // Only the voters whose rows are consistent can form the majority.
-    let votes = checks
-        .iter()
-        .filter(|(node, check)| check.fault.is_none() && voters.contains(node))
-        .map(|(_, check)| check);
-    let has_intact_voter = votes.clone().next().is_some();
-    let majority = votes.clone().find(|check| {
-        let agreeing = votes.clone().filter(|other| other == check).count();
-        agreeing > voters.len() / 2
-    });
+    let has_intact_voter = consistent_votes(checks, voters).next().is_some();
+    let majority = majority_result(checks, voters);
 
     let mut verdicts = BTreeMap::new();
     for (node, check) in checks {
         let verdict = match &check.fault {
+            // The replica has found an inconsistency among its own rows.
             Some(fault) if has_intact_voter => Some(Integrity::Damaged(fault.clone())),
             Some(fault) => Some(Integrity::Disputed(format!("{fault}, and no intact replica is known"))),
+            // Its rows are consistent, but may still differ from those of the other replicas.
             None => compare_with_others(check, majority, checks, voters),
         };
         if let Some(verdict) = verdict {
@@ -77,6 +71,25 @@ pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> B
         }
     }
     verdicts
+}
+
+/// The results of the voters that found their own rows consistent. Only these can form a majority.
+fn consistent_votes<'c>(
+    checks: &'c BTreeMap<NodeId, Checked>,
+    voters: &BTreeSet<NodeId>,
+) -> impl Iterator<Item = &'c Checked> {
+    checks
+        .iter()
+        .filter(move |(node, check)| check.fault.is_none() && voters.contains(node))
+        .map(|(_, check)| check)
+}
+
+/// The result on which more than half of all voters agree, if there is one.
+fn majority_result<'c>(checks: &'c BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> Option<&'c Checked> {
+    consistent_votes(checks, voters).find(|check| {
+        let agreeing = consistent_votes(checks, voters).filter(|other| other == check).count();
+        agreeing > voters.len() / 2
+    })
 }
 
 /// Judges a replica whose own rows are consistent by its digest. `None` if the checks are inconclusive.

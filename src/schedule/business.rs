@@ -25,7 +25,7 @@ use xcron_types::calendars::RunChangeKind;
 const SEARCH_DAYS: i64 = 41 * 366;
 /// The cost of examining one time interval, in steps (the units of the budget that limits a due-time search).
 /// `DAY_STEPS` is the cost of one day under one calendar version.
-const PERIOD_STEPS: u64 = 40;
+const INTERVAL_STEPS: u64 = 40;
 const DAY_STEPS: u64 = 4;
 
 /// Selects the business day on which a run is due. This type is stored on disk, so add variants only at the end.
@@ -40,6 +40,7 @@ pub enum DayChoice {
 }
 
 impl DayChoice {
+    /// The business day on which a run that is scheduled for `date` is due. `None` if the calendar has no such day.
     fn day(self, date: Day, calendar: CalendarVersion<'_>) -> Option<Day> {
         match self {
             Self::Same => calendar.has(date).then_some(date),
@@ -125,8 +126,8 @@ impl Business {
     /// its work budget (see `steps.rs`).
     pub(super) fn next_between(&self, after_ms: u64, end_ms: u64) -> Option<u64> {
         let last_day = Day::at(after_ms).0.max(self.calendar.days.last_listed()) + SEARCH_DAYS;
-        let mut periods = self.periods(after_ms, end_ms.min(in_ms(last_day * DAY)));
-        periods.find_map(|(due, after_ms, end_ms)| due.next_between(after_ms, end_ms))
+        let mut intervals = self.intervals(after_ms, end_ms.min(in_ms(last_day * DAY)));
+        intervals.find_map(|(schedule, after_ms, end_ms)| schedule.next_between(after_ms, end_ms))
     }
 
     /// Counts the due times after `due_ms` up to `now_ms`, and finds the latest, like [`Cron::missed`].
@@ -136,7 +137,7 @@ impl Business {
             skipped: 0,
         };
 
-        for (schedule, after_ms, end_ms) in self.periods(due_ms, now_ms.saturating_add(1)) {
+        for (schedule, after_ms, end_ms) in self.intervals(due_ms, now_ms.saturating_add(1)) {
             let missed = schedule.missed(after_ms, end_ms - 1);
             if missed.skipped > 0 {
                 total.latest_ms = missed.latest_ms;
@@ -150,7 +151,7 @@ impl Business {
     /// Splits the time between `after_ms` and `end_ms` into intervals, within each of which the calendar lets the same
     /// cron expressions run. Yields those expressions with each interval's exclusive start and end, skipping intervals
     /// that have none.
-    fn periods(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = (Mixed, u64, u64)> {
+    fn intervals(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = (Mixed, u64, u64)> {
         let mut next_start = (after_ms / 1_000).cast_signed() + 1;
 
         let intervals = std::iter::from_fn(move || {
@@ -158,7 +159,7 @@ impl Business {
             if start > LAST_SECOND || in_ms(start) >= end_ms {
                 return None;
             }
-            steps::spend(PERIOD_STEPS)?;
+            steps::spend(INTERVAL_STEPS)?;
 
             let (schedule, end) = self.schedule_at(start);
             next_start = end;
@@ -175,7 +176,7 @@ impl Business {
         let mut end = LAST_SECOND + 1;
 
         for (line, daily) in &self.lines {
-            let (is_due, until) = self.period_of(line, daily, start);
+            let (is_due, until) = self.is_allowed_until(line, daily, start);
             if is_due {
                 series.push(Series::Cron(daily.clone()));
             }
@@ -190,35 +191,40 @@ impl Business {
         (Mixed { series, excluded }, end)
     }
 
-    /// Returns whether the calendar lets the cron expression `line` run at the Unix second `at`, and a later second
-    /// before which that result does not change.
-    fn period_of(&self, line: &Cron, daily: &Cron, at: i64) -> (bool, i64) {
-        let stretch = line.zone.stretch(at);
-        let (day, second) = local(at + stretch.offset);
+    /// Returns whether the calendar lets the cron expression `line` run at `unix_second`, and a later second before
+    /// which that result does not change. `daily` has the same times of day as `line`, but matches every date.
+    fn is_allowed_until(&self, line: &Cron, daily: &Cron, unix_second: i64) -> (bool, i64) {
+        // The span of time in which the zone keeps its current UTC offset.
+        let offset_span = line.zone.stretch(unix_second);
+        let (day, second_of_day) = local(unix_second + offset_span.offset);
         let previous_day = Day(day.0 - 1);
-        let chain = self.chain(line, previous_day);
+        let versions = self.chain(line, previous_day);
 
         // If the clocks jump forward to midnight, the skipped times belong to the previous day, so check whether runs
         // are due on that day.
-        if second == 0 && daily.is_due_for_gap(&stretch, at) && !daily.pattern.matches(at + stretch.offset) {
-            return (chain.is_due(previous_day, DAY - 1), at + 1);
+        if second_of_day == 0
+            && daily.is_due_for_gap(&offset_span, unix_second)
+            && !daily.pattern.matches(unix_second + offset_span.offset)
+        {
+            return (versions.is_due(previous_day, DAY - 1), unix_second + 1);
         }
 
-        let is_due = chain.is_due(day, second);
+        let is_due = versions.is_due(day, second_of_day);
 
         // The result can change at midnight, and at any time of day at which the calendar was edited.
-        let edit_times = chain.ends.iter().map(|(_, last_second)| last_second + 1);
-        let seconds_from_midnight = match edit_times.filter(|time| *time > second).min() {
+        let edit_times = versions.ends.iter().map(|(_, last_second)| last_second + 1);
+        let seconds_from_midnight = match edit_times.filter(|time| *time > second_of_day).min() {
             Some(next_edit_time) => next_edit_time,
-            None if is_due || !chain.ends.is_empty() => DAY,
+            None if is_due || !versions.ends.is_empty() => DAY,
             None => {
-                let days_to_next_run = (1..MOVE_DAYS_MAX).find(|ahead| chain.is_due(Day(day.0 + ahead), 0));
+                // There is no run today and no edit to consider, so skip ahead to the next day with a run.
+                let days_to_next_run = (1..MOVE_DAYS_MAX).find(|ahead| versions.is_due(Day(day.0 + ahead), 0));
                 DAY * days_to_next_run.unwrap_or(MOVE_DAYS_MAX)
             }
         };
 
-        let until = at + seconds_from_midnight - second;
-        (is_due, until.min(stretch.end))
+        let until = unix_second + seconds_from_midnight - second_of_day;
+        (is_due, until.min(offset_span.end))
     }
 
     /// Selects the calendar versions that can affect the runs of `line` from the day `from` on.
@@ -307,6 +313,8 @@ impl Business {
 
     /// Describes how the run that the cron expression `line` has on `date` changes under the schedule `new`. `None` if
     /// there is no such run, or if it is unaffected.
+    ///
+    /// `daily` is `line` without its restrictions on dates. Only due times between `after_ms` and `end_ms` count.
     fn change_of(
         &self,
         new: &Self,
@@ -329,7 +337,7 @@ impl Business {
         let old_due_ms = self.chain(line, date).day(date, last_second).and_then(first_due_on);
         let new_due_ms = new.chain(line, date).day(date, last_second).and_then(first_due_on);
 
-        // These are the days that each calendar would choose if a run could move into the past.
+        // These are the days that each calendar's newest version would choose if a run could move into the past.
         let old_day = self.choice.day(date, self.calendar.as_of(u64::MAX));
         let new_day = self.choice.day(date, new.calendar.as_of(u64::MAX));
 
@@ -338,6 +346,7 @@ impl Business {
             (None, Some(_)) => RunChangeKind::Added,
             (Some(_), None) => RunChangeKind::Removed,
             _ if old_due_ms != new_due_ms => RunChangeKind::Moved,
+            // The new calendar chooses another day, but the run cannot move there, so it stays.
             _ if old_day != new_day && new_day.and_then(first_due_on).is_none() => RunChangeKind::Kept,
             _ => return None,
         };
@@ -383,6 +392,8 @@ impl Chain<'_> {
     }
 
     /// The original dates of the runs that some calendar version may schedule on `day`.
+    ///
+    /// For example, if runs move to the next business day, a Monday gets those of Monday, Sunday and Saturday.
     fn dates(&self, day: Day) -> impl Iterator<Item = Day> {
         // Search against the direction in which runs move.
         let (first, direction) = match self.business.choice {

@@ -124,6 +124,9 @@ impl BusinessDays {
 
     /// The dates whose runs may be affected from `today` on if the calendar changes to `new`, whichever way a task
     /// picks its business day.
+    ///
+    /// These are the changed dates, the days off around them whose runs may move differently, and the first of their
+    /// months.
     pub fn affected_by(&self, new: &Self, today: Day) -> BTreeSet<Day> {
         let end = self.last_listed().max(new.last_listed()).max(today.0) + MOVE_DAYS_MAX;
         let mut affected = BTreeSet::new();
@@ -197,7 +200,7 @@ impl Calendar {
     /// Fails if changing the calendar to `days` would evict an earlier version that is still needed.
     pub fn check_room(&self, days: &BusinessDays, at_ms: u64) -> Result<(), TooManyVersions> {
         let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(at_ms)).count();
-        let is_full = recent >= CALENDAR_VERSIONS_MAX && self.ending(days, at_ms).is_some();
+        let is_full = recent >= CALENDAR_VERSIONS_MAX && self.version_to_keep(days, at_ms).is_some();
         if is_full { Err(TooManyVersions) } else { Ok(()) }
     }
 
@@ -208,7 +211,7 @@ impl Calendar {
 
         let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(since_ms));
         let mut earlier: Vec<Earlier> = recent.cloned().collect();
-        earlier.extend(self.ending(&days, since_ms));
+        earlier.extend(self.version_to_keep(&days, since_ms));
 
         // Keep more versions than `CALENDAR_VERSIONS_MAX`. That limit is checked on the directory (the Raft group that
         // stores cluster settings). Other groups apply the same changes to their copies at different times, and so may
@@ -226,10 +229,11 @@ impl Calendar {
 
     /// The part of the current version to keep when `new` replaces it at `until_ms`. `None` if the two differ only on
     /// dates far from that time.
-    fn ending(&self, new: &BusinessDays, until_ms: u64) -> Option<Earlier> {
+    fn version_to_keep(&self, new: &BusinessDays, until_ms: u64) -> Option<Earlier> {
         let today = Day::at(until_ms).0;
         let differs = |day: i64| self.days.has(Day(day)) != new.has(Day(day));
 
+        // Search backwards (-1) and forwards (1) for the ends of the span within which runs around today can move.
         let first_day = self.common_business_day(new, today, -1);
         let last_day = self.common_business_day(new, today, 1);
         let moves_runs = (first_day..=last_day).any(differs);
@@ -243,6 +247,7 @@ impl Calendar {
         let kept_days = today - KEPT_DAYS..=today + KEPT_DAYS;
         Some(Earlier {
             until_ms,
+            // Day 0 is in 1970, so such a version affects no run.
             last_day: if moves_runs { last_day } else { 0 },
             days: kept_days.step_by(8).map(|first| self.eight_days(first)).collect(),
         })
@@ -319,15 +324,15 @@ impl CalendarVersion<'_> {
         let mut steps_left = count.abs();
 
         while steps_left > 0 {
-            let closed_days = self.closed_days(day + direction, direction, MOVE_DAYS_MAX + steps_left);
+            let days_off = self.count_days_off(day + direction, direction, MOVE_DAYS_MAX + steps_left);
 
             // Days that are more than a year from the next business day each count as one step.
-            let counted_days = (closed_days - MOVE_DAYS_MAX).max(0);
+            let counted_days = (days_off - MOVE_DAYS_MAX).max(0);
             if counted_days >= steps_left {
                 return Day(day + direction * steps_left);
             }
 
-            day += direction * (closed_days + 1);
+            day += direction * (days_off + 1);
             steps_left -= counted_days + 1;
         }
 
@@ -336,26 +341,27 @@ impl CalendarVersion<'_> {
 
     /// Counts consecutive non-business days from `from`, forwards (1) or backwards (-1). Examines 64 days at a time,
     /// and may stop once the count reaches `enough`.
-    fn closed_days(self, from: i64, direction: i64, enough: i64) -> i64 {
+    fn count_days_off(self, from: i64, direction: i64, enough: i64) -> i64 {
         if self.has(Day(from)) {
             return 0;
         }
 
-        let mut closed = 0;
-        while closed < enough {
-            let closed_in_block = if direction > 0 {
-                self.bits(from + closed).trailing_zeros()
+        let mut days_off = 0;
+        while days_off < enough {
+            // Each bit is one day, the earliest in bit 0, and a business day is a 1.
+            let days_off_in_block = if direction > 0 {
+                self.bits(from + days_off).trailing_zeros()
             } else {
-                self.bits(from - closed - 63).leading_zeros()
+                self.bits(from - days_off - 63).leading_zeros()
             };
 
-            closed += i64::from(closed_in_block);
-            if closed_in_block < 64 {
+            days_off += i64::from(days_off_in_block);
+            if days_off_in_block < 64 {
                 break;
             }
         }
 
-        closed
+        days_off
     }
 
     /// Like [`BusinessDays::bits`], for this version.

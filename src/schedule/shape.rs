@@ -153,6 +153,8 @@ impl Shapes {
     /// Adds the times in `bits` after converting them from a clock that is `ahead` of the search window's clock. The
     /// shift is applied to the seconds, then the minutes, hours and days, as in long addition. Values with and without
     /// a carry become separate shapes (sets of seconds).
+    ///
+    /// `ahead` is counted in units of `level`, where level 0 is days and level 3 is seconds.
     fn add_shifted(&mut self, role: Role, mut bits: [Bits; LEVELS], level: usize, ahead: i64) {
         // Only whole days remain to be shifted, and they have no carry.
         if level == 0 || ahead == 0 {
@@ -184,23 +186,26 @@ impl Shapes {
     }
 
     /// Recursively searches the units of `level` (days, hours, minutes or seconds) for due times, beginning at the
-    /// second `start`. `stack[bottom..]` lists the shapes (sets of due or excluded seconds) that overlap those units.
+    /// second `start`. `stack[frame_start..]` lists the shapes (sets of due or excluded seconds) that overlap those
+    /// units.
+    ///
+    /// The result counts seconds from `start`. `None` if nothing is found within the budget of search steps.
     fn search(
         &self,
         stack: &mut Vec<ActiveShape>,
-        bottom: usize,
+        frame_start: usize,
         level: usize,
         start: i64,
         wanted: Wanted,
     ) -> Option<DueSeconds> {
-        let top = stack.len();
-        let shape_count = (top - bottom) as u64;
+        let frame_end = stack.len();
+        let shape_count = (frame_end - frame_start) as u64;
         steps::spend(shape_count)?;
 
         // A unit is a candidate if a due shape touches it, and no exclusion covers all of it.
         let mut due = 0;
         let mut excluded = 0;
-        for (shape_index, touched_units) in &mut stack[bottom..] {
+        for (shape_index, touched_units) in &mut stack[frame_start..] {
             let (shape, role) = &self.0[*shape_index];
             let (touched, covered) = shape.units(level, start);
             *touched_units = touched;
@@ -222,7 +227,7 @@ impl Shapes {
             // Push the shapes that touch the earliest candidate, and find the candidates that look the same inside.
             let unit = i64::from(candidates.trailing_zeros());
             let mut alike = candidates;
-            for position in bottom..top {
+            for position in frame_start..frame_end {
                 let (shape_index, touched) = stack[position];
                 if touched >> unit & 1 == 1 {
                     alike &= self.0[shape_index].0.alike(level, unit);
@@ -233,12 +238,12 @@ impl Shapes {
             }
 
             // One search of this unit gives the result for all units that are alike.
-            if let Some(in_unit) = self.search(stack, top, level + 1, start + unit * LENGTH[level], wanted) {
+            if let Some(in_unit) = self.search(stack, frame_end, level + 1, start + unit * LENGTH[level], wanted) {
                 let in_alike = DueSeconds::of(alike, LENGTH[level], in_unit)?;
                 total = Some(total.map_or(in_alike, |total| total.and(in_alike)));
             }
 
-            stack.truncate(top);
+            stack.truncate(frame_end);
             candidates &= !alike;
         }
 

@@ -83,16 +83,21 @@ impl Window {
         (due, self.end)
     }
 
+    /// Adds the due times of a cron expression, allowing for a clock change at the start of the window.
     fn add_dues(&mut self, cron: &Cron) {
         let from = self.from;
         let stretch = self.stretch_of(cron);
+
+        // A time that the clocks have skipped is due as soon as they have jumped.
         if cron.is_due_for_gap(&stretch, from) {
             self.add_span(Role::Due, from, from + 1);
         }
 
-        let start = cron.start_of_first_pass(from);
-        if start > from {
-            self.end = self.end.min(start);
+        // After the clocks go back, a fixed time of day must not run twice. The window then ends with the repeated
+        // span, and gets no due times from this expression.
+        let repetition_end = cron.start_of_first_pass(from);
+        if repetition_end > from {
+            self.end = self.end.min(repetition_end);
         } else {
             self.add_line(Role::Due, cron, stretch);
         }

@@ -89,7 +89,7 @@ fn for_offset(name: &str) -> Option<String> {
         (number, 0)
     };
 
-    let city = match (hours, minutes) {
+    let city_suggestion = match (hours, minutes) {
         (5, 30) => return Some("Asia/Kolkata".to_owned()),
         (8, 0) => "Asia/Shanghai, or ",
         (9, 0) => "Asia/Tokyo, or ",
@@ -97,7 +97,7 @@ fn for_offset(name: &str) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "{city}Etc/GMT{:+} (its sign is reversed, and it has no daylight saving time)",
+        "{city_suggestion}Etc/GMT{:+} (its sign is reversed, and it has no daylight saving time)",
         -hours
     ))
 }

@@ -67,7 +67,10 @@ impl<'v, V: View> Batch<'v, V> {
         })
     }
 
-    /// The task with the changes of this batch, and the counters. The first call for a task reads it from the view.
+    /// Returns the batch's working copy of a task, and the batch's counters, for an operation to change.
+    ///
+    /// The first call for a task loads its stored state twice: `before` stays as stored, and `after` takes the changes.
+    /// Both are `None` if the task does not exist.
     pub(crate) fn touch(&mut self, key: TaskKey) -> Result<(&mut Touched, &mut Tally), V::Error> {
         let touched = match self.touched.entry(key) {
             Entry::Occupied(entry) => entry.into_mut(),

@@ -10,13 +10,16 @@ use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::FAILED_MS_MAX;
 
+/// Only a person who resolves a failure leaves a note.
+const NO_NOTE: &str = "";
+
 impl<V: View> Batch<'_, V> {
-    /// Updates the task's open failures (failed runs that still need attention) after an operation. `before` lists the
-    /// failures that were open before it, and `first_new` is the index of the first outcome that it added.
+    /// Updates the task's open failures (failed runs that still need attention) after an operation. `open_before` lists
+    /// the failures that were open before it, and `first_new` is the index of the first outcome that it added.
     pub(crate) fn track_failures(
         &mut self,
         key: TaskKey,
-        before: &[Outcome],
+        open_before: &[Outcome],
         first_new: usize,
     ) -> Result<(), V::Error> {
         let Some(state) = self.state_mut(key) else {
@@ -34,7 +37,7 @@ impl<V: View> Batch<'_, V> {
             }
 
             if outcome.verdict == Verdict::Delivered {
-                state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, "");
+                state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, NO_NOTE);
             } else if !state.failed.contains(&outcome) {
                 keep_failed(state, outcome);
                 state.expire_ms = state.expire_ms.map(|expire_ms| expire_ms.max(at_ms + FAILED_MS_MAX));
@@ -44,7 +47,7 @@ impl<V: View> Batch<'_, V> {
         if state.open_failures() == 0 {
             return Ok(());
         }
-        count_dropped(state, before, first_new);
+        count_dropped(state, open_before, first_new);
         self.close_covered(key, at_ms)
     }
 
@@ -62,10 +65,10 @@ impl<V: View> Batch<'_, V> {
 
         let resolved_by = state.tracking.resolution(run).map(|resolution| resolution.by);
         let mut outcomes = state.failed.iter().chain(&state.outcomes);
-        let ended = outcomes.rfind(|outcome| outcome.run() == run).copied();
-        if resolved_by == Some(ResolvedBy::LateSuccess)
-            || ended.is_some_and(|ended| ended.verdict == Verdict::Delivered)
-        {
+        let recorded_outcome = outcomes.rfind(|outcome| outcome.run() == run).copied();
+        let is_duplicate = resolved_by == Some(ResolvedBy::LateSuccess)
+            || recorded_outcome.is_some_and(|outcome| outcome.verdict == Verdict::Delivered);
+        if is_duplicate {
             return Ok(());
         }
 
@@ -74,7 +77,9 @@ impl<V: View> Batch<'_, V> {
         state
             .tracking
             .edit(|tracked| tracked.resolutions.retain(|known| known.run != run));
-        state.resolve(run, ResolvedBy::LateSuccess, at_ms, "");
+        state.resolve(run, ResolvedBy::LateSuccess, at_ms, NO_NOTE);
+
+        // Advance the time that the `last_success` placeholder gives to later runs.
         if state.extract.is_template && !run.is_backfill() {
             state.templated.note_success(Some(run.due_ms));
         }
@@ -91,13 +96,15 @@ impl<V: View> Batch<'_, V> {
             };
             end_early(state, outcome, expire_ms, tally);
         }
+
+        // Withdraw the task's queued attempts, unless an at-most-once attempt is already committed to being sent.
         touched.is_cancelled |= state.claimed().is_none();
 
         self.close_covered(key, at_ms)?;
-        if let Some(ended) = ended
-            && ended.is_undone()
+        if let Some(outcome) = recorded_outcome
+            && outcome.is_undone()
         {
-            self.raise_late_success(key, &ended, at_ms, reason)?;
+            self.raise_late_success(key, &outcome, at_ms, reason)?;
         }
         Ok(())
     }
@@ -107,7 +114,7 @@ impl<V: View> Batch<'_, V> {
     fn close_covered(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
         // A run that uses `last_success` covers all the time since the previous success, including that of failed runs.
         let is_template = self.state_mut(key).is_some_and(|state| state.extract.is_template);
-        let has_window = is_template
+        let success_covers_earlier = is_template
             && self
                 .definition(key)?
                 .is_some_and(|task| uses_last_success(&task.definition.callback));
@@ -116,14 +123,17 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = &mut touched.after else { return Ok(()) };
 
         for (run, redrive) in closable_failures(state) {
-            let Some(resolved_by) = covered_by(state, run, has_window, at_ms) else {
+            let Some(resolved_by) = covered_by(state, run, success_covers_earlier, at_ms) else {
                 continue;
             };
-            state.resolve(run, resolved_by, at_ms, "");
+            state.resolve(run, resolved_by, at_ms, NO_NOTE);
 
             if let Some(fire) = redrive {
-                cancel(state, |live| live.fire != fire, None, (at_ms, Reason::Cancelled), tally);
+                let is_kept = |live: &LiveFire| live.fire != fire;
+                cancel(state, is_kept, None, (at_ms, Reason::Cancelled), tally);
                 finish_if_done(state, at_ms.saturating_add(FAILED_MS_MAX));
+
+                // Withdraw the task's queued attempts, unless an at-most-once attempt is already committed.
                 touched.is_cancelled |= state.claimed().is_none();
             }
         }
@@ -148,9 +158,11 @@ fn closable_failures(state: &TaskState) -> Vec<(RunRef, Option<FireKey>)> {
     failures
 }
 
-/// How the work of the failed `run` has been done since, if it has. `has_window` means that the task uses
-/// `last_success`, so that a successful run covers all earlier ones.
-fn covered_by(state: &TaskState, run: RunRef, has_window: bool, at_ms: u64) -> Option<ResolvedBy> {
+/// Finds out how the work of the failed `run` has been done since. `None` means that its failure stays open.
+///
+/// `success_covers_earlier` is true if the callback uses the `last_success` placeholder: Tuesday's run then also
+/// processes the data of Monday's failed run. `at_ms` is the time of the operation being applied.
+fn covered_by(state: &TaskState, run: RunRef, success_covers_earlier: bool, at_ms: u64) -> Option<ResolvedBy> {
     if let Some(resolution) = state.tracking.resolution(run) {
         return Some(resolution.by);
     }
@@ -181,8 +193,9 @@ fn covered_by(state: &TaskState, run: RunRef, has_window: bool, at_ms: u64) -> O
         return Some(ResolvedBy::LaterRun);
     }
 
-    let is_in_later_window = has_window && !run.is_backfill() && state.last_success_ms() >= Some(run.due_ms);
-    is_in_later_window.then_some(ResolvedBy::LaterRun)
+    let is_covered_by_later_success =
+        success_covers_earlier && !run.is_backfill() && state.last_success_ms() >= Some(run.due_ms);
+    is_covered_by_later_success.then_some(ResolvedBy::LaterRun)
 }
 
 /// Whether a receiver may be working on this run. A receiver that uses claims (it asks for the exclusive right to run
@@ -202,7 +215,10 @@ fn has_started(state: &TaskState, live: &LiveFire) -> bool {
 
 /// For a recurring task, replaces the failures that no longer fit into the size-limited list `state.failed` with one
 /// outcome that counts them.
-fn count_dropped(state: &mut TaskState, before: &[Outcome], first_new: usize) {
+///
+/// `open_before` is that list before the current operation, and `first_new` is the index of the first outcome that the
+/// operation added.
+fn count_dropped(state: &mut TaskState, open_before: &[Outcome], first_new: usize) {
     if !state.is_recurring() {
         return;
     }
@@ -210,27 +226,28 @@ fn count_dropped(state: &mut TaskState, before: &[Outcome], first_new: usize) {
     let cancelled = state.outcomes[first_new..]
         .iter()
         .filter(|outcome| is_cancelled_replay(outcome));
-    let mut dropped = before
+    let mut dropped = open_before
         .iter()
         .chain(cancelled)
         .filter(|failed| is_dropped(state, failed));
     let Some(&oldest) = dropped.next() else { return };
 
-    let mut total = Outcome {
+    // A failure with no attempts is how the list marks a summary (see `Outcome::is_count`).
+    let mut summary = Outcome {
         attempts: 0,
         verdict: Verdict::Failed,
         ..oldest
     };
     let mut is_any_in_doubt = oldest.is_in_doubt();
     for failed in dropped {
-        total.count += failed.count;
-        total.at_ms = total.at_ms.max(failed.at_ms);
+        summary.count += failed.count;
+        summary.at_ms = summary.at_ms.max(failed.at_ms);
         is_any_in_doubt |= failed.is_in_doubt();
     }
 
     // With a fixed delay, a later success closes the count unless the count is in doubt.
-    total.has_reported_doubt |= is_any_in_doubt && state.has_fixed_delay();
-    state.failed.insert(0, total);
+    summary.has_reported_doubt |= is_any_in_doubt && state.has_fixed_delay();
+    state.failed.insert(0, summary);
 }
 
 /// Whether `outcome` cancels a redrive, or a backfill because of an edit. Either leaves an open failure.

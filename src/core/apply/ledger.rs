@@ -37,6 +37,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         }
 
+        // Remember the request, so that a repetition is not applied again.
         if let Some(state) = self.state_mut(key) {
             answered(state, op.stamp);
         }
@@ -58,8 +59,11 @@ impl<V: View> Batch<'_, V> {
         };
 
         state.resolve(state.run(run.fire), ResolvedBy::Person, at_ms, note);
-        cancel(state, |live| live != run, None, (at_ms, Reason::Cancelled), tally);
+        let is_kept = |live: &LiveFire| live != run;
+        cancel(state, is_kept, None, (at_ms, Reason::Cancelled), tally);
         finish_if_done(state, expire_ms);
+
+        // Withdraw the task's queued attempts, unless an at-most-once attempt is already committed to being sent.
         touched.is_cancelled |= state.claimed().is_none();
         Ok(true)
     }
@@ -79,6 +83,8 @@ impl<V: View> Batch<'_, V> {
             && *at_ms > stamp.at_ms
         {
             *at_ms = stamp.at_ms;
+
+            // Withdraw what was queued for the old time, unless an at-most-once attempt is already committed.
             touched.is_cancelled |= state.claimed().is_none();
         }
 

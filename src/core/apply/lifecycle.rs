@@ -9,6 +9,8 @@ use crate::task::{Life, TaskState};
 use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
+    /// Applies an operation that deletes, re-creates or restarts a task. Replies `Changed` if the task is no longer in
+    /// the state for which the leader decided the operation.
     pub(crate) fn lifecycle(&mut self, op: &LifecycleOp<'_>) -> Result<Reply, V::Error> {
         match *op {
             LifecycleOp::Delete {
@@ -17,7 +19,8 @@ impl<V: View> Batch<'_, V> {
                 fired,
                 generation,
             } => {
-                // Another leader may have sent the callback since `fired` was decided.
+                // `fired` tells the client whether the callback was sent. If the leader has changed since that was
+                // decided, the new leader may have sent it.
                 if generation != self.group.generation {
                     return Ok(Reply::Stale);
                 }
@@ -33,6 +36,7 @@ impl<V: View> Batch<'_, V> {
                 }
                 Ok(reply)
             }
+            // The task is deleted already, so only this further request is recorded.
             LifecycleOp::DeleteAgain { key, deletion } => {
                 let Some(state) = self.tombstone(key, deletion.revision)? else {
                     return Ok(Reply::Changed);
@@ -42,6 +46,7 @@ impl<V: View> Batch<'_, V> {
                 }
                 Ok(Reply::Done)
             }
+            // A write that changes nothing is recorded too, so that its retry cannot undo a later delete.
             LifecycleOp::Confirm { key, revision, stamp } => {
                 let Some(state) = self.touch(key)?.0.live(revision) else {
                     return Ok(Reply::Changed);
@@ -91,7 +96,8 @@ impl<V: View> Batch<'_, V> {
             };
             inherited = Some(old.clone());
 
-            // Detach the ledger before expiring the tombstone, so that its rows survive for the new task.
+            // Remove the tombstone by making it expire at once. Detach the ledger first, so that its rows survive for
+            // the new task.
             old.ledger = None;
             old.retired_ledger = None;
             old.expire_ms = Some(0);
@@ -119,6 +125,8 @@ impl<V: View> Batch<'_, V> {
         }
 
         state.lifecycle.set_series(start.series);
+
+        // Have the inherited ledger matched to the new definition after this operation.
         if state.ledger.is_some() {
             self.defined = Some(key);
         }
@@ -144,9 +152,11 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Done);
         }
 
-        let Some(old_ms) = state.next_due_ms else {
+        let Some(old_due_ms) = state.next_due_ms else {
             return Ok(Reply::Changed);
         };
+
+        // Restarts with no run in between form a series, which is identified by the time of its first restart.
         let since_ms = state.lifecycle.series_since_ms(state.next_due_ms);
         let is_other_series = since_ms.is_some_and(|since_ms| since_ms != series.since_ms);
         if is_other_series {
@@ -157,8 +167,8 @@ impl<V: View> Batch<'_, V> {
         state.lifecycle.set_series(Some(series));
         answered(state, stamp);
 
-        if old_ms != series.due_ms {
-            note_move(state, old_ms);
+        if old_due_ms != series.due_ms {
+            note_move(state, old_due_ms);
             // Interrupt the dispatcher only if no run is pending. Otherwise frequent restarts could keep that run from
             // ever being sent.
             touched.is_cancelled |= state.live.is_empty();
@@ -171,6 +181,8 @@ impl<V: View> Batch<'_, V> {
         let Replace {
             key, revision, due_ms, ..
         } = rearm.replace;
+
+        // `revision` is that of the new definition, so the task must still have the one before it.
         let (touched, tally) = self.touch(key)?;
         let Some(state) = touched.live(revision.saturating_sub(1)) else {
             return Ok(Reply::Changed);
@@ -178,6 +190,8 @@ impl<V: View> Batch<'_, V> {
 
         let mut replace = rearm.replace.clone();
         let mut moved_from_ms = None;
+
+        // `seen` is the task's progress as the leader saw it. It is set only if the task keeps that progress.
         if let Some(seen) = replace.seen {
             if seen != Seen::of(state) {
                 return Ok(Reply::Changed);
@@ -185,8 +199,8 @@ impl<V: View> Batch<'_, V> {
 
             // The old due time either becomes a run, or is moved. Taking it keeps `self.replace` from cancelling it.
             match state.next_due_ms.take() {
-                Some(old_ms) if rearm.keeps_due => hold(state, old_ms, replace.stamp.at_ms, tally),
-                old_ms => moved_from_ms = old_ms.filter(|old_ms| *old_ms != due_ms),
+                Some(old_due_ms) if rearm.keeps_due => hold(state, old_due_ms, replace.stamp.at_ms, tally),
+                old_due_ms => moved_from_ms = old_due_ms.filter(|old_due_ms| *old_due_ms != due_ms),
             }
 
             // The lines above changed the state, so the precondition `seen` may no longer match it. Refresh `seen`, or
@@ -199,8 +213,8 @@ impl<V: View> Batch<'_, V> {
         if let Some(state) = self.state_if_done(key, reply) {
             let since_ms = rearm.since_ms;
             state.lifecycle.set_series(Some(Restarts { since_ms, due_ms }));
-            if let Some(old_ms) = moved_from_ms {
-                note_move(state, old_ms);
+            if let Some(old_due_ms) = moved_from_ms {
+                note_move(state, old_due_ms);
             }
         }
         Ok(reply)

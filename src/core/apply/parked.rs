@@ -13,11 +13,12 @@ use xcron_types::id::TaskKey;
 const AFTER_WRITE_MS: u64 = 1_000;
 
 impl<V: View> Batch<'_, V> {
-    /// Makes a parked run's next attempt due at `at_ms`, before its backoff ends.
+    /// Makes a parked run (one that waits out a long backoff) due at `at_ms`, before that backoff ends. Replies
+    /// `Changed` if the run has changed, or cannot be moved any earlier.
     pub(super) fn wake(&mut self, run: &ParkedRun, at_ms: u64) -> Result<Reply, V::Error> {
         // A restored group may have ended the run before it began to maintain the index.
-        let [key, _] = index_keys(run);
-        if self.row::<ParkedRow>(&key)?.is_some_and(|row| row.run == *run) {
+        let [index_key, _] = index_keys(run);
+        if self.row::<ParkedRow>(&index_key)?.is_some_and(|row| row.run == *run) {
             self.remove_from_index(run)?;
         }
 
@@ -36,6 +37,9 @@ impl<V: View> Batch<'_, V> {
 
     /// Puts back the task's `parked` runs, which were taken out of its state before `op`, unless `op` has ended their
     /// wait. No other code therefore needs to know of parked runs.
+    ///
+    /// A parked run is one that waits out a long backoff, and is indexed so that it can be retried as soon as its
+    /// receiver recovers.
     pub(super) fn keep_parked(&mut self, key: TaskKey, parked: &[ParkedRun], op: &Op<'_>) -> Result<(), V::Error> {
         for run in parked {
             if !self.state_mut(key).is_some_and(|state| try_to_park(state, run)) {
@@ -43,6 +47,7 @@ impl<V: View> Batch<'_, V> {
             }
         }
 
+        // The operation itself may park one more run.
         if let Op::Tracking(op) = op
             && let TrackingOp::Park(run) = **op
             && !parked.contains(&run)

@@ -7,8 +7,8 @@ use crate::apply::{Batch, View};
 use crate::op::tracking::{NextDue, ScheduleChange};
 use crate::op::{Replace, Reply, Seen, Touch};
 use crate::reason::Reason;
-use crate::task::FireKey;
 use crate::task::tracking::SharedDue;
+use crate::task::{FireKey, LiveFire};
 
 impl<V: View> Batch<'_, V> {
     pub(crate) fn touch_beyond(&mut self, touch: &Touch, from_ms: u64, count: u64) -> Result<Reply, V::Error> {
@@ -31,6 +31,8 @@ impl<V: View> Batch<'_, V> {
         let at_ms = replace.stamp.at_ms;
         let revision = replace.revision;
 
+        // The task must still have the previous revision, and the progress that the leader saw. `pass` then skips the
+        // due times that went by during a pause.
         let (touched, tally) = self.touch(replace.key)?;
         let Some(state) = touched.live(revision.saturating_sub(1)) else {
             return Ok(Reply::Changed);
@@ -43,14 +45,17 @@ impl<V: View> Batch<'_, V> {
         let by_edit = (at_ms, Reason::Updated);
         let mut shared_due = None;
         match (change.next, state.next_due_ms.take()) {
+            // The new schedule has the same next due time.
             (NextDue::Shared { following_ms }, next_ms) => {
                 state.next_due_ms = next_ms;
                 shared_due = Some(SharedDue { revision, following_ms });
             }
             (NextDue::Cancelled, Some(next_ms)) => {
                 state.dues_past += 1;
-                cancel(state, |_| true, Some(FireKey::scheduled(next_ms)), by_edit, tally);
+                let keep_all_runs = |_: &LiveFire| true;
+                cancel(state, keep_all_runs, Some(FireKey::scheduled(next_ms)), by_edit, tally);
             }
+            // The due time has come, so it becomes a queued run.
             (NextDue::Opened { missed_from_ms, missed }, Some(next_ms)) => {
                 // A run that was brought forward uses up its original due time.
                 let original_ms = state.moved_from_ms;
@@ -65,13 +70,8 @@ impl<V: View> Batch<'_, V> {
 
         // Each cancelled run becomes an open failure, so that its work is not lost silently.
         let first_cancelled = state.outcomes.len();
-        cancel(
-            state,
-            |live| !change.cancelled.contains(&live.fire),
-            None,
-            by_edit,
-            tally,
-        );
+        let is_kept = |live: &LiveFire| !change.cancelled.contains(&live.fire);
+        cancel(state, is_kept, None, by_edit, tally);
         for index in first_cancelled..state.outcomes.len() {
             keep_failed(state, state.outcomes[index]);
         }

@@ -83,13 +83,13 @@ impl<V: View> Batch<'_, V> {
             } => return self.save_output(key, fire, at_ms, output),
             TrackingOp::Freeze(wanted) => {
                 // The stored stage only advances, so that a delayed request cannot undo a newer one.
-                let row = Freeze::key([], self.view.home());
-                let newest = self.row(&row)?.map_or(wanted, |known| wanted.max(known));
-                self.put_row(row, &newest)?;
+                let row_key = Freeze::key([], self.view.home());
+                let newest = self.row(&row_key)?.map_or(wanted, |known| wanted.max(known));
+                self.put_row(row_key, &newest)?;
             }
             TrackingOp::RaiseGeneration(generation_min) => {
-                let (row, last) = self.group_tracking()?;
-                self.put_row(row, &GroupTracking { generation_min, ..last })?;
+                let (row_key, old) = self.group_tracking()?;
+                self.put_row(row_key, &GroupTracking { generation_min, ..old })?;
             }
             TrackingOp::Report(ref report) => return self.report(report),
             TrackingOp::Release {
@@ -197,20 +197,22 @@ impl<V: View> Batch<'_, V> {
     /// Clears the tracking state of a deleted task. If `op` is the delete itself, first saves in the tombstone what an
     /// undelete needs.
     fn clear_tracking(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
-        let is_needed = before.life != Life::Deleted
+        let undelete_needs_state = before.life != Life::Deleted
             && self
                 .state_mut(before.key)
                 .is_some_and(|state| !was_plain_timer(state, before));
 
         // Save the state for an undelete only if every replica can read it. `keeps_ledgers` proves that, because the
         // saved state and the upgraded ledger format came with the same release.
-        let saves_state = is_needed && self.keeps_ledgers()?;
+        let saves_state = undelete_needs_state && self.keeps_ledgers()?;
 
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
         };
         if saves_state {
             track_jobs(state, op, before);
+
+            // The failures of periods are left out, because the task's ledger keeps them.
             let failed = before
                 .failed
                 .iter()
@@ -229,7 +231,11 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Updates the task's tracking state and its ledger after `op`, by comparing the task with the snapshot `before`.
+    ///
+    /// The tracking state records resolved failures, the workers on the task's jobs, and used-up due times. The ledger
+    /// records which periods (days, weeks or months) are done.
     pub(crate) fn track(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
+        // A task that was deleted or has lost its `period` keeps a retired ledger, which still records successes.
         if before.has_retired_ledger {
             self.follow_retired(before.key, op, before.outcomes)?;
         }
@@ -340,8 +346,10 @@ fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
 
 /// Records how an edit affects the ids of the task's runs and its used-up due times, and keeps the edit's notes.
 fn track_edit(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
+    // A run's id is derived from a revision. If runs of earlier revisions are carried over, ids must go on using the
+    // old revision, or receivers could not recognise a retry.
     let keeps_run_ids = state.carried > 0;
-    let was_moved_earlier = Some(before.moved_from_ms) > before.next_due_ms;
+    let was_moved_earlier = before.next_due_ms.is_none_or(|due_ms| due_ms < before.moved_from_ms);
     let was_skipped_by_pause = match op {
         Op::Replace(replace) | Op::ReplaceDelayed(replace, _) | Op::ChangeSchedule(replace, _) => {
             replace.passed.is_some()
@@ -366,13 +374,17 @@ fn track_edit(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
 
 /// After the next due time has changed, records the due times that were skipped or run early, so that no later change of
 /// the schedule runs them again.
+///
+/// For example, if a client moves the 18:00 run to 15:00, then 18:00 is spent once the task has gone past that run.
 fn track_spent_dues(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
+    // The due time that the run had before a client moved it, or 0 if it was not moved.
     let original_ms = before.moved_from_ms;
     let was_moved_earlier = before.next_due_ms.is_some_and(|due_ms| due_ms < original_ms);
     let has_ended_early = was_moved_earlier && state.next_due_ms.is_none_or(|due_ms| due_ms > original_ms);
 
     // Moving a run a second time overwrites `moved_from_ms`, so the due time that it first replaced must be kept here.
-    let is_moved_again = (1..state.moved_from_ms).contains(&original_ms) && state.next_due_ms != Some(original_ms);
+    let is_moved_again =
+        original_ms != 0 && original_ms < state.moved_from_ms && state.next_due_ms != Some(original_ms);
 
     // A calendar change may have added due times before the one that an early run replaced. Marking the task's calendar
     // version as outdated makes the leader look for them.
@@ -437,6 +449,7 @@ fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
         });
     }
 
+    // `holds_all` makes a pause or an exclusive job block even the runs that are already queued.
     let is_held_by_pause = state.pause.is_some() && !state.live.is_empty();
     let holds_all = is_held_by_pause || (is_exclusive && state.at_work().next().is_some());
     if holds_all != state.tracking.holds_all {

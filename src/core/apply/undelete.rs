@@ -20,7 +20,8 @@ impl<V: View> Batch<'_, V> {
         Ok(task.zip(state).map(|(task, state)| TaskView { task, state }))
     }
 
-    /// Brings a deleted task back where the leader has decided, unless its id was written again since that decision.
+    /// Brings a deleted task back, with the next due time and progress that the leader has planned in
+    /// `op.continuation`. Replies `Changed` if the task's id was written again since that decision.
     pub(super) fn undelete(&mut self, op: &Undelete<'_>) -> Result<Reply, V::Error> {
         let extract = extract_as(&op.task, self.is_tracking()?);
         let has_period = extract.labels.contains(&WITH_PERIOD);
@@ -65,6 +66,8 @@ impl<V: View> Batch<'_, V> {
         touched.task = TaskChange::Put(op.task.to_vec());
         touched.outcomes_seen = first_new;
         tally.created += 1;
+
+        // With `period`, have the task's ledger matched to the restored definition after this operation.
         self.defined = has_period.then_some(op.key);
         self.track_failures(op.key, &failures, first_new)?;
         Ok(Reply::Done)
@@ -77,8 +80,11 @@ fn reopen(state: &mut TaskState, deleted_revision: u32) {
     let cleared = cleared_state(state);
 
     while state.outcomes.pop_if(|last| is_cancelled_by_delete(last)).is_some() {}
-    let scheduled = cleared.runs.iter().filter(|run| run.fire.trigger == Trigger::Schedule);
-    state.counts.cancelled = state.counts.cancelled.saturating_sub(scheduled.count() as u64);
+    let cancelled_scheduled_runs = cleared.runs.iter().filter(|run| run.fire.trigger == Trigger::Schedule);
+    state.counts.cancelled = state
+        .counts
+        .cancelled
+        .saturating_sub(cancelled_scheduled_runs.count() as u64);
 
     state.life = Life::Pending;
     state.expire_ms = None;

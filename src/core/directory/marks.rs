@@ -67,23 +67,28 @@ impl Restored {
 
     /// If the restore forbids sending `attempt`, returns the result to record instead. Runs that a person requested
     /// after the restore are always sent.
+    ///
+    /// A restore withholds an at-most-once run that the old cluster may have sent, and fails a run that should have
+    /// started before `fail_before_ms`. `created_ms` is the task's creation time.
     pub fn withholds(&self, created_ms: u64, at_most_once: bool, attempt: &DueAttempt) -> Option<AttemptResult> {
         let fire = attempt.fire;
 
         // The due time of a backfill or redrive is old on purpose, so use the time of its attempt.
-        let since_ms = if fire.trigger.is_replay() {
+        let run_ms = if fire.trigger.is_replay() {
             attempt.not_before_ms
         } else {
             fire.due_ms
         };
 
-        // The old cluster may have sent this run after the backup.
-        if at_most_once && self.marks(created_ms, false, since_ms).is_some() {
+        // The old cluster may have sent this run after the backup. Only the run's time matters here, so a one-shot task
+        // gets no special treatment.
+        let is_once = false;
+        if at_most_once && self.marks(created_ms, is_once, run_ms).is_some() {
             return Some(AttemptResult::Withheld);
         }
 
-        let is_restored = created_ms < self.at_ms && (fire.trigger.is_scheduled() || since_ms < self.at_ms);
-        (is_restored && attempt.not_before_ms < self.fail_before_ms).then_some(AttemptResult::Failed)
+        let is_from_backup = created_ms < self.at_ms && (fire.trigger.is_scheduled() || run_ms < self.at_ms);
+        (is_from_backup && attempt.not_before_ms < self.fail_before_ms).then_some(AttemptResult::Failed)
     }
 }
 

@@ -58,36 +58,38 @@ impl Edit {
 }
 
 impl EditLog {
-    /// Returns whether the leader of `generation` may propose `edit`, and if so remembers it. `seen` is the directory
-    /// revision that the sender saw, and `revision` is the current one.
-    pub fn admit(&mut self, edit: &Edit, seen: u64, generation: u64, revision: u64) -> bool {
+    /// Returns whether the leader of `generation` may propose `edit`, and if so remembers it. The edit is refused if
+    /// its subject, such as one token or calendar, may have changed since the sender read the directory at
+    /// `seen_revision`.
+    pub fn admit(&mut self, edit: &Edit, seen_revision: u64, generation: u64, current_revision: u64) -> bool {
         if self.generation != Some(generation) {
             // Start afresh, because another leader may have made edits that this log lacks.
             *self = Self {
                 generation: Some(generation),
-                since: revision,
+                since: current_revision,
                 edits: VecDeque::new(),
             };
         }
 
         // An outdated sender is accepted if the log has all edits since, and none of them has this subject.
         let subject = edit.subject();
-        let mut later = self
+        let mut unseen_edits = self
             .edits
             .iter()
             .rev()
-            .take_while(|(applied_to, _)| *applied_to >= seen);
-        let is_untouched = (self.since..revision).contains(&seen) && later.all(|(_, other)| *other != subject);
-        if seen != revision && !is_untouched {
+            .take_while(|(applied_to, _)| *applied_to >= seen_revision);
+        let is_subject_unchanged =
+            (self.since..current_revision).contains(&seen_revision) && unseen_edits.all(|(_, other)| *other != subject);
+        if seen_revision != current_revision && !is_subject_unchanged {
             return false;
         }
 
         if self.edits.len() >= EDITS_KEPT
-            && let Some((forgotten, _)) = self.edits.pop_front()
+            && let Some((forgotten_revision, _)) = self.edits.pop_front()
         {
-            self.since = forgotten + 1;
+            self.since = forgotten_revision + 1;
         }
-        self.edits.push_back((revision, subject));
+        self.edits.push_back((current_revision, subject));
         true
     }
 }

@@ -133,6 +133,9 @@ fn unreached_age(policy: RetryPolicy, language: Language) -> Option<String> {
 /// Points out a callback that is valid, but probably not what its receiver expects.
 fn of_callback(callback: &Callback, language: Language) -> Vec<String> {
     let mut notes = Vec::new();
+
+    // The arguments are strftime letters: the kind of year, the field that clashes with it, and the right kind of year,
+    // whose presence silences the warning.
     if callback.is_template() && formats_year_with(callback, "Yy", "V", "Gg") {
         notes.push(language.t("A placeholder combines the calendar year with the ISO week (%V), which names the wrong year around New Year. Use %G with %V.").into());
     }

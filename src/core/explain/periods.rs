@@ -15,7 +15,7 @@ const WAITS_SHOWN: usize = 3;
 const DAYS_SEARCHED: usize = 2 * 366;
 
 /// The task's next due times that open a period, that is, make a new day, week or month ready to run. Its other due
-/// times send nothing. `None` for a task without `period`.
+/// times send nothing. `None` for a task without `period_index`.
 pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = u64>> {
     let TaskView { task, state } = view;
     let ledger = state.ledger.as_deref()?;
@@ -24,27 +24,29 @@ pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Itera
 
     let mut next_ms = state.next_due_ms;
     let mut first_unreached = ledger.next;
-    let days = std::iter::from_fn(move || {
+    let daily_openings = std::iter::from_fn(move || {
         let due_ms = next_ms?;
 
         // A rescheduled run opens the period of the due time that it replaces, or of the last due time that it was
-        // postponed past.
+        // postponed past. `previous` excludes its argument, hence the added millisecond.
         let scheduled_ms = timetable
             .previous(due_ms.max(state.moved_from_ms) + 1)
             .unwrap_or(due_ms);
-        let period = dates.period_at(scheduled_ms);
-        let opens = (first_unreached..=period).any(|index| ledger.mark(index) == Mark::Unopened);
-        first_unreached = first_unreached.max(period + 1);
+        let period_index = dates.period_at(scheduled_ms);
+        let opens_period = (first_unreached..=period_index).any(|index| ledger.mark(index) == Mark::Unopened);
+        first_unreached = first_unreached.max(period_index + 1);
 
-        // All due times of one day belong to the same period.
+        // All due times of one day belong to the same period, so continue at or after the next midnight.
         let next_day = Day(clock.day(scheduled_ms).0 + 1);
         next_ms = timetable.next_after(dates.start_ms(next_day) - 1);
-        Some(opens.then_some(due_ms))
+        Some(opens_period.then_some(due_ms))
     });
 
-    Some(days.take(DAYS_SEARCHED).flatten())
+    Some(daily_openings.take(DAYS_SEARCHED).flatten())
 }
 
+/// Describes a task's `period` in sentences for people: how often it runs, which tasks it needs, and why periods are
+/// waiting. Empty for a task without `period`.
 pub(super) fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<String> {
     let Some(rule) = &view.task.definition.period else {
         return Vec::new();

@@ -35,6 +35,7 @@ fn is_wanted(key: &str, only: Option<&str>) -> bool {
     only.is_none_or(|only| only == parts_of(key).0)
 }
 
+/// The export lines of all resources of one `kind`, in the namespace `only` or, with `None`, in all namespaces.
 pub(super) fn lines(kind: &ResourceKind, directory: &Directory, only: Option<&str>) -> String {
     let mut text = String::new();
     for (key, definition) in (kind.export)(directory) {

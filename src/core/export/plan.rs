@@ -140,7 +140,8 @@ struct TouchOutline {
     at: String,
 }
 
-/// Plans the import of one line at `now_ms`.
+/// Plans the requests that import one line of an export at `now_ms`, and lists what they cannot carry over. The plan
+/// has no task if the exported one has no run left.
 pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<ImportPlan, serde_json::Error> {
     let outline: Outline = serde_json::from_str(line.task.get())?;
     let state = &line.state;
@@ -150,6 +151,8 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     };
 
     let mut losses = Vec::new();
+
+    // `retrying` means that one of the open runs is a one-shot task's only run, which `plan_once` handles.
     if state.open_runs > usize::from(state.retrying) {
         losses.push(Loss::OpenRuns);
     }
@@ -277,59 +280,62 @@ fn plan_periodic(
     state: &ReadState<'_>,
     now_ms: u64,
 ) -> Result<Option<Loss>, serde_json::Error> {
-    let touched_ms = match state.touched {
+    let moved_to_ms = match state.touched {
         Some(raw) => instant_ms(&serde_json::from_str::<TouchOutline>(raw.get())?.at),
         None => None,
     };
-    let exported_ms = touched_ms.or(instant(state.next_due_at.as_ref()));
-    let (Some(timetable), Some(exported_ms)) = (timetable(task, now_ms), exported_ms) else {
-        return Ok(plan_unknown_schedule(task, state, touched_ms, now_ms));
+    let exported_due_ms = moved_to_ms.or(instant(state.next_due_at.as_ref()));
+    let (Some(timetable), Some(exported_due_ms)) = (timetable(task, now_ms), exported_due_ms) else {
+        return Ok(plan_unknown_schedule(task, state, moved_to_ms, now_ms));
     };
-    let first_ms = timetable.next_after(now_ms);
+    let first_due_ms = timetable.next_after(now_ms);
 
-    if let Some(first_ms) = first_ms
+    if let Some(first_due_ms) = first_due_ms
         && timetable.fixed_delay_ms().is_some()
     {
         // A touch cannot name a past time, so a run that is overdue or nearly due starts shortly after the import.
-        let earliest_ms = first_ms.min(now_ms + DELAYED_RUN_LEAD_MS);
-        let due_ms = exported_ms.max(earliest_ms);
-        if due_ms != first_ms {
+        let earliest_ms = first_due_ms.min(now_ms + DELAYED_RUN_LEAD_MS);
+        let due_ms = exported_due_ms.max(earliest_ms);
+        if due_ms != first_due_ms {
             task.touches.push(due_ms);
         }
         return Ok(None);
     }
 
-    if exported_ms <= now_ms {
-        return Ok(plan_past_run(task, state, &timetable, first_ms));
+    if exported_due_ms <= now_ms {
+        return Ok(plan_past_run(task, state, &timetable, first_due_ms));
     }
 
-    let Some(first_ms) = first_ms else {
+    let Some(first_due_ms) = first_due_ms else {
         // The last run was moved beyond the end of the schedule.
-        task.definition = with_schedule(&task.definition, outline, "at", &rfc3339_ms(exported_ms));
+        task.definition = with_schedule(&task.definition, outline, "at", &rfc3339_ms(exported_due_ms));
         task.original = None;
         return Ok(None);
     };
 
-    if touched_ms.is_some() {
-        Ok(plan_moved_run(task, state, exported_ms, first_ms))
+    if moved_to_ms.is_some() {
+        Ok(plan_moved_run(task, state, exported_due_ms, first_due_ms))
     } else {
-        Ok(plan_regular_run(task, &timetable, exported_ms, first_ms))
+        Ok(plan_regular_run(task, &timetable, exported_due_ms, first_due_ms))
     }
 }
 
 /// Plans a task whose schedule cannot be evaluated here. That is left to the node, which either reports the error or is
 /// newer and understands the schedule.
+///
+/// `moved_to_ms` is the time to which a client had moved the next run, if any. Returns a loss if the exported due time
+/// has passed.
 fn plan_unknown_schedule(
     task: &mut PlannedTask,
     state: &ReadState<'_>,
-    touched_ms: Option<u64>,
+    moved_to_ms: Option<u64>,
     now_ms: u64,
 ) -> Option<Loss> {
     // A position sets the next due time too, but does not record that a client has moved the run.
-    if let Some(touched_ms) = touched_ms
+    if let Some(moved_to_ms) = moved_to_ms
         && (task.position.is_none() || state.moved_from.is_some())
     {
-        task.touches.push(touched_ms);
+        task.touches.push(moved_to_ms);
     }
 
     let next_ms = instant(state.next_due_at.as_ref())?;
@@ -338,6 +344,9 @@ fn plan_unknown_schedule(
 }
 
 /// Plans a task whose exported due time has passed. `first_ms` is the schedule's first due time after the import.
+///
+/// Returns what the import loses. A paused task would have skipped the run anyway, so it loses nothing unless its
+/// schedule has ended.
 fn plan_past_run(
     task: &mut PlannedTask,
     state: &ReadState<'_>,
@@ -349,7 +358,9 @@ fn plan_past_run(
     // A run that was brought forward has used up its original due time, so the task continues after that time.
     if let Some(moved_from_ms) = instant(state.moved_from.as_ref()) {
         match timetable.next_after(moved_from_ms) {
-            Some(following_ms) if Some(following_ms) > first_ms => task.touches.push(following_ms),
+            Some(following_ms) if first_ms.is_none_or(|due_ms| due_ms < following_ms) => {
+                task.touches.push(following_ms);
+            }
             Some(_) => {}
             None => has_ended = true,
         }
@@ -364,7 +375,9 @@ fn plan_past_run(
     }
 }
 
-/// Plans a next run that a client has moved to `moved_to_ms`.
+/// Plans the touches (requests that move the next run) for a run that a client had moved to `moved_to_ms`. `first_ms`
+/// is the due time that the imported task would have without them. Returns a loss if the moved run takes the place of
+/// that regular one.
 fn plan_moved_run(task: &mut PlannedTask, state: &ReadState<'_>, moved_to_ms: u64, first_ms: u64) -> Option<Loss> {
     // Move the run to its original due time first, so that the schedule continues after that time.
     let moved_from_ms = instant(state.moved_from.as_ref());

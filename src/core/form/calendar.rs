@@ -16,6 +16,7 @@ const DAY_NAMES: [&str; 7] = [
     "saturday",
 ];
 
+/// Validates a calendar from a request, and converts it to its stored form.
 pub fn read(given: &CalendarDefinition) -> Result<BusinessDays, Invalid> {
     if given.holidays.len() + given.workdays.len() > CALENDAR_DATES_MAX {
         return Err(malformed(format!(

@@ -223,7 +223,7 @@ pub fn check_url(url: &str) -> Result<(), Invalid> {
 /// The URL's scheme, host and port must be unchanged, so that a client cannot send a secret that it may not read to
 /// another host. Fails if there is no such stored value, or if the callback becomes too large.
 pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
-    let missing = |field: &str, name: &str, hint: &str| {
+    let missing_secret_error = |field: &str, name: &str, hint: &str| {
         malformed(format!(
             "`{field}` needs the value of {name:?}: {HIDDEN:?} stands for a stored value, but none is stored under this name for \
              this scheme, host and port{hint}"
@@ -232,16 +232,19 @@ pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<
 
     let at_same_target = old.filter(|old| target_of(&old.url) == target_of(&callback.url));
     let restored = callback.restore_secrets(at_same_target);
-    restored.map_err(|name| missing("callback.headers", &name, ""))?;
+    restored.map_err(|name| missing_secret_error("callback.headers", &name, ""))?;
 
     for (field, url) in callback.urls_mut() {
         let mut old_urls = old.into_iter().flat_map(Callback::urls);
         let matching =
             old_urls.find(|(old_field, old_url)| *old_field == field && target_of(old_url) == target_of(url));
+
+        // An empty URL has no secrets, so without a match every `***` is refused.
         let old_url = matching.map_or("", |(_, old_url)| old_url);
 
         let restored = secret::restored(url, old_url);
-        *url = restored.map_err(|name| missing(field, &name, &format!(". Write {ASTERISKS} for three asterisks")))?;
+        *url = restored
+            .map_err(|name| missing_secret_error(field, &name, &format!(". Write {ASTERISKS} for three asterisks")))?;
     }
 
     sizes::check(callback, old)

@@ -31,18 +31,18 @@ pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, 
         (target_of(kind, &given.url)?, Secret(given.url.clone()))
     };
 
-    let (field, secret) = match kind {
+    let (secret_field, given_secret) = match kind {
         ChannelKind::Email => ("password", &given.password),
         _ => ("secret", &given.secret),
     };
-    let secret = match secret.as_deref() {
+    let secret = match given_secret.as_deref() {
         Some(HIDDEN) => {
             let kept = old
                 .filter(|old| old.target == target)
                 .and_then(|old| old.secret.clone());
-            Some(kept.ok_or_else(|| nothing_to_keep(field, "this name, kind and host"))?)
+            Some(kept.ok_or_else(|| nothing_to_keep(secret_field, "this name, kind and host"))?)
         }
-        Some(text) => Some(Secret(credential(field, text)?)),
+        Some(text) => Some(Secret(credential(secret_field, text)?)),
         None => None,
     };
 
@@ -74,15 +74,16 @@ pub fn reveal(channel: &Channel) -> ChannelDefinition {
     with_secrets(channel, |secret| secret.0.clone())
 }
 
-fn with_secrets(channel: &Channel, text: impl Fn(&Secret) -> String) -> ChannelDefinition {
-    let plain = ChannelDefinition::new(channel.kind, text(&channel.url));
-    let secret = channel.secret.as_ref().map(text);
+/// Converts a channel to its API form, passing its URL and its secret or password through `show_secret`.
+fn with_secrets(channel: &Channel, show_secret: impl Fn(&Secret) -> String) -> ChannelDefinition {
+    let base = ChannelDefinition::new(channel.kind, show_secret(&channel.url));
+    let secret = channel.secret.as_ref().map(show_secret);
 
     match channel.mail.clone() {
         None => ChannelDefinition {
             secret,
             sign_with: channel.sign_with.clone(),
-            ..plain
+            ..base
         },
         Some(mail) => ChannelDefinition {
             from: Some(mail.from),
@@ -90,7 +91,7 @@ fn with_secrets(channel: &Channel, text: impl Fn(&Secret) -> String) -> ChannelD
             username: mail.username,
             password: secret,
             starttls: (mail.security == Security::Plain).then_some(false),
-            ..plain
+            ..base
         },
     }
 }
@@ -101,6 +102,7 @@ fn nothing_to_keep(field: &str, same: &str) -> Invalid {
     ))
 }
 
+/// Rejects a field that this kind of channel does not use, such as `password` for a webhook.
 fn refuse_fields_of_other_kinds(given: &ChannelDefinition) -> Result<(), Invalid> {
     use ChannelKind::{Dingtalk, Email, Feishu, Webhook};
     let fields: [(&str, bool, &[ChannelKind]); 7] = [
@@ -129,7 +131,8 @@ fn refuse_fields_of_other_kinds(given: &ChannelDefinition) -> Result<(), Invalid
 /// Checks the URL, and returns its scheme, host and port.
 fn target_of(kind: ChannelKind, url: &str) -> Result<String, Invalid> {
     if kind != ChannelKind::Email {
-        return Ok(parse_http_url(url, "")?.origin().ascii_serialization());
+        let no_login_hint = "";
+        return Ok(parse_http_url(url, no_login_hint)?.origin().ascii_serialization());
     }
 
     let not_smtp = || bad_url("must be smtp://host:port or smtps://host:port, without a path");
@@ -175,6 +178,7 @@ fn credential(field: &str, text: &str) -> Result<String, Invalid> {
 
 /// Validates the settings of an email channel whose server is `target`.
 fn mail(given: &ChannelDefinition, target: &str) -> Result<Mail, Invalid> {
+    // A target that does not begin with `smtp://` is `smtps://`, which uses TLS from the start.
     let security = match (target.strip_prefix("smtp://"), given.starttls) {
         (None, None) => Security::Implicit,
         (None, Some(_)) => {

@@ -12,7 +12,7 @@ use xcron_types::json::Timestamp;
 /// Converts an attempt to its API form. With [`UrlVisibility::Masked`], all text written by the target or the job is omitted.
 pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibility: UrlVisibility) -> Attempt {
     let shows_text = visibility == UrlVisibility::Whole;
-    let report = |stored: Option<&StoredReport>| stored.map(|stored| report(stored, shows_text));
+    let show_report = |stored: &StoredReport| report(stored, shows_text);
     let (response, error, fault) = captured(detail.and_then(|detail| detail.captured.as_ref()), visibility);
 
     Attempt {
@@ -27,8 +27,8 @@ pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibilit
         log_index: record.log_index,
         response,
         error,
-        report: detail.and_then(|detail| report(detail.report.as_ref())),
-        late_report: detail.and_then(|detail| report(detail.late_report.as_ref())),
+        report: detail.and_then(|detail| detail.report.as_ref()).map(show_report),
+        late_report: detail.and_then(|detail| detail.late_report.as_ref()).map(show_report),
     }
 }
 

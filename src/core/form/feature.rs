@@ -39,6 +39,7 @@ fn names_persistent_retry(patch: &str) -> bool {
         || json::value_at(patch, "retry.persistent").is_some_and(|value| value != "null")
 }
 
+/// The newest feature among the callback fields that the patch sets or removes.
 fn of_callback(patch: &CallbackPatch) -> Feature {
     let CallbackPatch {
         secret_headers,

@@ -12,6 +12,7 @@ use xcron_types::limits::{
 };
 use xcron_types::v1 as api;
 
+/// Validates `callback.success_if`, which names a value in the JSON response and the values that mean success.
 pub(super) fn success_if(given: api::SuccessIf, method: Method) -> Result<SuccessIf, Invalid> {
     let api::SuccessIf { pointer, values, .. } = given;
     if method == Method::Head {

@@ -18,11 +18,15 @@ pub fn is_written_back(body: &str) -> bool {
     value_at(body, "delivery").is_some()
 }
 
-/// The fields whose stored values a replace keeps. `given` is the result of reading the body alone.
+/// Lists the fields that keep their stored values when a request replaces a task, because an older client may have
+/// omitted them only for not knowing them.
+///
+/// `given` is the result of parsing `body` alone. `client_knows` tells whether the client has a field, in which case
+/// omitting it is deliberate.
 pub fn fields_to_keep(
     body: &str,
     given: &Result<Definition, DefinitionError>,
-    is_known: impl Fn(&str) -> bool,
+    client_knows: impl Fn(&str) -> bool,
 ) -> Vec<&'static str> {
     let allows_period = match given {
         Ok(definition) => !excludes_period(definition),
@@ -32,8 +36,8 @@ pub fn fields_to_keep(
     };
 
     let mut fields = Vec::new();
-    for &path in LATER_FIELDS.iter().filter(|path| !is_known(path)) {
-        let may_be_dropped = match path {
+    for &path in LATER_FIELDS.iter().filter(|path| !client_knows(path)) {
+        let may_be_unintended = match path {
             "period" => allows_period,
             "needs" => fields.contains(&"period"),
             "retry.persistent" => !retry::counts_attempts(body),
@@ -42,7 +46,7 @@ pub fn fields_to_keep(
             // writes of timers a read.
             _ => is_written_back(body),
         };
-        if may_be_dropped && is_omitted(body, path) {
+        if may_be_unintended && is_omitted(body, path) {
             fields.push(path);
         }
     }
@@ -71,8 +75,8 @@ pub fn excludes_period(definition: &Definition) -> bool {
         || (callback.is_template() && uses_last_success(callback))
 }
 
-/// Like [`read::whole`], but takes `fields` from the `stored` definition. If that has any of them, also returns a note
-/// for the response.
+/// Parses the definition in `body`, after copying into it the `fields` that the `stored` definition has. If any were
+/// copied, also returns a note that tells the client so.
 pub fn keeping(
     fields: &[&str],
     body: &str,
@@ -80,14 +84,15 @@ pub fn keeping(
     namespace: &str,
     now_ms: u64,
 ) -> Result<(Definition, Option<String>), Invalid> {
-    let stored = show::public_spec(stored, |url| url.into())
+    let stored_json = show::public_spec(stored, |url| url.into())
         .and_then(|spec| serde_json::to_string(&spec))
         .map_err(|error| malformed(format!("the stored body is corrupt: {error}")))?;
 
     let mut merged = body.to_owned();
     let mut kept = Vec::new();
     for &path in fields {
-        if let Some(value) = value_at(&stored, path) {
+        if let Some(value) = value_at(&stored_json, path) {
+            // Nest the value under its path: `retry.persistent` gives `{"retry":{"persistent":value}}`.
             let patch = path
                 .rsplit('.')
                 .fold(value.to_owned(), |inner, name| format!(r#"{{"{name}":{inner}}}"#));

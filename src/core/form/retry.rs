@@ -20,6 +20,7 @@ pub(super) fn read(rule: RetryRule) -> Result<RetryPolicy, Invalid> {
     }
 }
 
+/// Validates the fields of a retry policy, and takes those that are omitted from `default`.
 fn with_defaults(given: &Retry, default: RetryPolicy) -> Result<RetryPolicy, Invalid> {
     let attempts_max = integer_within("retry.max_attempts", given.max_attempts, 1..=ATTEMPTS_MAX)?;
     let delay_max_ms =
@@ -39,6 +40,7 @@ fn with_defaults(given: &Retry, default: RetryPolicy) -> Result<RetryPolicy, Inv
     })
 }
 
+/// Validates a persistent retry policy, which retries until `max_age` instead of counting attempts.
 fn persistent(given: &Retry) -> Result<RetryPolicy, Invalid> {
     if given.max_attempts.is_some() {
         let problem = "cannot be combined with `retry.persistent`, which is limited by age";

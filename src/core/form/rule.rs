@@ -21,8 +21,11 @@ const DIGEST_MS: u64 = 60_000;
 
 /// Validates an alert rule and converts it to its stored form, with `now_ms` as its creation time.
 pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invalid> {
-    let AlertMatch { labels: wanted, tasks } = given.matches;
-    if tasks.is_some() && !wanted.is_empty() {
+    let AlertMatch {
+        labels: match_labels,
+        tasks,
+    } = given.matches;
+    if tasks.is_some() && !match_labels.is_empty() {
         return Err(malformed("`match` must have either `labels` or `tasks`, not both"));
     }
     let tasks = tasks.map(|ids| names("match.tasks", ids, RULE_TASKS_MAX));
@@ -41,7 +44,7 @@ pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invali
     }
 
     let mut rule = Rule {
-        labels: labels(wanted.into_iter().collect())?.into_iter().collect(),
+        labels: labels(match_labels.into_iter().collect())?.into_iter().collect(),
         tasks: tasks.transpose()?.unwrap_or_default(),
         channels: names("channels", given.channels, RULE_CHANNELS_MAX)?,
         when: read_conditions(conditions)?,
@@ -107,6 +110,7 @@ fn names(field: &str, given: Vec<String>, count_max: usize) -> Result<Vec<String
     Ok(BTreeSet::from_iter(given).into_iter().collect())
 }
 
+/// Validates an alert rule's `when`, which must have at least one condition, and converts it to its stored form.
 fn read_conditions(mut given: AlertConditions) -> Result<Conditions, Invalid> {
     // `overdue` defaults to whether failures are reported, and is stored only if it differs from that.
     given.overdue = given.overdue.filter(|overdue| *overdue != given.failed.is_some());
@@ -118,9 +122,9 @@ fn read_conditions(mut given: AlertConditions) -> Result<Conditions, Invalid> {
 
     let threshold_ms =
         |field: &str, given| duration_within(field, given, ALERT_DURATION_MS_MIN..=ALERT_CONDITION_MS_MAX);
-    let after = |failed: WhenFailed| failed.after.map_or(1, |after| after.0.try_into().unwrap_or(u32::MAX));
+    let failures_needed = |failed: WhenFailed| failed.after.map_or(1, |after| after.0.try_into().unwrap_or(u32::MAX));
     Ok(Conditions {
-        failed_after: given.failed.map(after),
+        failed_after: given.failed.map(failures_needed),
         skipped: given.skipped,
         lost: given.lost,
         overdue: given.overdue,

@@ -17,6 +17,7 @@ pub fn needs(op: &Op<'_>) -> u16 {
 }
 
 impl Op<'_> {
+    /// The feature that a node's release must have to read this operation.
     fn feature(&self) -> Feature {
         match self {
             Self::Lead { .. }

@@ -27,13 +27,15 @@ pub(super) fn caps(candidates: &[Candidate], groups: usize, replicas: usize) -> 
         *zone_sizes.entry(zone).or_default() += 1;
     }
 
-    let minority = replicas / 2;
+    // One zone may hold only a minority of a group's replicas, such as 1 of 3. A zone is oversized if its share of the
+    // nodes is larger than that.
+    let replicas_per_zone_max = replicas / 2;
     let named_zones = zone_sizes.keys().filter(|zone| !zone.is_empty()).count();
-    let safe_replicas: usize = zone_sizes.values().map(|size| minority.min(*size)).sum();
+    let placeable_replicas: usize = zone_sizes.values().map(|size| replicas_per_zone_max.min(*size)).sum();
     let has_oversized_zone = zone_sizes
         .values()
-        .any(|size| size * replicas > minority * zone_of.len());
-    if named_zones < ZONES_MIN || safe_replicas < replicas || !has_oversized_zone {
+        .any(|size| size * replicas > replicas_per_zone_max * zone_of.len());
+    if named_zones < ZONES_MIN || placeable_replicas < replicas || !has_oversized_zone {
         return None;
     }
 
@@ -46,7 +48,9 @@ pub(super) fn caps(candidates: &[Candidate], groups: usize, replicas: usize) -> 
     let mut caps = BTreeMap::new();
     for (zone, size) in zone_sizes {
         let even_share = (replicas_left * size).div_ceil(nodes_left);
-        let share = even_share.min(groups * minority);
+        let share = even_share.min(groups * replicas_per_zone_max);
+
+        // Each node of the zone may hold slightly more than an equal part of the zone's share.
         caps.insert(zone, most(share, size));
         replicas_left -= share;
         nodes_left -= size;

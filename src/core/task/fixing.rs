@@ -44,14 +44,17 @@ impl TaskState {
 
     /// Pins the placeholder inputs of a run attempted under `revision`, and drops those of runs that can no longer be
     /// retried.
+    ///
+    /// Pinning makes every retry of a run send the same values, even if `last_success` or the calendar changes in
+    /// between.
     pub(crate) fn fix(&mut self, fire: FireKey, revision: u32) {
         if !self.extract.is_template || fire.trigger == Trigger::Result {
             return;
         }
 
         self.templated.note_success(self.last_success_ms());
-        let mut fixed = self.fixed(fire);
-        fixed.revision = fixed.revision.min(revision);
+        let mut pinned = self.fixed(fire);
+        pinned.revision = pinned.revision.min(revision);
 
         let unfinished = self.live.iter().map(|live| live.fire);
         let failed = self.failed.iter().map(|failed| failed.fire);
@@ -61,9 +64,9 @@ impl TaskState {
             .filter(|key| *key != run_key(fire))
             .collect();
 
-        let runs = &mut self.templated.0.get_or_insert_default().runs;
-        runs.retain(|(key, _)| other_open_runs.contains(key));
-        runs.push((run_key(fire), fixed));
+        let pinned_runs = &mut self.templated.0.get_or_insert_default().runs;
+        pinned_runs.retain(|(key, _)| other_open_runs.contains(key));
+        pinned_runs.push((run_key(fire), pinned));
     }
 }
 

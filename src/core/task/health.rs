@@ -25,6 +25,7 @@ impl TaskState {
         }
     }
 
+    /// The health of a task that has finished or was deleted, which follows from how its last run ended.
     fn final_health(&self) -> Health {
         // Ignore runs that were cancelled because the receiver responded 410 Gone, which ends the task. They are
         // recorded after the run that determines the health.

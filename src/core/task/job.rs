@@ -115,7 +115,8 @@ impl TaskJobs {
         self.0.get_or_insert_default().running.push(job);
     }
 
-    /// Ends the job of `ended.fire`, if there is one. `live` has the task's other unfinished runs.
+    /// Moves the job of `ended.fire` from the running jobs to the size-limited list of ended ones, and returns it.
+    /// `None` if no such job is running. `live` has the task's other unfinished runs.
     pub fn end(&mut self, ended: EndedJob, live: &[LiveFire]) -> Option<LongJob> {
         let jobs = self.0.as_mut()?;
         let index = jobs.running.iter().position(|job| job.fire == ended.fire)?;
@@ -123,8 +124,8 @@ impl TaskJobs {
         // Never evict the last job of a run that is being rerun. Otherwise a late report from that job would end the
         // new one.
         let is_needed = |index: usize, old: &EndedJob| {
-            let is_last = jobs.ended[index + 1..].iter().all(|later| later.fire != old.fire);
-            is_last && old.fire != ended.fire && live.iter().any(|open| open.fire == old.fire)
+            let is_last_of_its_run = jobs.ended[index + 1..].iter().all(|later| later.fire != old.fire);
+            is_last_of_its_run && old.fire != ended.fire && live.iter().any(|unfinished| unfinished.fire == old.fire)
         };
         if jobs.ended.len() >= JOBS_ENDED_KEPT
             && let Some(oldest) = (0..jobs.ended.len()).find(|&index| !is_needed(index, &jobs.ended[index]))

@@ -56,18 +56,19 @@ struct SecretParameter {
     value: Range<usize>,
 }
 
-/// Finds the secret parameters in the query of `url`.
+/// Finds the secret parameters in the query of `url`, such as `token` in `/hook?page=2&token=abc`, with the position of
+/// each value in `url`. Parameters without a value are skipped.
 fn secrets(url: &str) -> Vec<SecretParameter> {
     let without_fragment = url.split_once('#').map_or(url, |(sent, _)| sent);
-    let Some((before, query)) = without_fragment.split_once('?') else {
+    let Some((before_query, query)) = without_fragment.split_once('?') else {
         return Vec::new();
     };
 
     let mut secrets = Vec::new();
-    let mut start = before.len() + 1;
+    let mut pair_start = before_query.len() + "?".len();
     for pair in query.split('&') {
-        let end = start + pair.len();
-        start = end + 1;
+        let pair_end = pair_start + pair.len();
+        pair_start = pair_end + "&".len();
 
         let Some((encoded_name, value)) = pair.split_once('=') else {
             continue;
@@ -75,8 +76,11 @@ fn secrets(url: &str) -> Vec<SecretParameter> {
         if !value.is_empty()
             && let Some(name) = secret_name(encoded_name)
         {
-            let value = end - value.len()..end;
-            secrets.push(SecretParameter { name, value });
+            let value_start = pair_end - value.len();
+            secrets.push(SecretParameter {
+                name,
+                value: value_start..pair_end,
+            });
         }
     }
     secrets
@@ -130,27 +134,36 @@ pub fn literal(url: &str) -> String {
     with_values(url, |_, value| if is_hidden(value) { ASTERISKS } else { value })
 }
 
-/// The URL with each hidden value replaced by that of the same parameter in `old`. If a name is repeated, its values are matched
-/// in their order. The error is the name of a parameter that `old` lacks.
+/// Replaces each `***` in the query of `url` with the secret that the same parameter has in the stored URL `old`. If a
+/// name is repeated, its values are matched in their order. The error is the name of the first hidden parameter that
+/// `old` lacks.
 pub fn restored(url: &str, old: &str) -> Result<String, String> {
-    let mut unmatched = secrets(old);
-    let mut missing = None;
+    let mut old_secrets = secrets(old);
+    let mut first_missing = None;
 
     let restored = with_values(url, |name, value| {
         // A parameter uses up its stored value even if it is not hidden, so that repeated names stay aligned.
-        let index = unmatched.iter().position(|secret| secret.name == name);
-        let stored = index.map(|index| &old[unmatched.remove(index).value]);
+        let stored = take_first_named(&mut old_secrets, &name);
         if !is_hidden(value) {
             return value;
         }
+        if let Some(secret) = stored {
+            return &old[secret.value];
+        }
 
-        stored.unwrap_or_else(|| {
-            missing.get_or_insert(name);
-            value
-        })
+        first_missing.get_or_insert(name);
+        value
     });
 
-    missing.map_or(Ok(restored), Err)
+    match first_missing {
+        Some(name) => Err(name),
+        None => Ok(restored),
+    }
+}
+
+fn take_first_named(secrets: &mut Vec<SecretParameter>, name: &str) -> Option<SecretParameter> {
+    let index = secrets.iter().position(|secret| secret.name == name)?;
+    Some(secrets.remove(index))
 }
 
 #[cfg(test)]

@@ -41,11 +41,12 @@ impl TaskState {
         }
     }
 
-    /// Like [`Self::admission`], for an unfinished run of a task without `period`.
+    /// Decides whether an unfinished run of a task without `period` may start, or why it must wait.
     fn run_admission(&self, live: &LiveFire) -> Admission {
         let is_scheduled = live.fire.trigger == Trigger::Schedule;
 
-        // A pause cannot stop a run that is under way. In a state from release 0.2.0, it lets queued runs through too.
+        // A pause cannot stop a run that is under way. It stops a queued run only with `holds_all`, which a state from
+        // release 0.2.0 lacks.
         let is_under_way = live.is_claimed() || live.is_running();
         let is_queued = matches!(live.phase, Phase::Queued { .. });
         let obeys_pause = is_scheduled && !is_under_way && (self.tracking.holds_all || !is_queued);
@@ -78,15 +79,19 @@ impl TaskState {
     /// Like [`Self::admission`], for a task with `period`. A due time of such a task sends nothing itself and only
     /// queues the runs of its periods, so nothing but a pause delays the due time.
     fn period_admission(&self, ledger: &PeriodLedger, run: Option<&LiveFire>, trigger: Trigger) -> Admission {
-        let is_behind = |period: PeriodRun| {
-            self.at_work().next().is_some() || ledger.doubt.is_some_and(|(index, _)| index != period.index)
+        // A period waits while any job is at work, or while another period's job has gone silent and may still be.
+        let waits_for_job = |period: PeriodRun| {
+            self.at_work().next().is_some()
+                || ledger
+                    .doubt
+                    .is_some_and(|(doubtful_index, _)| doubtful_index != period.index)
         };
 
         if run.is_some_and(LiveFire::is_running) {
             Admission::Start
         } else if trigger.is_scheduled() && self.pause.is_some() {
             Admission::Paused
-        } else if trigger.period().is_some_and(is_behind) {
+        } else if trigger.period().is_some_and(waits_for_job) {
             Admission::BehindJob
         } else {
             Admission::Start

@@ -114,6 +114,8 @@ impl<'t> Placeholder<'t> {
         Ok(Self { name, shifts, format })
     }
 
+    /// The unescaped text that replaces this placeholder in one run. An error continues a sentence that begins with the
+    /// placeholder.
     pub(super) fn value(&self, values: &Values<'_>) -> Result<String, String> {
         let at_ms = match self.name {
             Name::Task => return Ok(values.task.to_owned()),
@@ -159,6 +161,7 @@ fn parse_shifts(mut offsets: &str) -> Result<Vec<Shift>, String> {
     Ok(shifts)
 }
 
+/// Parses one offset, such as `-1d` or `+2bd`. `None` if the unit is unknown, or the number is invalid or beyond 999.
 fn parse_shift(text: &str) -> Option<Shift> {
     let (count, unit) = text.split_at(text.find(char::is_alphabetic)?);
     let count = count.parse::<i64>().ok().filter(|count| (-999..=999).contains(count))?;

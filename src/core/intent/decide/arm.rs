@@ -19,6 +19,8 @@ impl<V: View> Decider<'_, V> {
         let definition = without_hidden(definition, None)?.into_owned();
         let created_ms = self.created_ms()?;
 
+        // With `restart`, the task is a countdown that later requests can postpone, and this request begins that
+        // series.
         let series = if arming.restarts {
             Some(self.series(&definition, arming, None)?)
         } else {
@@ -85,6 +87,9 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// Decides the restart of a countdown: its new due time, and whether the runs that are already due still happen.
+    ///
+    /// A countdown is a one-shot task with `schedule.after`. Each restart postpones it, as in debouncing, but
+    /// `max_wait` limits the total delay.
     fn restart(&self, definition: &Definition, arming: Arming, state: &TaskState) -> Decided<V> {
         let old = self.task(state)?;
         let definition = &without_hidden(definition, Some(&old.definition))?;
@@ -96,23 +101,23 @@ impl<V: View> Decider<'_, V> {
 
         // Treat a run that is about to be due as due: it would be sent before this restart is committed.
         let is_due = |start_ms| start_ms <= self.at.now_ms + TOUCH_BEFORE_MS && state.pause.is_none();
-        let is_waiting = was_countdown && state.next_start_ms().is_some_and(|start_ms| !is_due(start_ms));
-        let mut series = self.series(definition, arming, is_waiting.then_some(state))?;
+        let is_counting_down = was_countdown && state.next_start_ms().is_some_and(|start_ms| !is_due(start_ms));
+        let mut series = self.series(definition, arming, is_counting_down.then_some(state))?;
 
         // With `max_wait`, keep the runs that are due. Otherwise continuous restarts would cancel every run that
         // `max_wait` forces.
         let keeps_runs = was_countdown && arming.max_wait_ms.is_some() && state.life == Life::Pending;
-        let kept_ms = if keeps_runs && !is_waiting {
+        let kept_due_ms = if keeps_runs && !is_counting_down {
             state.next_due_ms
         } else {
             None
         };
         let has_open_run = state.live.iter().any(|live| live.fire.trigger == Trigger::Schedule);
-        let moves_due_time = is_waiting && (keeps_runs || !has_open_run);
+        let moves_due_time = is_counting_down && (keeps_runs || !has_open_run);
 
         // Make the new due time later than any already used, because two runs with one due time would have the same id.
         let keeps_progress = moves_due_time || keeps_runs;
-        if keeps_progress && let Some(last_used_ms) = state.latest_due_ms().max(kept_ms) {
+        if keeps_progress && let Some(last_used_ms) = state.latest_due_ms().max(kept_due_ms) {
             series.due_ms = series.due_ms.max(last_used_ms + 1);
         }
 
@@ -128,11 +133,12 @@ impl<V: View> Decider<'_, V> {
             return Ok(Decision::Propose(Op::Lifecycle(postpone), written(state.revision)));
         }
 
+        // A task that keeps its progress must still have that same progress when the operation is applied.
         let seen = keeps_progress.then(|| Seen::of(state));
         let rearm = Rearm {
             replace: self.replacement(old, definition, (series.due_ms, seen), state)?,
             delay_ms: self.delay_ms(definition),
-            keeps_due: kept_ms.is_some(),
+            keeps_due: kept_due_ms.is_some(),
             since_ms: series.since_ms,
         };
         let written = written(rearm.replace.revision);
@@ -154,13 +160,13 @@ impl<V: View> Decider<'_, V> {
         };
 
         let now_ms = self.at.now_ms;
-        let old_ms = waiting.and_then(|state| state.next_due_ms);
-        let since_ms = waiting.and_then(|state| state.lifecycle.series_since_ms(old_ms));
+        let old_due_ms = waiting.and_then(|state| state.next_due_ms);
+        let since_ms = waiting.and_then(|state| state.lifecycle.series_since_ms(old_due_ms));
         let since_ms = since_ms.unwrap_or(now_ms);
-        let last_ms = since_ms.saturating_add(arming.max_wait_ms.unwrap_or(u64::MAX));
+        let max_wait_end_ms = since_ms.saturating_add(arming.max_wait_ms.unwrap_or(u64::MAX));
 
         // If `max_wait` has already elapsed, the task is due now, or keeps its earlier due time.
-        let last_ms = last_ms.max(now_ms.min(old_ms.unwrap_or(now_ms)));
+        let last_ms = max_wait_end_ms.max(now_ms.min(old_due_ms.unwrap_or(now_ms)));
         let due_ms = now_ms.saturating_add(after_ms).min(last_ms);
         Ok(Restarts { since_ms, due_ms })
     }

@@ -47,11 +47,13 @@ pub(super) fn fired<V: View>(
     if state.is_running() {
         return Ok(Fired::Yes);
     }
-    let is_requested = |live: &LiveFire| !matches!(live.fire.trigger, Trigger::Schedule | Trigger::Result);
-    if state.live.iter().any(is_requested) {
+    let is_started_by_client = |live: &LiveFire| !matches!(live.fire.trigger, Trigger::Schedule | Trigger::Result);
+    if state.live.iter().any(is_started_by_client) {
         return Ok(Fired::Maybe);
     }
 
+    // Begin with the recent history in the task's state, and add older pages, newest first, until the verdict is
+    // certain.
     let mut history = SendHistory {
         state,
         sends,
@@ -66,8 +68,8 @@ pub(super) fn fired<V: View>(
         // Stop reading history at an outcome from before the latest due time, because older outcomes cannot concern
         // that run.
         let oldest = history.outcomes.first();
-        let has_all = unread_pages == 0 || oldest.is_some_and(|oldest| oldest.at_ms < history.latest_due_ms());
-        if has_all || fired == Fired::Yes {
+        let has_read_enough = unread_pages == 0 || oldest.is_some_and(|oldest| oldest.at_ms < history.latest_due_ms());
+        if has_read_enough || fired == Fired::Yes {
             return Ok(fired);
         }
 
@@ -168,13 +170,15 @@ impl SendHistory<'_> {
     /// one is known to have sent nothing, otherwise `None`.
     fn of_attempts(&self, fire: FireKey, attempts: Option<u16>) -> Fired {
         let records = || self.attempts.iter().filter(move |record| record.fire == fire);
+
+        // A job or a response proves that the receiver got the request.
         if self.state.was_job(fire) || records().any(|record| !matches!(record.reason, Reason::None(_))) {
             return Fired::Yes;
         }
 
         let is_recorded = |number| records().any(|record| record.number == number);
-        let knows_all = attempts.is_some_and(|attempts| (1..=attempts).all(is_recorded));
-        if knows_all && records().all(|record| !record.is_sent) {
+        let has_every_record = attempts.is_some_and(|attempts| (1..=attempts).all(is_recorded));
+        if has_every_record && records().all(|record| !record.is_sent) {
             self.of_unattempted(fire.due_ms)
         } else {
             Fired::Maybe

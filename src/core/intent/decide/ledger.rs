@@ -77,11 +77,14 @@ impl<V: View> Decider<'_, V> {
 
 /// The labels of the periods on which the ledgers disagree: keeping `stored` would repeat work that `imported` has closed,
 /// or drop work that it has not.
+///
+/// Periods are numbered consecutively. A ledger covers those from `first` on, and its due times have reached those
+/// before `next`.
 fn conflicts(stored: &PeriodLedger, imported: &PeriodLedger) -> Vec<String> {
-    let end = imported.marked().end.max(stored.first);
+    let end_index = imported.marked().end.max(stored.first);
 
     let mut labels = Vec::new();
-    for index in imported.first..end {
+    for index in imported.first..end_index {
         let disagrees = if imported.mark(index) == Mark::Unopened {
             // The export has yet to run this period, but `stored` begins after it.
             (imported.next..stored.first).contains(&index)

@@ -19,77 +19,98 @@ impl<V: View> Decider<'_, V> {
     pub(super) fn on_ledger(&self, state: &TaskState) -> Decided<V> {
         let task = self.task(state)?;
         let restored = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
-        let written = written(state.revision);
+        let response = written(state.revision);
 
         // An outdated ledger is reviewed first, and the request is then decided again.
         if let Some(review) = due::review(&task, state, restored, self.at.now_ms) {
-            return Ok(Decision::Propose(review, written));
+            return Ok(Decision::Propose(review, response));
         }
 
         let intent = &self.request.intent;
         match request::decide(intent, &task, state, self.stamp(), self.unrecorded_to_ms())? {
-            Some(op) => Ok(Decision::Propose(op, written)),
-            None => Ok(Decision::Already(written)),
+            Some(op) => Ok(Decision::Propose(op, response)),
+            None => Ok(Decision::Already(response)),
         }
     }
 
-    /// Checks the definition in `op` against the task's ledger, and adds an initial ledger to it if needed.
+    /// Makes a client's write consistent with the task's ledger: its record of which periods (days, weeks or months)
+    /// are done. A ledger outlives its task, so even a new task may find one under its id.
     ///
-    /// If `op` would take the ledger out of use, by deleting the task or removing its `period`, `op` may be replaced by
-    /// a preparatory operation, after which the request is decided again.
+    /// If `op` stores a definition with `period`, checks it against that ledger, and embeds an initial ledger if
+    /// needed. If `op` deletes the task or removes its `period`, `op` may be replaced by a last update of the ledger,
+    /// after which the request is decided again.
     pub(super) fn fit_ledger(&self, op: &mut Op<'_>, stored: Option<&TaskState>) -> Result<(), Undecided<V::Error>> {
         let intent = self.request.intent.bare();
         let ledger = stored.and_then(TaskState::any_ledger);
-        if ledger.is_none() && intent.period().is_none() && !matches!(intent, Intent::Patch(..)) {
+        let may_set_period = intent.period().is_some() || matches!(intent, Intent::Patch(..));
+        if ledger.is_none() && !may_set_period {
             return Ok(());
         }
 
-        let existing = stored.filter(|state| state.life != Life::Deleted);
-        let with_period = existing.filter(|state| state.ledger.is_some());
+        let state_with_period = stored.filter(|state| state.life != Life::Deleted && state.ledger.is_some());
+        let had_period = state_with_period.is_some();
 
-        // Periods stay owed whatever the schedule is, so a new schedule cancels none of their runs.
-        if with_period.is_some()
-            && let Op::ChangeSchedule(_, change) = op
-        {
+        // Every period must still run whatever the schedule is, so a new schedule cancels none of their runs.
+        if had_period && let Op::ChangeSchedule(_, change) = op {
             change.cancelled.clear();
             change.notes.clear();
         }
 
         let Some((mut task, mut rule)) = task_with_period(op) else {
-            return match with_period {
-                Some(state) => self.check_retiring(op, state),
+            return match state_with_period {
+                Some(state) => self.prepare_retiring(op, state),
                 None => Ok(()),
             };
         };
+
         if let Some(ledger) = ledger
             && ledger.unit != rule.unit
         {
-            self.check_unit_change(ledger, with_period.is_some())?;
+            self.check_unit_change(ledger, had_period)?;
         }
         if let Some(imported) = self.imported_ledger() {
-            // The definition carries the imported ledger, which only needs to be checked.
+            // The definition itself carries the imported ledger. So the decision is discarded, and only a conflict with
+            // the stored ledger matters.
             self.import_ledger(imported, stored)?;
             return Ok(());
         }
 
-        let ledger = ledger.filter(|ledger| ledger.unit == rule.unit);
-        if with_period.is_none()
-            && let Some(state) = existing
-        {
-            self.check_adding(state, rule.first.is_some() || ledger.is_some())?;
-        }
-
-        // `first` is checked only where it takes effect, so that time passing never invalidates a definition.
-        rule.initial.0 = if self.first_takes_effect(&rule, ledger, with_period)? {
-            self.initial_ledger(task.clone())?
-        } else {
-            None
-        };
+        rule.initial.0 = self.ledger_to_embed(&task, &rule, stored)?;
         task.definition.period = Some(rule);
         if let Some(bytes) = op.task_mut() {
             *bytes = stored::encode_task(&task).into();
         }
         Ok(())
+    }
+
+    /// The empty ledger (record of finished periods) that tells a task with the new period `rule` where to start.
+    /// `None` if the ledger in the `stored` state simply continues. Fails if an existing task cannot get `period` now.
+    fn ledger_to_embed(
+        &self,
+        task: &Task,
+        rule: &PeriodRule,
+        stored: Option<&TaskState>,
+    ) -> Result<Option<Box<PeriodLedger>>, Undecided<V::Error>> {
+        let reusable_ledger = stored
+            .and_then(TaskState::any_ledger)
+            .filter(|ledger| ledger.unit == rule.unit);
+        let existing = stored.filter(|state| state.life != Life::Deleted);
+
+        // The write adds `period` to a task that had none.
+        if let Some(state) = existing
+            && state.ledger.is_none()
+        {
+            let knows_first = rule.first.is_some() || reusable_ledger.is_some();
+            self.check_adding(state, knows_first)?;
+        }
+
+        // `first` is checked only where it takes effect, so that time passing never invalidates a definition.
+        let state_with_period = existing.filter(|state| state.ledger.is_some());
+        if self.first_takes_effect(rule, reusable_ledger, state_with_period)? {
+            self.initial_ledger(task.clone())
+        } else {
+            Ok(None)
+        }
     }
 
     /// Refuses a definition whose `period.unit` is not that of the id's `ledger`, unless that ledger can be discarded.
@@ -105,15 +126,16 @@ impl<V: View> Decider<'_, V> {
         Err(Rejection::PeriodConflict(message.to_owned()).into())
     }
 
-    /// Whether the new `rule` decides at which period the ledger starts. `current` is the task's state if the task has
-    /// `period` already.
+    /// Whether `period.first` of the new `rule` decides at which period the task's ledger (its record of finished
+    /// periods) starts. If not, the stored `ledger` continues unchanged. `state_with_period` is the task's state if the
+    /// task has `period` already.
     fn first_takes_effect(
         &self,
         rule: &PeriodRule,
         ledger: Option<&PeriodLedger>,
-        current: Option<&TaskState>,
+        state_with_period: Option<&TaskState>,
     ) -> Result<bool, Undecided<V::Error>> {
-        let old_first = match current {
+        let old_first = match state_with_period {
             Some(state) => self.task(state)?.definition.period.and_then(|old| old.first),
             None => None,
         };
@@ -124,13 +146,14 @@ impl<V: View> Decider<'_, V> {
             Some(first) if ledger.is_unused() => first != ledger.first,
             None => ledger.is_unused() && old_first.is_some(),
             // A retired ledger that is taken into use again can only skip ahead.
-            Some(first) => current.is_none() && first > ledger.next,
+            Some(first) => state_with_period.is_none() && first > ledger.next,
         })
     }
 
-    /// Checks a delete, or an edit that removes `period`. If the ledger must be brought up to date first, replaces `op`
-    /// with that operation.
-    fn check_retiring(&self, op: &mut Op<'_>, state: &TaskState) -> Result<(), Undecided<V::Error>> {
+    /// Checks a delete, or an edit that removes `period`. Either retires the task's ledger: this record of its periods
+    /// is kept, but starts no more runs. If the ledger must be brought up to date first, replaces `op` with that
+    /// update.
+    fn prepare_retiring(&self, op: &mut Op<'_>, state: &TaskState) -> Result<(), Undecided<V::Error>> {
         let is_edit = op.task().is_some();
         let is_delete = matches!(
             self.request.intent.bare(),
@@ -193,7 +216,8 @@ impl<V: View> Decider<'_, V> {
         };
         let first = rule.first.unwrap_or(next_period);
 
-        if rule.unit.first_day(first + 1).0 + PERIOD_FIRST_DAYS_MAX < Day::at(self.at.now_ms).0 {
+        let day_after_first = rule.unit.first_day(first + 1);
+        if day_after_first.0 + PERIOD_FIRST_DAYS_MAX < Day::at(self.at.now_ms).0 {
             return Err(Rejection::Invalid(must_be("period.first", "at most ten years back")).into());
         }
 

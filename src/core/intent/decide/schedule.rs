@@ -44,16 +44,16 @@ impl<V: View> Decider<'_, V> {
             return Ok(false);
         }
 
-        let (Some(new), Ok(Some(old))) = (self.timetable(new, old)?, old.timetable()) else {
+        let (Some(new_table), Ok(Some(old_table))) = (self.timetable(new, old)?, old.timetable()) else {
             return Ok(false);
         };
-        if new == old {
+        if new_table == old_table {
             return Ok(true);
         }
 
         // A new schedule restarts the count towards `max_runs`, so such a task is also compared by its next due times.
         let next_dues = |table| dues_after(table, self.at.now_ms).take(DUES_COMPARED);
-        Ok(bounds.runs_max != 0 && next_dues(&new).eq(next_dues(&old)))
+        Ok(bounds.runs_max != 0 && next_dues(&new_table).eq(next_dues(&old_table)))
     }
 
     /// Whether this edit must go through [`Self::change_schedule`], which decides which unfinished runs to keep. A
@@ -122,6 +122,8 @@ impl<V: View> Decider<'_, V> {
 
         let runs_begun = if is_same_schedule { state.begun } else { 0 };
         let (next, due_ms) = edit.next_due(runs_begun).ok_or(Rejection::Finished)?;
+
+        // If the old next due time has already come, the edit turns it into a run, which it may also cancel.
         let opened_ms = match next {
             NextDue::Opened { .. } => next_ms,
             _ => None,
@@ -214,6 +216,8 @@ impl ScheduleEdit<'_> {
         if live.fire.trigger == Trigger::Result || live.is_claimed() {
             return true;
         }
+
+        // The client's explicit choice overrides the rules below.
         if let Some(choice) = self.choice {
             return choice == OpenRuns::Keep;
         }
@@ -223,6 +227,7 @@ impl ScheduleEdit<'_> {
             return true;
         }
 
+        // Only the kind of run matters here, so any revision will do.
         let run = live.fire.run(0);
         let is_from_schedule = run.is_scheduled() || run.is_backfill();
         !is_from_schedule || self.keeps_due_time(live.fire.due_ms)
@@ -230,12 +235,16 @@ impl ScheduleEdit<'_> {
 
     /// Returns how to treat the old next due time, and the next due time after the edit. `None` if the new schedule has
     /// no unused due time left.
-    fn next_due(&self, begun: u64) -> Option<(NextDue, u64)> {
+    ///
+    /// A due time is used, or spent, if a client has skipped it or run it early. `runs_begun` is the number of runs
+    /// that already count towards `max_runs`.
+    fn next_due(&self, runs_begun: u64) -> Option<(NextDue, u64)> {
         let Some(next_ms) = self.next_ms else {
             return Some((NextDue::Forgotten, self.first_unspent()?));
         };
         if self.has_fixed_delay && self.state.first_in_line().is_some() {
-            // The due time waits behind an open run, so nothing was sent for it. Opening it would fork the chain.
+            // With a fixed delay, each run schedules the next. This due time waits behind an unfinished run, so nothing
+            // was sent for it, and making it a run would start a second sequence of runs.
             return Some((NextDue::Forgotten, self.first_unspent()?));
         }
 
@@ -250,27 +259,28 @@ impl ScheduleEdit<'_> {
 
         // The new schedule must not bring back a run that the client cancels with this edit.
         let is_cancelled = has_come && self.choice == Some(OpenRuns::Cancel);
-        let first_ms = if is_cancelled && self.first_ms <= used_until_ms {
+        let new_first_ms = if is_cancelled && self.first_ms <= used_until_ms {
             let spent_ms = if survives { self.moved_from_ms } else { 0 };
-            self.unspent_after(self.now_ms.max(spent_ms), begun)
+            self.unspent_after(self.now_ms.max(spent_ms), runs_begun)
         } else {
             self.first_unspent()
         };
 
-        let stays_next = first_ms == Some(next_ms) || (survives && (has_come || is_moved));
+        let stays_next = new_first_ms == Some(next_ms) || (survives && (has_come || is_moved));
         if stays_next && !is_cancelled {
-            let following_ms = self.unspent_after(used_until_ms, begun + 1);
+            let following_ms = self.unspent_after(used_until_ms, runs_begun + 1);
             return Some((NextDue::Shared { following_ms }, next_ms));
         }
 
         let next = if has_come {
-            self.open_due_time(next_ms, first_ms)
+            self.open_due_time(next_ms, new_first_ms)
         } else if survives {
+            // The new schedule reaches this due time later, so nothing is lost.
             NextDue::Forgotten
         } else {
             NextDue::Cancelled
         };
-        Some((next, first_ms?))
+        Some((next, new_first_ms?))
     }
 
     /// The new schedule's first due time that a client has neither skipped nor run early.
@@ -296,7 +306,7 @@ impl ScheduleEdit<'_> {
             };
         };
 
-        // From its first due time on, the new schedule applies.
+        // From its first due time on, the new schedule applies, so count only until just before it.
         let until_ms = self.now_ms.min(new_first_ms.unwrap_or(u64::MAX) - 1);
         let missed = old.missed(due_ms, until_ms).skipped;
         let missed_from_ms = old.next_after(due_ms).unwrap_or(0);
@@ -339,6 +349,9 @@ impl ScheduleEdit<'_> {
     }
 
     /// Warns if a task that ran at most daily gets a second run on the date of its next due time, `due_ms`.
+    ///
+    /// For example, moving a daily task from 09:00 to 17:00 at noon runs it twice that day. `opened_ms` is an old due
+    /// time that this edit turns into a run.
     fn note_twice(&self, due_ms: u64, opened_ms: Option<u64>) -> Option<String> {
         // Also get the last due time from the old schedule, because newer outcomes may have evicted its outcome.
         let last_scheduled_ms = match &self.old {
@@ -352,8 +365,9 @@ impl ScheduleEdit<'_> {
         };
 
         let spent_ms = self.state.tracking.spent_ms.iter().copied();
-        let mut neighbours = previous_ms.into_iter().chain(spent_ms).chain(following_ms);
-        let other_ms = neighbours.find(|&other_ms| other_ms != due_ms && self.date(other_ms) == self.date(due_ms))?;
+        let mut nearby_dues_ms = previous_ms.into_iter().chain(spent_ms).chain(following_ms);
+        let other_ms =
+            nearby_dues_ms.find(|&other_ms| other_ms != due_ms && self.date(other_ms) == self.date(due_ms))?;
         if !self.was_daily_or_rarer() {
             return None;
         }

@@ -17,7 +17,7 @@ impl<V: View> Decider<'_, V> {
     /// If the write depends on a next due time that predates a calendar change, returns the operation that must update
     /// that time first.
     pub(super) fn catch_up(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
-        let is_independent = matches!(
+        let ignores_due_time = matches!(
             self.request.intent,
             Intent::Create(_)
                 | Intent::Delete(_)
@@ -26,7 +26,7 @@ impl<V: View> Decider<'_, V> {
                 | Intent::Run
                 | Intent::Redrive(_)
         );
-        if is_independent {
+        if ignores_due_time {
             return Ok(None);
         }
         let Some(id) = state.extract.calendar else {
@@ -40,6 +40,8 @@ impl<V: View> Decider<'_, V> {
         let Some(since_ms) = timetable.business().map(|business| business.calendar.since_ms) else {
             return Ok(None);
         };
+
+        // Remember which version of the calendar this decision has read, so that apply can detect a later change.
         let seen = SeenCalendar { id, since_ms };
         self.calendar.set(Some(seen));
 

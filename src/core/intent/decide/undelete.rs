@@ -19,14 +19,16 @@ use xcron_types::limits::{CLOCK_OFFSET_MS_MAX, FAILED_MS_MAX, MISFIRE_MS_MIN};
 use xcron_types::tasks::Fired;
 
 impl<V: View> Decider<'_, V> {
-    /// Decides the undelete of a task from its exported `definition`. `tombstone` is `None` if the deleted task's record
-    /// has expired.
+    /// Decides how to undo the delete of a task. The delete discarded the definition, so the client supplies it from an
+    /// export. The task's progress comes from its `tombstone`, the state that the delete left behind, or from the
+    /// export if the tombstone has expired (`None`).
     pub(super) fn undelete(
         &self,
         definition: &Definition,
         checked: CheckedDelete,
         tombstone: Option<&TaskState>,
     ) -> Decided<V> {
+        // `checked` identifies the delete to undo. Refuse if the task's id has been written since.
         if !checked.holds_for(tombstone) {
             let revision = tombstone.map_or(0, |state| state.revision);
             return Err(Rejection::Outdated { revision }.into());
@@ -47,6 +49,7 @@ impl<V: View> Decider<'_, V> {
             rule.initial.0 = None;
         }
 
+        // Plan where the schedule continues, starting from the state at the time of the delete.
         let timetable = self
             .with_calendar(&task.definition)?
             .timetable(self.seed(), task.created_ms);
@@ -87,8 +90,11 @@ impl<V: View> Decider<'_, V> {
     }
 }
 
-/// Builds a substitute for a tombstone (the record of a deleted task) that has expired. The task is treated as deleted
-/// just now, so that every run since the export is in doubt.
+/// Builds a substitute for an expired tombstone (the state that a delete leaves behind), so that an undelete can be
+/// planned from the task's export alone.
+///
+/// The time of the real delete is unknown, so the task is treated as deleted just now. For example, if the export was
+/// next due on Monday and today is Wednesday, all runs since Monday count as possibly sent.
 fn assumed_tombstone(
     task: &Task,
     timetable: Option<&Timetable>,
@@ -96,23 +102,28 @@ fn assumed_tombstone(
     checked: CheckedDelete,
     now_ms: u64,
 ) -> TaskState {
-    let due_ms = checked.exported_due_ms.or(match task.definition.schedule {
-        // A one-shot task without an exported due time had begun its only run before the export.
+    // An export has no next due time for a one-shot task whose only run had begun. That run was due by now.
+    let begun_one_shot_ms = match task.definition.schedule {
         Schedule::Once { at_ms } => Some(at_ms.min(now_ms)),
         Schedule::After { after_ms } => Some(task.created_ms.saturating_add(after_ms).min(now_ms)),
         _ => None,
-    });
+    };
+    let next_due_ms = checked.exported_due_ms.or(begun_one_shot_ms);
 
     let mut state = TaskState::new(TaskState::NO_DUE, Target::default());
     state.revision = checked.revision;
     state.begun = exported.runs.into();
 
-    // A future due time that is not the schedule's next one was moved by a client.
-    state.is_touched = timetable.is_some_and(|table| due_ms > Some(now_ms) && table.next_after(now_ms) != due_ms);
+    // `is_touched` means that a client has moved the next run. That must be so if the run is in the future, but not at
+    // the schedule's next time.
+    let is_in_future = next_due_ms.is_some_and(|due_ms| due_ms > now_ms);
+    state.is_touched = is_in_future && timetable.is_some_and(|table| table.next_after(now_ms) != next_due_ms);
 
-    // A real delete leaves an outcome for the next due time.
-    if let Some(due_ms) = due_ms {
-        let cancelled = failure(&state, FireKey::scheduled(due_ms), 0, (now_ms, Reason::Deleted));
+    // Like a real delete, end the next run and count its due time as past. The undelete reads the due time back from
+    // this outcome.
+    if let Some(due_ms) = next_due_ms {
+        let attempts = 0;
+        let cancelled = failure(&state, FireKey::scheduled(due_ms), attempts, (now_ms, Reason::Deleted));
         state.outcomes.push(cancelled);
         state.dues_past = 1;
     }
@@ -132,6 +143,7 @@ struct ContinuationPlanner<'t> {
 impl ContinuationPlanner<'_> {
     /// Decides the task's next due time and pause, and which of its runs are in doubt (possibly sent) or were missed.
     fn plan(mut self, definition: &Definition, exported: InitialState) -> Continuation {
+        // Put back what the delete cleared.
         let cleared = cleared_state(&self.state);
         self.state.pause = cleared.pause;
         self.state.tracking = cleared.tracking;
@@ -150,7 +162,7 @@ impl ContinuationPlanner<'_> {
         }
 
         if definition.period.is_none() && self.state.pause.is_none() {
-            self.pass_missed(definition.misfire.policy);
+            self.apply_misfire_policy(definition.misfire.policy);
         }
 
         Continuation {
@@ -164,14 +176,15 @@ impl ContinuationPlanner<'_> {
         }
     }
 
-    /// Restores the next due time from the runs that the delete has `cancelled`, and puts the other runs in doubt.
+    /// Restores the next due time from the runs that the delete has `cancelled`: it is that of the last scheduled one.
+    /// The other runs were unfinished at the delete, and are recorded as in doubt (possibly sent).
     fn resume_runs(&mut self, mut cancelled: Vec<Outcome>, definition: &Definition) {
         let is_scheduled = |run: &Outcome| run.fire.trigger == Trigger::Schedule;
         let next_index = cancelled.iter().rposition(is_scheduled);
-        let next = next_index.map(|index| cancelled.remove(index));
+        let next_run = next_index.map(|index| cancelled.remove(index));
 
         // With a fixed delay, a due time behind an open run cannot have been sent.
-        let was_provisional = definition.schedule.is_fixed_delay() && cancelled.iter().any(is_scheduled);
+        let was_behind_open_run = definition.schedule.is_fixed_delay() && cancelled.iter().any(is_scheduled);
 
         // With `period`, the ledger already records which runs are possibly done.
         let has_period = definition.period.is_some();
@@ -181,13 +194,14 @@ impl ContinuationPlanner<'_> {
             }
         }
 
-        let Some(next) = next else { return };
-        self.state.next_due_ms = Some(next.fire.due_ms);
+        // The delete counted the next due time as past, which is undone here.
+        let Some(next_run) = next_run else { return };
+        self.state.next_due_ms = Some(next_run.fire.due_ms);
         self.state.dues_past = self.state.dues_past.saturating_sub(1);
-        if !has_period && !was_provisional && self.may_have_run(&next) {
-            self.pass_in_doubt(next);
+        if !has_period && !was_behind_open_run && self.may_have_run(&next_run) {
+            self.advance_past_doubtful_runs(next_run);
         } else {
-            self.follow_calendar(next.at_ms);
+            self.follow_calendar(next_run.at_ms);
         }
     }
 
@@ -203,6 +217,7 @@ impl ContinuationPlanner<'_> {
         run.attempts > 0 || self.state.start_ms(run.fire) <= sendable_to_ms
     }
 
+    /// Records `count` runs, of which `run` is the first, as one failure whose work may have been done.
     fn put_in_doubt(&mut self, run: Outcome, count: u64) {
         // Give a single run at least one attempt. A failure with none is treated as a mere count of runs, and cannot be
         // retried.
@@ -217,7 +232,7 @@ impl ContinuationPlanner<'_> {
 
     /// Records the next run as in doubt (possibly sent before the delete), together with any further due times up to
     /// the delete.
-    fn pass_in_doubt(&mut self, next: Outcome) {
+    fn advance_past_doubtful_runs(&mut self, next: Outcome) {
         // If the run had attempts, no later due time is in doubt: either the schedule was over, or this run was in
         // flight.
         let until_ms = if next.attempts == 0 { next.at_ms } else { 0 };
@@ -242,17 +257,17 @@ impl ContinuationPlanner<'_> {
 
     /// Applies the `misfire` policy to the due times that passed while the task was deleted. The dispatcher would
     /// otherwise treat them as overlaps.
-    fn pass_missed(&mut self, policy: MisfirePolicy) {
+    fn apply_misfire_policy(&mut self, policy: MisfirePolicy) {
         let Some(due_ms) = self.state.next_due_ms else { return };
         if self.timetable.is_none() {
             return;
         }
 
         // The latest missed due time still runs, unless the policy is `skip` and that time is long past.
-        let (further, latest_ms) = self.dues_after(due_ms, self.now_ms);
+        let (later_dues, latest_ms) = self.dues_after(due_ms, self.now_ms);
         let skips_latest =
             policy == MisfirePolicy::Skip && latest_ms + self.state.delay_ms + MISFIRE_MS_MIN < self.now_ms;
-        let count = further + u64::from(skips_latest);
+        let count = later_dues + u64::from(skips_latest);
         if count == 0 {
             return;
         }
@@ -261,7 +276,8 @@ impl ContinuationPlanner<'_> {
             MisfirePolicy::All => (Verdict::Failed, Reason::Missed),
             _ => (Verdict::Skipped, Reason::Misfire),
         };
-        let missed = failure(&self.state, FireKey::scheduled(due_ms), 0, (self.now_ms, reason));
+        let attempts = 0;
+        let missed = failure(&self.state, FireKey::scheduled(due_ms), attempts, (self.now_ms, reason));
         self.outcomes.push(Outcome {
             count,
             verdict,
@@ -269,6 +285,7 @@ impl ContinuationPlanner<'_> {
             ..missed
         });
 
+        // Stopping just short of the latest due time makes it the next one.
         let passed_until_ms = if skips_latest { latest_ms } else { latest_ms - 1 };
         self.advance(count, self.following(passed_until_ms));
     }

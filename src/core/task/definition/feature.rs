@@ -10,6 +10,7 @@ use xcron_schedule::is_classic;
 use xcron_types::task::Dialect;
 
 impl Definition {
+    /// The newest feature that this definition uses, which a node's release must have to read it.
     pub(crate) fn feature(&self) -> Feature {
         let Self {
             schedule,
