@@ -27,7 +27,7 @@ const ROUND: Duration = Duration::from_secs(4);
 const DUE_ROWS: usize = 32;
 const RECURRING_ROWS: usize = 4;
 /// A callback target (scheme, host and port) that was found to be allowed is checked again after this many scan rounds.
-const TRUSTED_ROUNDS: u64 = 900;
+const RECHECK_AFTER_ROUNDS: u64 = 900;
 const TARGETS_MAX: usize = 16_384;
 const BLOCKED_MAX: usize = 256;
 const BLOCKED_PER_NAMESPACE_MAX: usize = 8;
@@ -52,15 +52,15 @@ struct ScanCursor {
 
 /// Returns a warning if the certificate expires soon: within 90 days if `xcron setup` created it, and otherwise within
 /// 7. Other certificates may last only 90 days in total, and are renewed by their own tools.
-pub(crate) fn certificate_warning(expiry_secs: u64, now_ms: u64, is_set_up: bool) -> Option<String> {
-    let (days, remedy) = if is_set_up {
+pub(crate) fn certificate_warning(expiry_secs: u64, now_ms: u64, is_from_setup: bool) -> Option<String> {
+    let (notice_days, remedy) = if is_from_setup {
         (90, "Run 'xcron setup --renew' on each machine")
     } else {
         (7, "Renew the one in tls_cert_file")
     };
 
     // A node without TLS has the expiry 0.
-    let horizon_secs = now_ms / 1_000 + days * 86_400;
+    let horizon_secs = now_ms / 1_000 + notice_days * 86_400;
     if expiry_secs == 0 || expiry_secs >= horizon_secs {
         return None;
     }
@@ -119,20 +119,20 @@ impl Foresight {
     }
 
     /// Scans the tasks stored on this node for callback targets (scheme, host and port) that the settings block, and
-    /// keeps the number of such targets in `count`. Runs until the future is dropped. Read errors are ignored here,
-    /// because a storage fault stops the node anyway.
-    pub(crate) async fn sweep(self: Arc<Self>, groups: Groups, count: Gauge) {
+    /// keeps the number of such targets in `blocked_gauge`. Runs until the future is dropped. Read errors are ignored
+    /// here, because a storage fault stops the node anyway.
+    pub(crate) async fn sweep(self: Arc<Self>, groups: Groups, blocked_gauge: Gauge) {
         let mut cursors = BTreeMap::<GroupId, ScanCursor>::new();
         // The round in which each target was last checked.
         let mut checked = BTreeMap::new();
 
         for round in 0_u64.. {
             tokio::time::sleep(ROUND).await;
-            checked.retain(|_, checked_in| *checked_in + TRUSTED_ROUNDS > round);
+            checked.retain(|_, checked_round| *checked_round + RECHECK_AFTER_ROUNDS > round);
 
             for (target, key) in self.blocked_tasks() {
                 // If this task is gone or no longer blocked, let the scan check the next task with the same target.
-                if !self.check(&groups, target, key).await {
+                if !self.update_blocked(&groups, target, key).await {
                     checked.remove(&target);
                 }
             }
@@ -147,12 +147,12 @@ impl Foresight {
                         checked.pop_first();
                     }
                     checked.insert(target, round);
-                    self.check(&groups, target, key).await;
+                    self.update_blocked(&groups, target, key).await;
                 }
                 tokio::task::yield_now().await;
             }
 
-            count.set(self.blocked.lock().len());
+            blocked_gauge.set(self.blocked.lock().len());
         }
     }
 
@@ -161,9 +161,9 @@ impl Foresight {
         blocked.iter().map(|(target, (id, _))| (*target, id.key())).collect()
     }
 
-    /// Returns whether the task is pending and its target is blocked, and updates the list of blocked targets
-    /// accordingly.
-    async fn check(&self, groups: &Groups, target: Target, key: TaskKey) -> bool {
+    /// Returns whether the task `key` is pending and the settings block its callback's `target`. If so, lists the
+    /// target as blocked, unless the list is full. If not, removes the target from the list.
+    async fn update_blocked(&self, groups: &Groups, target: Target, key: TaskKey) -> bool {
         let blocked_task = self.read_if_blocked(groups, key).await;
 
         let mut blocked = self.blocked.lock();
@@ -206,10 +206,12 @@ fn next_targets(group: &Group, cursor: &mut ScanCursor) -> Result<Vec<(Target, T
     let store = group.store();
     let mut targets = Vec::new();
 
-    // At the end of its index, each cursor starts again from the beginning.
+    // At the end of its index, each cursor starts again from the beginning. No due time is earlier than the
+    // store's low-water mark.
     let first_due = (store.low_water_ms(), TaskKey([0; 16]));
     let from = cursor.due.unwrap_or(first_due).max(first_due);
     let dues = store.dues_bounded(from, u64::MAX, DUE_ROWS)?;
+    // After a full page, continue at its last row. `stopped_at` is set if the read gave up before the end of the index.
     cursor.due = match dues.found.get(DUE_ROWS - 1) {
         Some((at_ms, key, _)) => Some((*at_ms, *key)),
         None => dues.stopped_at,

@@ -77,9 +77,11 @@ pub(crate) async fn run(api: &ApiState, node: NodeId, mut directory: KnownDirect
     };
 
     loop {
+        // The wait fails only if the sender is gone, so that the directory can no longer change.
         if directory.wait_for(has_subscriptions).await.is_err() {
             return std::future::pending().await;
         }
+        // Both loops are endless, and are dropped when the last subscription is removed.
         tokio::select! {
             biased;
             _ = async { directory.wait_for(|known| !has_subscriptions(known)).await.is_ok() } => {}
@@ -89,7 +91,7 @@ pub(crate) async fn run(api: &ApiState, node: NodeId, mut directory: KnownDirect
     }
 }
 
-/// Reviews the mailboxes at a fixed interval, and sooner when new events arrive.
+/// Reviews the incidents of the alert rules at a fixed interval, and sooner when new events, such as failures, arrive.
 async fn keep_reviewing(api: &ApiState) -> Infallible {
     let mut next_review = api.clock.monotonic();
     let mut next_early_review = api.clock.monotonic();
@@ -97,14 +99,14 @@ async fn keep_reviewing(api: &ApiState) -> Infallible {
         sleep(POLL_INTERVAL).await;
         let now = api.clock.monotonic();
         let may_review_early = now >= next_early_review || api.test_clock.is_some();
-        let is_for_events = may_review_early && has_new_events(api);
-        if !is_for_events && now < next_review {
+        let is_early_review = may_review_early && has_new_events(api);
+        if !is_early_review && now < next_review {
             continue;
         }
 
         review(api).await;
         next_review = api.clock.monotonic() + REVIEW_INTERVAL;
-        if is_for_events {
+        if is_early_review {
             next_early_review = api.clock.monotonic() + BUSY_INTERVAL;
         }
     }
@@ -127,7 +129,8 @@ pub(crate) async fn review(api: &ApiState) {
     }
 }
 
-/// Reviews each mailbox (one rule's queue for one channel) that this node leads, and that has no unsent message.
+/// Reviews the incidents of each mailbox (one rule's queue for one channel) whose group this node leads, and that has
+/// no unsent message. A review compares the incidents with the health report, and queues a notice if one is due.
 async fn review_all(api: &ApiState) {
     let Some(directory) = api.directory.known() else {
         return;
@@ -136,7 +139,8 @@ async fn review_all(api: &ApiState) {
         return;
     }
 
-    // Events are taken before the report is read, so that the report is at least as new as they are.
+    // Move pending events into the incident logs before the health report is read, so that the report is at least as
+    // new as they are.
     let mut to_review = Vec::new();
     let mut event_transfers = Vec::new();
     for subscription in subscriptions(&directory) {
@@ -175,7 +179,8 @@ struct Review<'a> {
 }
 
 impl Review<'_> {
-    /// Compares a mailbox's stored incidents with the current findings, and queues a notice if one is due.
+    /// Compares the incidents stored in a mailbox (one rule's queue for one channel) with the health report. Stores the
+    /// updated incidents, and queues a notice for the channel if one is due.
     async fn review_mailbox(&self, subscription: &Subscription<'_>) {
         let Subscription {
             mailbox: id,
@@ -190,20 +195,21 @@ impl Review<'_> {
             return;
         };
 
+        // Collect what the report, the new events and the affected tasks say about each incident.
         let mut evidence = Evidence::new(id, rule_name, rule, self.directory, findings);
         evidence.absent_nodes = &absent_nodes;
         let mut observations = stored_log.observe(&evidence);
         self.read_tasks(id, &mut observations).await;
 
-        let mut log = stored_log.clone();
-        let mut notice = log.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
+        let mut updated_log = stored_log.clone();
+        let mut notice = updated_log.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
         if let Some(notice) = &mut notice {
             self.read_responses(id, notice).await;
         }
 
         // If the write fails, the next review comes to the same conclusions.
-        if notice.is_some() || log != stored_log {
-            let update = IncidentUpdate::new(id.clone(), log, notice.as_ref());
+        if notice.is_some() || updated_log != stored_log {
+            let update = IncidentUpdate::new(id.clone(), updated_log, notice.as_ref());
             let op = SharedOp::UpdateIncidents(Box::new(update));
             api.alerts.edit_incidents(&id.namespace, op).await;
         }
@@ -235,7 +241,8 @@ impl Review<'_> {
         }
     }
 
-    /// Adds what the receivers have responded. The notice is sent without the responses that cannot be read.
+    /// Adds the receiver's latest response to each entry of `notice` that describes a failing task. The notice is sent
+    /// without the responses that cannot be read.
     async fn read_responses(&self, mailbox: &MailboxId, notice: &mut Notice) {
         let mut reads = Vec::new();
         for entry in notice.detailed_entries() {

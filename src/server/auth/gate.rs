@@ -33,6 +33,9 @@ const OVERRIDING_OPERATIONS: [&str; 6] = [
 ];
 
 /// Runs `next` if the caller may use the endpoint, and writes the request's audit entries.
+///
+/// A refusal is always passed to the audit log. Ordinary writes to tasks are logged only with the setting
+/// `audit_writes`, unless they concern a recurring task or override a record of xcron, as resolving a failure does.
 pub(crate) async fn pass<Fut: Future<Output = Response>>(
     endpoint: &Endpoint,
     context: &Context,
@@ -44,12 +47,13 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
 
     if let Err(error) = admit(endpoint, &mut request) {
         let response = error.refusal(operation.path, context.id);
-        let note = Box::pin(note(endpoint, context, &mut request)).await;
+        let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
         audit.record_refused(&note, response.status().as_u16(), error.code.name(), clock.wall_ms());
         return response;
     }
 
-    // Reads that need `admin` are audited too: an export contains the headers of callbacks.
+    // Scopes are ordered by privilege, and `None` (no token is needed) is the lowest. Reads that need `admin` are
+    // audited too: an export contains the headers of callbacks.
     let scope = operation.scope;
     let is_write = operation.method != "GET" && scope > Some(Scope::Read);
     let is_auditable = is_write || scope == Some(Scope::Admin);
@@ -60,21 +64,21 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
 
     // The futures below are boxed, so that this function's own future stays small for requests without an entry.
     if is_auditable && audit.has_writes(scope) {
-        let success = default_result(operation, &request);
-        let note = Box::pin(note(endpoint, context, &mut request)).await;
+        let result_on_success = default_result(operation, &request);
+        let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
         let trail = Trail::new(audit.clone(), clock.clone(), note);
-        return Box::pin(trail.follow(success, next(request))).await;
+        return Box::pin(trail.follow(result_on_success, next(request))).await;
     }
 
     // From here on, only overrides and writes to recurring tasks get an entry.
     if matches!(operation.id, "batch" | "bulk") {
-        let note = Box::pin(note(endpoint, context, &mut request)).await;
+        let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
         let trail = Trail::new(audit.clone(), clock.clone(), note);
         return Box::pin(RecurringTrail::provide(trail, next(request))).await;
     }
 
     if may_override {
-        let note = Box::pin(note(endpoint, context, &mut request)).await;
+        let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
         let (response, recurring_task) = Box::pin(recurring::watch(next(request))).await;
         let has_overridden = response.extensions().get::<Change>().is_some();
         if !has_overridden && recurring_task.is_none() {
@@ -83,12 +87,13 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
         return Box::pin(record_completed(&context.server, note, response)).await;
     }
 
-    let origin = Origin::of(&request);
+    // Only the handler finds out whether the task is recurring, and by then it has consumed the request.
+    let saved_request = SavedRequest::of(&request);
     // Pinning the handler here keeps `watch` from holding several copies of it.
     let (response, recurring_task) = recurring::watch(pin!(next(request))).await;
     let Some(task) = recurring_task else { return response };
 
-    let mut note = Box::pin(note(endpoint, context, &mut origin.into_request())).await;
+    let mut note = Box::pin(describe_request(endpoint, context, &mut saved_request.into_request())).await;
     note.task = Some(task.id().to_owned());
     note.namespace = Namespace::parse(task.namespace()).ok();
     Box::pin(record_completed(&context.server, note, response)).await
@@ -113,13 +118,13 @@ fn default_result(operation: &Operation, request: &Request) -> &'static str {
 }
 
 /// The parts of a request that its audit entry needs. They are cheap to keep, while most requests get no entry.
-struct Origin {
+struct SavedRequest {
     uri: Uri,
     caller: Option<Identified>,
     person: Option<HeaderValue>,
 }
 
-impl Origin {
+impl SavedRequest {
     fn of(request: &Request) -> Self {
         Self {
             uri: request.uri().clone(),
@@ -148,9 +153,10 @@ fn parameter(request: &Request, wanted: &str) -> Option<String> {
 }
 
 /// Collects the fields that all audit entries of a request share, such as caller, path and namespace.
-async fn note(endpoint: &Endpoint, context: &Context, request: &mut Request) -> Note {
+async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut Request) -> Note {
     let Endpoint { operation, signature } = endpoint;
-    let is_on_tasks = signature.has_namespace() && operation.scope <= Some(Scope::Write);
+    let needs_at_most_write = operation.scope <= Some(Scope::Write);
+    let is_on_tasks = signature.has_namespace() && needs_at_most_write;
 
     let mut task = None;
     let mut requested_namespace = None;

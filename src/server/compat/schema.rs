@@ -11,18 +11,20 @@ use xcron_core::form::read::OPTIONS;
 use xcron_types::limits::{CRON_BYTES_MAX, TIMEZONE_BYTES_MAX};
 use xcron_types::v1::{Callback, ID_PATTERN, TaskSpec};
 
-/// Copies properties from the schema of `T` into `schema`: the one named `shared`, and those that [`OPTIONS`] lists
-/// directly under `prefix`.
+/// Copies properties from the schema of `T` into `schema`: the one named `common_field`, and those that [`OPTIONS`]
+/// lists directly under `prefix`.
+///
+/// For example, with the prefix `callback.`, the option `callback.headers` copies the property `headers`.
 fn with_fields_of<T: JsonSchema>(
     mut schema: Schema,
-    shared: &str,
+    common_field: &str,
     prefix: &str,
     generator: &mut SchemaGenerator,
 ) -> Schema {
     let source = T::json_schema(generator).to_value();
     let options = OPTIONS.iter().filter_map(|path| path.strip_prefix(prefix));
     let fields = schema.ensure_object().entry("properties").or_insert(Value::Null);
-    for name in options.filter(|name| !name.contains('.')).chain([shared]) {
+    for name in options.filter(|name| !name.contains('.')).chain([common_field]) {
         fields[name] = source["properties"][name].clone();
     }
     schema
@@ -57,6 +59,7 @@ impl JsonSchema for CreateTask {
                 "callback": generator.subschema_for::<CreateTaskCallback>(),
             },
         });
+        // The empty prefix selects the options at the top level of the request.
         with_fields_of::<TaskSpec>(schema, "delivery", "", generator)
     }
 }

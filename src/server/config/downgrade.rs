@@ -15,19 +15,22 @@ xcron_types::as_text!(EarlierRelease);
 impl FromStr for EarlierRelease {
     type Err = String;
 
+    /// Parses a version such as `0.3.0` into its release number. Only versions older than this build are valid.
     fn from_str(text: &str) -> Result<Self, String> {
         if text.is_empty() {
             return Ok(Self(None));
         }
 
-        let earlier = &VERSIONS[..usize::from(PREVIOUS)];
-        for (release, version) in (FIRST..).zip(earlier) {
+        // `VERSIONS` lists the releases in order. They are numbered from 1 (`FIRST`), so the number of the previous
+        // release is also the count of earlier ones.
+        let earlier_versions = &VERSIONS[..usize::from(PREVIOUS)];
+        for (release, version) in (FIRST..).zip(earlier_versions) {
             if *version == text {
                 return Ok(Self(Some(release)));
             }
         }
 
-        let choices = earlier.join(" or ");
+        let choices = earlier_versions.join(" or ");
         Err(format!("{text:?} is not an earlier release: use {choices}"))
     }
 }

@@ -87,6 +87,7 @@ impl Config {
     /// Derives the cache and buffer sizes from `memory_bytes`. Changes only the settings for whose key `is_default`
     /// returns true. Half of the budget is left for the allocator and for compactions.
     pub fn divide_memory(&mut self, is_default: impl Fn(&str) -> bool) {
+        // For `memory_bytes` and `memtable_bytes`, 0 means that the size is chosen automatically.
         if self.memory_bytes == 0 {
             self.memory_bytes = memory_budget();
         }

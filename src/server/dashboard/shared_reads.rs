@@ -20,7 +20,7 @@ use xcron_runtime::recent::Recent;
 use xcron_types::id::Namespace;
 
 /// How long a response is cached: the maximum age that [`ACCEPTS_RECENT`] allows.
-const KEPT: Duration = Duration::from_secs(2);
+const CACHE_TIME: Duration = Duration::from_secs(2);
 /// Maximum number of cached responses. Further requests bypass the cache.
 const ENTRIES_MAX: usize = 128;
 const ENTRIES_PER_NAMESPACE_MAX: usize = 32;
@@ -37,7 +37,7 @@ pub(super) struct Key {
 struct Entry {
     key: Key,
     /// When the entry was last requested, on the monotonic clock.
-    used: Duration,
+    last_requested: Duration,
     response: Arc<Recent<Response<Bytes>>>,
 }
 
@@ -62,11 +62,11 @@ impl SharedReads {
 
     /// Returns the cached response for `key`, or else awaits `call`. Concurrent requests share one call.
     pub(super) async fn get(&self, key: Key, clock: &dyn Clock, call: impl Future<Output = Response>) -> Response {
-        let Some(recent) = self.entry(&key, clock.monotonic()) else {
+        let Some(cache_slot) = self.entry(&key, clock.monotonic()) else {
             return call.await;
         };
 
-        let read = async {
+        let fetch_response = async {
             let (mut head, body) = call.await.into_parts();
             let body = to_bytes(body, usize::MAX).await.unwrap_or_else(|_| {
                 head.status = StatusCode::INTERNAL_SERVER_ERROR;
@@ -78,20 +78,20 @@ impl SharedReads {
             if head.status != StatusCode::OK || body.len() > BYTES_MAX {
                 self.0.lock().retain(|entry| entry.key != key);
             }
-            (Response::from_parts(head, body), KEPT)
+            (Response::from_parts(head, body), CACHE_TIME)
         };
 
-        let response = recent.get(clock, read).await;
+        let response = cache_slot.get(clock, fetch_response).await;
         Response::clone(&response).map(Body::from)
     }
 
     /// Finds or creates the cache slot for `key`. Returns `None` if the cache, or the namespace's part of it, is full.
     fn entry(&self, key: &Key, now: Duration) -> Option<Arc<Recent<Response<Bytes>>>> {
         let mut entries = self.0.lock();
-        entries.retain(|entry| now < entry.used + KEPT);
+        entries.retain(|entry| now < entry.last_requested + CACHE_TIME);
 
         if let Some(entry) = entries.iter_mut().find(|entry| entry.key == *key) {
-            entry.used = now;
+            entry.last_requested = now;
             return Some(entry.response.clone());
         }
 
@@ -103,7 +103,7 @@ impl SharedReads {
         let response = Arc::<Recent<_>>::default();
         entries.push(Entry {
             key: key.clone(),
-            used: now,
+            last_requested: now,
             response: response.clone(),
         });
         Some(response)

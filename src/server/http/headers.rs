@@ -94,17 +94,21 @@ impl Input for NoConditions {
     }
 }
 
+/// Parses `If-Match` and `If-None-Match` into the precondition of a write.
 fn condition(headers: &HeaderMap) -> Result<Condition, ApiError> {
     let revision = if_match(headers)?;
-    let mut absent = headers.get_all(IF_NONE_MATCH).iter();
-    match (absent.next(), absent.next(), revision) {
-        (None, _, None) => Ok(Condition::None),
-        (None, _, Some(revision)) => Ok(Condition::Revision(revision)),
-        (Some(value), None, None) if value.as_bytes().trim_ascii() == b"*" => Ok(Condition::Absent),
-        _ => Err(ApiError::malformed(
+    let mut if_none_match = headers.get_all(IF_NONE_MATCH).iter();
+    let Some(value) = if_none_match.next() else {
+        return Ok(revision.map_or(Condition::None, Condition::Revision));
+    };
+
+    let is_single_wildcard = if_none_match.next().is_none() && value.as_bytes().trim_ascii() == b"*";
+    if !is_single_wildcard || revision.is_some() {
+        return Err(ApiError::malformed(
             "the If-None-Match header must be *, and cannot be combined with If-Match",
-        )),
+        ));
     }
+    Ok(Condition::Absent)
 }
 
 /// Parses the revision in `If-Match`. Returns `None` if the header is absent or `*`, both of which accept any revision.

@@ -37,15 +37,15 @@ pub(crate) async fn within_share<Fut: Future<Output = Response>>(
     }
 
     request.context.bodies.tenant = tenant;
-    let responses = request.context.bodies.answers();
-    let limit = request.context.limit;
+    let response_memory = request.context.bodies.answers();
+    let timeout = request.context.limit;
     let handler = handler(request);
 
     if COLLECTING_CALLS.contains(&operation.id) {
-        Box::pin(responses.collect(tenant, limit, handler)).await
+        Box::pin(response_memory.collect(tenant, timeout, handler)).await
     } else if operation.method == "GET" {
-        responses.read(tenant, handler.await).await
+        response_memory.read(tenant, handler.await).await
     } else {
-        responses.write(tenant, handler).await
+        response_memory.write(tenant, handler).await
     }
 }

@@ -47,6 +47,7 @@ impl Outage {
     /// Plans the next message: soon after a failure, and otherwise at the intervals of any other incident.
     fn note_attempt(&mut self, is_sent: bool, now: Duration) {
         self.is_announced |= is_sent;
+        // After `ATTEMPTS_MAX` failures the count wraps to 0, so that the next attempt waits for the regular update.
         self.failures = if is_sent { 0 } else { (self.failures + 1) % ATTEMPTS_MAX };
 
         let update_interval =
@@ -60,6 +61,7 @@ impl Outage {
     }
 }
 
+/// Tells the alert channels when the group that sends their alerts has lost its leader, and when it has one again.
 pub(super) async fn watch(api: &ApiState, node: NodeId) -> Infallible {
     let mut outages = BTreeMap::<String, Outage>::new();
     loop {
@@ -70,13 +72,14 @@ pub(super) async fn watch(api: &ApiState, node: NodeId) -> Infallible {
         }
 
         if let Some(directory) = api.directory.known() {
-            outages = check(api, node, &directory, outages).await;
+            outages = update_outages(api, node, &directory, outages).await;
         }
     }
 }
 
-/// Sends the messages that are due, and returns the outages that go on, by the keys of their channels.
-async fn check(
+/// Sends an alarm to each channel whose alerts have been without a Raft leader for a while, and an all-clear once there
+/// is a leader again. Takes the `outages` of the previous call, and returns those that go on, both by channel key.
+async fn update_outages(
     api: &ApiState,
     node: NodeId,
     directory: &Directory,
@@ -105,7 +108,8 @@ async fn check(
                     && outage.is_announced
                 {
                     let text = all_clear(now.saturating_sub(outage.since));
-                    send(api, directory, &subscription, text, 0).await;
+                    let open_incidents = 0;
+                    send(api, directory, &subscription, text, open_incidents).await;
                 }
                 return None;
             }
@@ -113,7 +117,8 @@ async fn check(
             let mut outage = outage.unwrap_or_else(|| Outage::begin(now));
             if now >= outage.next_message && is_designated_sender(node, status) {
                 let text = alarm(status, &subscription, now.saturating_sub(outage.since));
-                let is_sent = send(api, directory, &subscription, text, 1).await;
+                let open_incidents = 1;
+                let is_sent = send(api, directory, &subscription, text, open_incidents).await;
                 outage.note_attempt(is_sent, now);
             }
             Some((key, outage))
@@ -135,18 +140,18 @@ fn is_designated_sender(own: NodeId, status: &ClusterStatus) -> bool {
 }
 
 /// Words the message about a lost majority. Only an operator's rule gets details about the nodes.
-fn alarm(status: &ClusterStatus, subscription: &Subscription<'_>, age: Duration) -> String {
-    let reached = status.nodes.iter().filter(|node| node.responds).count();
+fn alarm(status: &ClusterStatus, subscription: &Subscription<'_>, outage_duration: Duration) -> String {
+    let responding = status.nodes.iter().filter(|node| node.responds).count();
     let mut text = format!(
         "xcron: the cluster has lost its majority, as far as one node can see\n\n\
          For {}, this node has found no leader for some tasks, or for their alerts. If the other nodes are down, those \
          tasks do not run. If only this node is cut off, the others carry on.",
-        minutes(age)
+        minutes(outage_duration)
     );
 
     if subscription.rule.covers_cluster(&subscription.mailbox.namespace) {
-        let nodes = status.node_ids().len();
-        let mut lines = vec![format!("\nNodes that respond: {reached} of {nodes}")];
+        let total = status.node_ids().len();
+        let mut lines = vec![format!("\nNodes that respond: {responding} of {total}")];
         lines.extend(status.problems.iter().cloned());
         text = format!(
             "{text}\n{}\n\nRun on each machine: xcron cluster status",
@@ -168,7 +173,8 @@ fn minutes(age: Duration) -> String {
     duration(age.as_secs() / 60 * 60_000)
 }
 
-/// Makes one attempt, and returns whether the channel has taken the message.
+/// Sends `text` straight to the subscription's channel, without storing it and without a retry. Returns whether the
+/// channel has accepted it.
 async fn send(
     api: &ApiState,
     directory: &Directory,
@@ -183,6 +189,7 @@ async fn send(
 
     let now_ms = api.clock.wall_ms();
     let mut message = AlertMessage {
+        // The message belongs to no run, so its id depends only on the channel and the time.
         id: FireId::new(TaskKey::of(key.as_bytes()), 0, now_ms, None),
         namespace: subscription.mailbox.namespace.clone(),
         rule: subscription.rule_name.to_owned(),

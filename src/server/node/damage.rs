@@ -19,6 +19,7 @@ pub(super) fn needs_rejoin(error: &NodeError) -> bool {
     }
 }
 
+/// Whether a migration has failed because the node's data is damaged or can no longer be used.
 fn in_migration(error: &MigrationError) -> bool {
     match error {
         MigrationError::Damaged(_)

@@ -27,6 +27,7 @@ pub(super) fn has_public_url(config: &Config) -> bool {
     !config.public_url.0.is_empty() || config.listen.ip().to_canonical().is_loopback()
 }
 
+/// Sets up the signed URLs to which long jobs report. Their origins follow the cluster's `members` if those are given.
 pub(super) fn report_urls<P>(
     config: &Config,
     world: &World<P>,
@@ -177,8 +178,9 @@ impl MemberOrigins {
     /// Returns `public_url` with the members' origins in place of the placeholder, and without duplicates.
     fn current(&self) -> Vec<String> {
         let view = self.view.borrow().clone();
-        let fixed_count = self.template.len().saturating_sub(1);
-        let members_max = REPORT_ORIGINS_MAX.saturating_sub(fixed_count);
+        // All entries of the template but the one placeholder are fixed origins. The members get the remaining room.
+        let fixed_origin_count = self.template.len().saturating_sub(1);
+        let members_max = REPORT_ORIGINS_MAX.saturating_sub(fixed_origin_count);
 
         let mut origins = Vec::new();
         for origin in &self.template {

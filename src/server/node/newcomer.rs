@@ -34,21 +34,26 @@ pub(super) fn begin<P>(world: &World<P>) -> Result<Awaited, IdentityError> {
     Ok(Mutex::new(waits.then(|| CHECKING.to_owned())))
 }
 
-/// Keeps a newly joined node unready until all dead voters are replaced, and writes the current reason to `awaited`.
-/// The wait happens only once, so that a later node failure does not make every node unready. Returns only if the
-/// file that records the wait across restarts cannot be removed.
-pub(super) async fn follow(node: &Node, awaited: &Awaited) -> IdentityError {
-    if awaited.lock().is_none() {
+/// Keeps a newly joined node unready until all dead voters are replaced, and writes the current reason to
+/// `unready_reason`. The wait happens only once, so that a later node failure does not make every node unready. Returns
+/// only if the file that records the wait across restarts cannot be removed.
+pub(super) async fn follow(node: &Node, unready_reason: &Awaited) -> IdentityError {
+    if unready_reason.lock().is_none() {
         return std::future::pending().await;
     }
 
-    // Both count consecutive checks.
-    let mut checks_done = 0;
+    // Both count consecutive checks that found no dead voter. A check is conclusive only if every group had a leader to
+    // ask. If some stay without a leader, the node becomes ready after `UNLED_CHECKS_MIN` checks, but keeps checking.
+    let mut conclusive_checks = 0;
     let mut checks_without_dead_voter = 0_u32;
-    while checks_done < CHECKS_MIN {
+    while conclusive_checks < CHECKS_MIN {
         tokio::time::sleep(POLL_INTERVAL).await;
         let takeover = node.cluster.takeover().await;
-        checks_done = if takeover == Takeover::Done { checks_done + 1 } else { 0 };
+        conclusive_checks = if takeover == Takeover::Done {
+            conclusive_checks + 1
+        } else {
+            0
+        };
 
         let reason = if let Takeover::Pending(reason) = takeover {
             checks_without_dead_voter = 0;
@@ -61,7 +66,7 @@ pub(super) async fn follow(node: &Node, awaited: &Awaited) -> IdentityError {
                 None
             }
         };
-        *awaited.lock() = reason;
+        *unready_reason.lock() = reason;
     }
 
     let store = node.identity_store.clone();
@@ -69,6 +74,6 @@ pub(super) async fn follow(node: &Node, awaited: &Awaited) -> IdentityError {
         return error;
     }
 
-    *awaited.lock() = None;
+    *unready_reason.lock() = None;
     std::future::pending().await
 }

@@ -39,6 +39,7 @@ impl Replaying {
 
     /// Loads one part of the base backup. Parts must be verified already, and added in order.
     pub fn add(&mut self, BackupPart { head, from, rows, .. }: BackupPart) -> Result<(), RestoreError> {
+        // Only the first part of a Raft group starts from the empty key.
         let begins_group = from.is_empty();
         if begins_group {
             let (store, mut meta) = GroupStore::open(self.kv.clone(), head.groups, head.group)?;

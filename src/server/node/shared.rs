@@ -17,6 +17,7 @@ pub(super) struct OwnSettings {
 }
 
 impl OwnSettings {
+    /// Collects the settings and key fingerprints that this node reports, so that they can be compared with its peers'.
     pub(super) fn new(config: &Config, secret: ClusterSecret, header_keys: &HeaderKeys) -> Self {
         let mut fixed = NodeSettings::default();
         fixed.host = config.host();

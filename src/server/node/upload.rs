@@ -38,8 +38,8 @@ pub(super) struct Uploads {
     /// The latest upload. Starting a new restore replaces it.
     current: tokio::sync::Mutex<Option<Upload>>,
     /// The directory and group count of a verified restore that is waiting to become the new cluster.
-    ready: Mutex<Option<(PathBuf, GroupCount)>>,
-    founding: tokio::sync::Mutex<()>,
+    verified: Mutex<Option<(PathBuf, GroupCount)>>,
+    bootstrap_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ struct Destination {
 #[derive(Debug)]
 struct Upload {
     id: u32,
-    next: u32,
+    next_step: u32,
     steps: mpsc::Sender<RestoreStep>,
     result: Arc<OnceLock<Result<Founded, InitError>>>,
 }
@@ -74,8 +74,8 @@ impl Uploads {
             destination: Mutex::default(),
             node: OnceLock::new(),
             current: tokio::sync::Mutex::default(),
-            ready: Mutex::default(),
-            founding: tokio::sync::Mutex::default(),
+            verified: Mutex::default(),
+            bootstrap_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -106,7 +106,7 @@ impl Uploads {
     /// Moves a verified restore into the data directory of the node that is bootstrapping the cluster. Returns `None`
     /// if no restore is ready.
     pub(super) fn adopt(&self, identity: &mut Identity) -> Option<Result<(), IdentityError>> {
-        let (path, groups) = self.ready.lock().take()?;
+        let (path, groups) = self.verified.lock().take()?;
         let data = self.destination.lock().as_ref()?.data.clone();
 
         identity.groups = groups;
@@ -114,7 +114,8 @@ impl Uploads {
         Some(data.adopt(&path, identity))
     }
 
-    /// Checks the first step of an upload, and starts the thread that receives the others.
+    /// Checks the first step of a backup's upload, and starts the thread that receives the other steps and restores
+    /// them. The restored cluster starts with its runs on hold.
     fn begin(self: &Arc<Self>, id: u32, step: RestoreStep) -> Result<Upload, InitError> {
         let RestoreStep::Begin {
             groups,
@@ -131,6 +132,7 @@ impl Uploads {
         let Destination { config, secret, .. } = self.destination.lock().clone().ok_or_else(not_waiting)?;
         let node = *self.node.get().ok_or_else(not_waiting)?;
 
+        // Signatures of callbacks derive from the cluster secret, so changing it needs the operator's consent.
         let own_fingerprints = fingerprints(&secret.signing_texts(xcron_types::id::DEFAULT, FINGERPRINT_NAME));
         if is_other_secret(&provenance.secrets, &own_fingerprints) {
             if !allows_other_secret {
@@ -141,6 +143,7 @@ impl Uploads {
             }
         }
 
+        // Restore into a subdirectory, so that a failed upload leaves the node's own data untouched.
         let config = Config {
             data: config.data.join(format!("{UPLOAD_PREFIX}{id}")),
             groups,
@@ -165,7 +168,7 @@ impl Uploads {
 
         Ok(Upload {
             id,
-            next: 1,
+            next_step: 1,
             steps,
             result,
         })
@@ -189,16 +192,17 @@ impl Uploads {
         restoring.finish(expected_inventory).await.map_err(failed)?;
 
         // A newer upload drops this one's sender, which closes the channel.
-        let _founding = self.founding.lock().await;
+        let _bootstrap_guard = self.bootstrap_lock.lock().await;
         if steps.is_closed() {
             return Err(failed("another restore has begun"));
         }
 
-        *self.ready.lock() = Some((config.data.clone(), config.groups));
+        // `found` bootstraps the cluster, which takes the restored data out of `verified` through `adopt`.
+        *self.verified.lock() = Some((config.data.clone(), config.groups));
         let founded = self.init.found().await;
-        match (self.ready.lock().take(), founded) {
-            // The restored data is still in `ready`, so it was never used: the node has bootstrapped an empty cluster
-            // in the meantime.
+        match (self.verified.lock().take(), founded) {
+            // The restored data is still in `verified`, so it was never used: the node has bootstrapped an empty
+            // cluster in the meantime.
             (Some(_), Ok(founded)) => Err(InitError::Member(founded.cluster)),
             (_, founded) => founded,
         }
@@ -210,11 +214,11 @@ impl Restores for Uploads {
         self.current.try_lock().map_or(true, |current| current.is_some())
     }
 
-    /// Accepts step `number` of the upload `id`. Returns the new cluster once the restore has finished.
+    /// Accepts step `step_number` of the upload `id`. Returns the new cluster once the restore has finished.
     fn take(
         self: Arc<Self>,
         id: u32,
-        number: u32,
+        step_number: u32,
         step: RestoreStep,
     ) -> BoxFuture<'static, Result<Option<Founded>, InitError>> {
         Box::pin(async move {
@@ -228,6 +232,7 @@ impl Restores for Uploads {
 
             let mut current = self.current.lock().await;
             let Some(upload) = current.as_mut().filter(|upload| upload.id == id) else {
+                // An unknown id begins a new upload, unless the node has started and no longer waits for a cluster.
                 let has_cluster = self.destination.lock().is_none() && self.node.get().is_some();
                 if has_cluster {
                     let founded = self.init.found().await?;
@@ -239,10 +244,10 @@ impl Restores for Uploads {
             };
 
             // A repeated step is not applied again. It only asks for the result.
-            if number == upload.next {
+            if step_number == upload.next_step {
                 // Sending fails if the restore has already ended. Its result, returned below, gives the reason.
                 drop(upload.steps.send(step).await);
-                upload.next += 1;
+                upload.next_step += 1;
             }
             upload.result.get().cloned().transpose()
         })

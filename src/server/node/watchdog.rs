@@ -38,6 +38,9 @@ pub(super) async fn run(node: &Node, api: &ApiState, verdicts: &Verdicts, client
 }
 
 /// Returns the reason why `watchdog_url` must not be called now, if there is one.
+///
+/// Pauses before it returns a reason from the health report, so that the caller's retries do not read that costly
+/// report too often.
 async fn find_obstacle(node: &Node, api: &ApiState, verdicts: &Verdicts) -> Option<&'static str> {
     let can_fire = node.cluster.can_leaders_fire().await;
     let local_obstacle = *verdicts.obstacle.lock();
@@ -48,7 +51,9 @@ async fn find_obstacle(node: &Node, api: &ApiState, verdicts: &Verdicts) -> Opti
         return Some("a group has no leader that responds and can start runs");
     }
 
-    let report = Box::pin(gather(api, None, true, UrlVisibility::Masked)).await;
+    let only_namespace = None;
+    let sees_cluster = true;
+    let report = Box::pin(gather(api, only_namespace, sees_cluster, UrlVisibility::Masked)).await;
     let directory = api.directory.known().unwrap_or_default();
     let obstacle = obstacle_in(&report, &directory);
     if obstacle.is_some() {
@@ -57,7 +62,8 @@ async fn find_obstacle(node: &Node, api: &ApiState, verdicts: &Verdicts) -> Opti
     obstacle
 }
 
-/// Why the health report forbids a call, if it does.
+/// Returns a reason to withhold the watchdog call, so that the external monitor alerts: the report is critical, or
+/// every channel that gets the cluster's alerts is stuck.
 fn obstacle_in(report: &HealthReport, directory: &Directory) -> Option<&'static str> {
     if report.status == HealthStatus::Critical {
         return Some("the health report is critical");
@@ -71,7 +77,8 @@ fn obstacle_in(report: &HealthReport, directory: &Directory) -> Option<&'static 
         }
     }
 
-    // A channel that fails but has nothing waiting has reached some of its recipients, or may have.
+    // `count` says how much is waiting to be sent. A channel that fails but has nothing waiting has reached some of its
+    // recipients, or may have.
     let is_stuck = |(namespace, channel): &(&str, &str)| {
         report.findings.iter().any(|finding| {
             finding.kind == FindingKind::Channel

@@ -142,10 +142,10 @@ pub(super) const SDKS: [(&str, &str); 4] = [
 ];
 
 /// Returns an operation's code example for each of [`SDKS`]. An SDK without an example gets the curl command.
-pub(super) fn of(path: &str, method: &str, call: &Value) -> [String; 4] {
-    let example = Example::new(path, method, call);
+pub(super) fn of(path: &str, method: &str, operation: &Value) -> [String; 4] {
+    let example = Example::new(path, method, operation);
     let curl = example.curl();
-    let Some([_, python, typescript, rust]) = CALLS.iter().find(|[id, ..]| call["operationId"] == *id) else {
+    let Some([_, python, typescript, rust]) = CALLS.iter().find(|[id, ..]| operation["operationId"] == *id) else {
         return std::array::from_fn(|_| curl.clone());
     };
 

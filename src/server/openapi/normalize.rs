@@ -90,7 +90,8 @@ fn split_nullable_map(schema: &mut Map<String, Value>) {
     // A map with nullable values belongs to a merge patch, where a null removes an entry. The patch may therefore have
     // more entries than its result, so the limit on the number of entries must not apply to it.
     let value_schema = map.get("additionalProperties");
-    if value_schema.is_some_and(|values| values["type"][1] == "null") {
+    let has_nullable_values = value_schema.is_some_and(|values| values["type"][1] == "null");
+    if has_nullable_values {
         map.remove("maxProperties");
     }
 

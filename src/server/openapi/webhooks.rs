@@ -10,6 +10,7 @@ use xcron_types::webhook::{
     SIGNATURE,
 };
 
+/// Describes the requests that a node sends to receivers, as the `webhooks` object of the OpenAPI document.
 #[inline]
 pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
     let common_parameters = REQUEST_HEADERS
@@ -21,7 +22,7 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
         .iter()
         .chain(xcron_types::webhook::PERIOD_HEADERS.iter())
         .chain(xcron_types::webhook::RESTORE_HEADERS.iter())
-        .map(|header| parameter(header, false));
+        .map(optional_header);
     let callback_parameters: Vec<_> = common_parameters.iter().cloned().chain(optional_parameters).collect();
 
     let response_headers = RESPONSE_HEADERS.iter().map(|(name, description)| {
@@ -51,10 +52,10 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
             "summary": "An alert rule has a message",
             "description": "Sent to the `url` of a channel of the kind `webhook`, at least once.",
             "parameters": [
-                parameter(&("webhook-id", "Identifies the message, and is the same on every attempt. Deduplicate on it."), true),
-                parameter(&("webhook-timestamp", "The start of the attempt, in Unix seconds."), true),
-                parameter(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces. Only with `sign_with`."), false),
-                parameter(&("xcron-namespace", "The namespace of the rule."), true),
+                required_header(&("webhook-id", "Identifies the message, and is the same on every attempt. Deduplicate on it.")),
+                required_header(&("webhook-timestamp", "The start of the attempt, in Unix seconds.")),
+                optional_header(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces. Only with `sign_with`.")),
+                required_header(&("xcron-namespace", "The namespace of the rule.")),
             ],
             "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<AlertNotification>()}}},
             "responses": {
@@ -76,6 +77,7 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
     })
 }
 
+/// Describes the request that delivers several runs at once, as an OpenAPI path item.
 #[inline]
 fn batch(generator: &mut SchemaGenerator) -> Value {
     json!({"post": {
@@ -83,12 +85,12 @@ fn batch(generator: &mut SchemaGenerator) -> Value {
         "summary": "Several tasks are due",
         "description": "Sent to `callback.url` instead of `callback` if the tasks have `callback.batch`.",
         "parameters": [
-            parameter(&("webhook-id", "Identifies this request. Deduplicate on the `id` of each run instead."), true),
-            parameter(&("webhook-timestamp", "The start of the attempt, in Unix seconds."), true),
-            parameter(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`."), false),
-            parameter(&("xcron-namespace", "The namespace of the tasks."), true),
-            parameter(&BATCH_HEADERS[0], true),
-            parameter(&BATCH_HEADERS[1], false),
+            required_header(&("webhook-id", "Identifies this request. Deduplicate on the `id` of each run instead.")),
+            required_header(&("webhook-timestamp", "The start of the attempt, in Unix seconds.")),
+            optional_header(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`.")),
+            required_header(&("xcron-namespace", "The namespace of the tasks.")),
+            required_header(&BATCH_HEADERS[0]),
+            optional_header(&BATCH_HEADERS[1]),
         ],
         "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<Vec<BatchedRun>>()}}},
         "responses": {
@@ -99,6 +101,14 @@ fn batch(generator: &mut SchemaGenerator) -> Value {
             "default": {"description": "Each run is retried, honouring `Retry-After`. No response ends a task."},
         },
     }})
+}
+
+fn required_header(header: &(&str, &str)) -> Value {
+    parameter(header, true)
+}
+
+fn optional_header(header: &(&str, &str)) -> Value {
+    parameter(header, false)
 }
 
 fn parameter((name, description): &(&str, &str), is_required: bool) -> Value {

@@ -102,6 +102,9 @@ static RUN: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/run")
 };
 
+/// Starts a run now, outside the schedule. With `identify`, the response also names that run.
+///
+/// Repeating a period (`again`) or not waiting for parent tasks (`ignore_needs`) requires a note that explains why.
 async fn run(
     State(api): Shared,
     Action(mut target, request): Action<RunPeriod, false>,
@@ -115,22 +118,22 @@ async fn run(
     let must_identify = request.identify;
     let mut plain_request = RunPeriod::default();
     plain_request.identify = must_identify;
-    let (change, intent) = if request == plain_request {
+    let (audit_change, intent) = if request == plain_request {
         (None, Intent::Run)
     } else {
         (Some(Change::of("run", &request)), Intent::RunPeriod(request))
     };
 
     // The new run is found by its idempotency key, so the write needs one even if the client has sent none.
-    let words = target.words_if_repeatable("run");
+    let error_words = target.non_idempotent_words("run");
     target.key.get_or_insert_with(|| random_key(api.entropy.as_ref()));
     let stored_key = request_key(target.key, "run", Condition::None, &target.body).expect("the key was just set");
 
     let task = target.id.clone();
-    let limit = target.limit;
-    let Tagged(_, Json(TaskRevision { id, revision })) = target.apply(&api, "run", intent, words).await?;
+    let timeout = target.timeout;
+    let Tagged(_, Json(TaskRevision { id, revision })) = target.apply(&api, "run", intent, error_words).await?;
 
-    let started = started_run::describe(&api, limit, task, stored_key, must_identify).await?;
+    let started = started_run::describe(&api, timeout, task, stored_key, must_identify).await?;
     let response = RunTaskResponse {
         id,
         revision,
@@ -139,7 +142,10 @@ async fn run(
     let notes = Notes {
         notes: Vec::from_iter(started.warning),
     };
-    Ok(Extended(Tagged(revision, Json(Widened::new(response, notes))), change))
+    Ok(Extended(
+        Tagged(revision, Json(Widened::new(response, notes))),
+        audit_change,
+    ))
 }
 
 static TOUCH: Operation = Operation {
@@ -151,6 +157,7 @@ static TOUCH: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/touch")
 };
 
+/// Moves the task's next run to the time `at`, or to `after` from now.
 async fn touch(
     State(api): Shared,
     Action(target, request): Action<TouchRequest, true>,
@@ -212,7 +219,7 @@ static SKIP_NEXT: Operation = Operation {
 };
 
 async fn skip_next(State(api): Shared, Action(target, _): Action<EmptyRequest, false>) -> ActionResult {
-    let words = target.words_if_repeatable("skipped");
+    let words = target.non_idempotent_words("skipped");
     target.apply(&api, "skipped", Intent::SkipNext, words).await
 }
 
@@ -226,18 +233,22 @@ static BACKFILL: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/backfill")
 };
 
+/// Queues runs for the past due times of a recurring task in `range`. If there are too many for one request,
+/// `next_from` in the response says where to continue.
+///
+/// A task with a ledger (the record of which days, weeks or months are done) runs only its failed and missed periods.
 async fn backfill(
     State(api): Shared,
     Query(query): Query<WriteQuery>,
     Action(target, range): Action<BackfillRange, true>,
 ) -> Result<Tagged<Json<Widened<BackfillResponse, Backfilled>>>, ApiError> {
-    let unordered = || Err(must_be("from", "before `to`").into());
+    let range_error = || Err(must_be("from", "before `to`").into());
     if matches!((range.from, range.to), (DateOrTime::Time(from), DateOrTime::Time(to)) if from >= to) {
-        return unordered();
+        return range_error();
     }
 
     let id = target.id.clone();
-    let TaskView { mut task, state } = show(&api, target.limit, id.clone(), Consistency::Linearizable, "id").await?;
+    let TaskView { mut task, state } = show(&api, target.timeout, id.clone(), Consistency::Linearizable, "id").await?;
     if !task.definition.schedule.is_periodic() {
         let message = "only a recurring task can be backfilled; use POST /v1/tasks/{id}/run to run a one-shot again";
         return Err(ApiError::new(Code::BadSchedule, message));
@@ -247,22 +258,22 @@ async fn backfill(
     let from_ms = instant_ms(range.from, &task.definition);
     let mut to_ms = instant_ms(range.to, &task.definition);
     if from_ms >= to_ms {
-        return unordered();
+        return range_error();
     }
-    attach_calendar(&api, target.limit, id.namespace(), &mut task.definition.bounds).await?;
+    attach_calendar(&api, target.timeout, id.namespace(), &mut task.definition.bounds).await?;
 
-    let words = target.words_if_repeatable("backfilled");
+    let error_words = target.non_idempotent_words("backfilled");
     let mut details = Backfilled::default();
-    let (fires, next_ms) = if state.ledger.is_some() {
-        let periods =
-            to_backfill(&task, &state, from_ms..to_ms).map_err(|rejection| words.error(Failed::Rejected(rejection)))?;
+    let (run_count, next_from_ms) = if state.ledger.is_some() {
+        let periods = to_backfill(&task, &state, from_ms..to_ms)
+            .map_err(|rejection| error_words.error(Failed::Rejected(rejection)))?;
         if periods.is_empty() {
             details.notes.notes.push(NO_PERIOD_TO_BACKFILL.to_owned());
         }
 
-        let count = periods.len();
+        let period_count = periods.len();
         details.periods = Some(periods);
-        (count, None)
+        (period_count, None)
     } else {
         // End the backfill's range before the task's next due time. The schedule will still run that due time, however
         // late it is, so including it would run it twice.
@@ -276,25 +287,25 @@ async fn backfill(
         let note = notes::of_backfill(&task.definition);
         let search =
             move || dues_to_backfill(&task, from_ms, to_ms).map_err(|error| ApiError::new(Code::BadSchedule, error));
-        let dues = run_search(&api, id.namespace(), search).await?;
-        if !dues.is_empty() {
+        let due_times = run_search(&api, id.namespace(), search).await?;
+        if !due_times.is_empty() {
             details.notes.notes.extend(note);
         }
-        (dues.len().min(REPLAYS_MAX), dues.get(REPLAYS_MAX).copied())
+        (due_times.len().min(REPLAYS_MAX), due_times.get(REPLAYS_MAX).copied())
     };
 
     let mut revision = state.revision;
-    if fires > 0 && query.dry_run != Some(true) {
-        let to_ms = next_ms.unwrap_or(to_ms);
+    if run_count > 0 && query.dry_run != Some(true) {
+        let to_ms = next_from_ms.unwrap_or(to_ms);
         let intent = Intent::Backfill { from_ms, to_ms };
-        revision = target.write(&api, "backfill", intent, words).await?.revision;
+        revision = target.write(&api, "backfill", intent, error_words).await?.revision;
     }
 
     let response = BackfillResponse {
         id: id.id().to_owned(),
         revision,
-        fires,
-        next_from: next_ms.map(Timestamp::from_millis),
+        fires: run_count,
+        next_from: next_from_ms.map(Timestamp::from_millis),
     };
     Ok(Tagged(revision, Json(Widened::new(response, details))))
 }
@@ -320,7 +331,7 @@ pub(super) struct Action<T, const NEEDS_BODY: bool>(pub(super) ActionTarget, pub
 
 pub(super) struct ActionTarget {
     id: TaskId,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     key: Option<u128>,
     /// The raw request body, which is hashed into the stored idempotency key.
     body: Bytes,
@@ -339,16 +350,16 @@ impl<T: DeserializeOwned + JsonSchema + Send, const NEEDS_BODY: bool> Input for 
         let body = request.read_body(REQUEST_BYTES_MAX).await?;
         let TaskInPath(id) = TaskInPath::extract(request).await?;
 
-        let limit = request.context.limit;
+        let timeout = request.context.limit;
         let fields = json::parse_optional(&body)?;
-        Ok(Self(ActionTarget { id, limit, key, body }, fields))
+        Ok(Self(ActionTarget { id, timeout, key, body }, fields))
     }
 }
 
 impl ActionTarget {
     /// Returns the error wording for an action that is not idempotent. Without an `Idempotency-Key`, it warns that a
     /// retry may apply the action twice.
-    fn words_if_repeatable(&self, done: &'static str) -> Words {
+    fn non_idempotent_words(&self, done: &'static str) -> Words {
         match self.key {
             Some(_) => words(done),
             None => words_with(done, RETRY_NEEDS_KEY.to_owned()),
@@ -360,7 +371,7 @@ impl ActionTarget {
     async fn write(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> Result<Written, ApiError> {
         let key = request_key(self.key, name, Condition::None, &self.body);
         drop(self.body);
-        write(api, self.limit, key, self.id, intent, &words).await
+        write(api, self.timeout, key, self.id, intent, &words).await
     }
 
     pub(super) async fn apply(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> ActionResult {

@@ -68,12 +68,17 @@ static MESSAGES: Operation = Operation {
     ..Operation::get("/v1/alerts/{name}/messages")
 };
 
+/// Lists the latest messages of an alert rule, newest first.
 async fn messages(
     State(api): Shared,
     Path(Name(name, _)): Path<Name<Rule>>,
     editor: Editor,
 ) -> Result<Json<AlertMessageList>, ApiError> {
-    let Editor { limit, visibility, .. } = editor;
+    let Editor {
+        limit: timeout,
+        visibility,
+        ..
+    } = editor;
     let call = editor.reading(api.clone(), name).await?;
     let namespace = call.editor.namespace.as_str();
 
@@ -81,9 +86,9 @@ async fn messages(
     let covers_cluster = call.find::<Rule>()?.covers_cluster(namespace);
     let hides_notices = covers_cluster && call.editor.team.is_some();
 
-    let mut stored = within(limit, api.alerts.messages(namespace, &call.name))
+    let mut stored = within(timeout, api.alerts.messages(namespace, &call.name))
         .await
-        .ok_or_else(|| timed_out(limit, "could not read the messages", "retry"))?
+        .ok_or_else(|| timed_out(timeout, "could not read the messages", "retry"))?
         .map_err(|failed| read_error(failed, "name"))?;
     stored.sort_by_key(|entry| Reverse(entry.message.created_ms));
 
@@ -95,6 +100,8 @@ async fn messages(
 }
 
 /// Converts a stored message for the response, without the texts that the caller may not see.
+///
+/// With `hides_notices`, that includes the text of incident notices, which are stored as events without a task.
 fn show_message(mut stored: KeptMessage, visibility: UrlVisibility, hides_notices: bool) -> ListedMessage {
     let is_masked = visibility == UrlVisibility::Masked;
     for event in &mut stored.message.events.samples {

@@ -31,9 +31,9 @@ const NOTE_ROWS_MAX: usize = 2_048;
 const SLOW_MS: u64 = 1_000;
 const MANY_RUNS: u64 = 1_000;
 /// Limits how often writes estimate whether their task is due in a burst of runs: once per namespace in this interval.
-/// A namespace that has been idle may first use up `COUNT_RESERVE` worth of intervals at once.
-const COUNT_INTERVAL: Duration = Duration::from_millis(50);
-const COUNT_RESERVE: Duration = Duration::from_secs(1);
+/// A namespace that has been idle may first use up `ESTIMATE_RESERVE` worth of intervals at once.
+const ESTIMATE_INTERVAL: Duration = Duration::from_millis(50);
+const ESTIMATE_RESERVE: Duration = Duration::from_secs(1);
 /// Once this many namespaces are tracked, those without recent writes are evicted.
 const NAMESPACES_KEPT: usize = 256;
 
@@ -47,7 +47,7 @@ pub(super) struct Bursts {
 /// about such a burst.
 #[derive(Default)]
 struct NoteCache {
-    /// The monotonic time up to which the rate limit is used up. Each estimate adds `COUNT_INTERVAL`.
+    /// The monotonic time up to which the rate limit is used up. Each estimate adds `ESTIMATE_INTERVAL`.
     used_until: Duration,
     /// The latest note and its burst. Reused for tasks in the same burst while estimates are rate-limited.
     last: Option<(BurstKey, String)>,
@@ -66,9 +66,9 @@ pub(super) struct BurstKey {
 /// time. There is either no note, a cached text, or an estimate that is still to be made.
 pub(super) enum Note {
     None,
-    Known(String),
+    Cached(String),
     /// The burst must be estimated after the write. The string is the key of the task's flow (its delivery queue).
-    ToCount(Box<(BurstKey, String)>),
+    ToEstimate(Box<(BurstKey, String)>),
 }
 
 impl fmt::Debug for Bursts {
@@ -87,8 +87,10 @@ impl Bursts {
 }
 
 impl Note {
-    /// Decides whether a write gets a note about a burst. Copies what it needs from `intent`, so that the write can
-    /// consume the intent afterwards.
+    /// Decides whether to check that the written task is due in a burst: among more runs than can be sent on time. Such
+    /// estimates read the store, so each namespace has a rate limit for them.
+    ///
+    /// Copies what it needs from `intent`, so that the write can consume the intent afterwards.
     pub(super) fn of(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
         let Some(definition) = burst_candidate(intent) else {
             return Self::None;
@@ -104,39 +106,44 @@ impl Note {
         }
         let cache = namespaces.get_mut(id.namespace()).expect("it was just inserted");
 
-        // While estimates are rate-limited, only a task in the same burst as the last one gets a note.
-        if cache.used_until > now + COUNT_RESERVE {
+        // Each estimate moves `used_until` further ahead. While it is too far ahead, only a task in the same burst as
+        // the last one gets a note, from the cache.
+        let is_rate_limited = cache.used_until > now + ESTIMATE_RESERVE;
+        if is_rate_limited {
             let last_note = cache.last.clone();
             drop(namespaces);
             return match last_note {
-                Some((key, text)) if burst_key(api, id, definition).as_ref() == Some(&key) => Self::Known(text),
+                Some((key, text)) if burst_key(api, id, definition).as_ref() == Some(&key) => Self::Cached(text),
                 _ => Self::None,
             };
         }
-        cache.used_until = cache.used_until.max(now) + COUNT_INTERVAL;
+        cache.used_until = cache.used_until.max(now) + ESTIMATE_INTERVAL;
         drop(namespaces);
 
         let Some(key) = burst_key(api, id, definition) else {
             return Self::None;
         };
         let flow_key = flow_key_of(id, definition.flow.as_deref(), &definition.callback.url);
-        Self::ToCount(Box::new((key, flow_key)))
+        Self::ToEstimate(Box::new((key, flow_key)))
     }
 
-    /// Returns the note for the response, if any, estimating the burst if necessary. Call this after the write.
+    /// Returns a note for the response if the task is due in a burst: among more runs than can be sent on time. Call
+    /// this after the write, so that the estimate can include the new task.
     pub(super) async fn texts(self, api: &ApiState, id: &TaskId) -> Vec<String> {
-        let (key, flow_key) = match self {
+        let (burst_key, flow_key) = match self {
             Self::None => return Vec::new(),
-            Self::Known(text) => return vec![text],
-            Self::ToCount(keys) => *keys,
+            Self::Cached(text) => return vec![text],
+            Self::ToEstimate(keys) => *keys,
         };
 
-        let span_ms = key.second * 1_000..(key.second + 1) * 1_000;
-        let burst = Box::pin(count(api, &flow_key, span_ms, Purpose::WriteNote)).await;
+        // `burst_key` has the second in which the task is due, and `flow_key` names the queue that sends its runs.
+        let due_second_ms = burst_key.second * 1_000..(burst_key.second + 1) * 1_000;
+        let burst = Box::pin(estimate_burst(api, &flow_key, due_second_ms, Purpose::WriteNote)).await;
         let text = burst.filter(is_slow).map(|burst| burst.text);
 
+        // Cache the note, so that further tasks in the same burst get it even while estimates are rate-limited.
         if let Some(cache) = api.forecast.bursts.namespaces.lock().get_mut(id.namespace()) {
-            cache.last = text.clone().map(|text| (key, text));
+            cache.last = text.clone().map(|text| (burst_key, text));
         }
         text.into_iter().collect()
     }
@@ -172,7 +179,8 @@ pub(super) fn end_of_longest_series(requests: &[Request]) -> Option<usize> {
     last_of_longest
 }
 
-/// Identifies the burst that a new task's first run belongs to. Returns `None` if that run takes long to find.
+/// Identifies the burst (the runs that are due together) of a new task's first run. Returns `None` if there is no such
+/// run, or if it takes long to find.
 fn burst_key(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<BurstKey> {
     let find_first_due = || {
         let now_ms = api.clock.wall_ms();
@@ -206,9 +214,10 @@ pub(super) async fn largest(api: &ApiState, from_ms: u64, outlook: &Outlook) -> 
 
     let mut bursts = Vec::new();
     for (_, spike, flow_key) in candidates.into_iter().take(BURSTS_MAX) {
+        // A spike's minute counts from the minute that contains `from_ms`.
         let begin_ms = (from_ms / MINUTE_MS + u64::from(spike.minute)) * MINUTE_MS;
         let span_ms = begin_ms.max(from_ms)..begin_ms + MINUTE_MS;
-        let burst = count(api, flow_key, span_ms, Purpose::Forecast).await;
+        let burst = estimate_burst(api, flow_key, span_ms, Purpose::Forecast).await;
         bursts.extend(burst.filter(|burst| is_slow(burst) || burst.fires >= MANY_RUNS));
     }
 
@@ -232,6 +241,7 @@ fn sharpest_spikes(runs_by_minute: &BTreeMap<u16, u64>) -> Vec<Spike> {
     let mut spikes = Vec::new();
     for (&minute, &runs) in runs_by_minute {
         if runs > 1 {
+            // The minute before the first wraps around to one that has no runs.
             let baseline = runs_in(minute.wrapping_sub(1)).min(runs_in(minute + 1));
             spikes.push(Spike {
                 rise: Reverse(runs.saturating_sub(baseline)),
@@ -253,16 +263,29 @@ enum Purpose {
     WriteNote,
 }
 
-async fn count(api: &ApiState, flow_key: &str, span_ms: std::ops::Range<u64>, purpose: Purpose) -> Option<Burst> {
+/// Looks for a burst of the flow's runs in `span_ms`, and estimates when it will have been sent. Returns `None` if
+/// there is none, or if this node cannot tell.
+async fn estimate_burst(
+    api: &ApiState,
+    flow_key: &str,
+    span_ms: std::ops::Range<u64>,
+    purpose: Purpose,
+) -> Option<Burst> {
     let dispatcher = api.forecast.bursts.dispatcher.as_ref()?;
     let directory = api.directory.known()?;
-    let effort = match purpose {
-        Purpose::Forecast => (FORECAST_ROWS_MAX, false),
-        Purpose::WriteNote => (NOTE_ROWS_MAX, true),
+    let rows_max = match purpose {
+        Purpose::Forecast => FORECAST_ROWS_MAX,
+        Purpose::WriteNote => NOTE_ROWS_MAX,
     };
+    let only_slow = matches!(purpose, Purpose::WriteNote);
 
     // A read error is ignored here, because a storage fault stops the node anyway.
-    let measuring = dispatcher.burst((&directory, flow_key), span_ms, effort, Language::English);
+    let measuring = dispatcher.burst(
+        (&directory, flow_key),
+        span_ms,
+        (rows_max, only_slow),
+        Language::English,
+    );
     measuring.await.ok()?
 }
 

@@ -108,15 +108,22 @@ impl Served for xcron_schedule::Calendar {
     async fn written(&self, call: &ResourceCall, shown: &mut Self::Shown) -> Result<(), ApiError> {
         shown.unconfirmed_groups = spread(call).await?;
 
+        // `call` still sees the calendars as they were before the write.
         let old = match call.find::<Self>() {
             Ok(old) if old.days != self.days => old,
             _ => return Ok(()),
         };
 
         // The write has already succeeded, so a failure of this read only omits the notes.
-        let reading = Box::pin(dry_run::read_users(&call.api, &call.editor, &call.name, old, self));
-        if let Some(Ok(users)) = within(call.editor.limit, reading).await {
-            shown.fields.notes = users.notes;
+        let reading = Box::pin(dry_run::read_calendar_tasks(
+            &call.api,
+            &call.editor,
+            &call.name,
+            old,
+            self,
+        ));
+        if let Some(Ok(calendar_tasks)) = within(call.editor.limit, reading).await {
+            shown.fields.notes = calendar_tasks.notes;
         }
 
         if call.api.test_clock.is_none() {
@@ -127,19 +134,20 @@ impl Served for xcron_schedule::Calendar {
         Ok(())
     }
 
-    /// Deletes the calendar, unless a pending task uses it.
+    /// Deletes the calendar, unless a pending task uses it. Returns the Raft groups that have not confirmed the delete.
     async fn delete(call @ ResourceCall { api, editor, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
-        let users = within(editor.limit, api.calendars.users(CalendarId::of_key(&call.key()))).await;
-        let users = users.ok_or_else(|| ApiError {
+        let task_count = within(editor.limit, api.calendars.users(CalendarId::of_key(&call.key()))).await;
+        let task_count = task_count.ok_or_else(|| ApiError {
             code: Code::Unavailable,
             ..timed_out(editor.limit, "the calendar was not deleted", "retry")
         })?;
-        let users = users.map_err(|failed| read_error(failed, "id"))?;
+        let task_count = task_count.map_err(|failed| read_error(failed, "id"))?;
 
-        if users > 0 {
-            let plural = if users == 1 { "" } else { "s" };
-            let message =
-                format!("the calendar is used by {users} pending task{plural}; it can be deleted once none uses it");
+        if task_count > 0 {
+            let plural = if task_count == 1 { "" } else { "s" };
+            let message = format!(
+                "the calendar is used by {task_count} pending task{plural}; it can be deleted once none uses it"
+            );
             return Err(ApiError::new(Code::CalendarInUse, message));
         }
 

@@ -114,7 +114,7 @@ async fn test(
         .await?;
 
     let sending = api.channels.messenger.send(&key, channel, &message);
-    let timeout = call.editor.limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
+    let timeout = call.editor.limit.map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
     let no_reply = || {
         Err(NotSent::transient(format!(
             "no reply within {} ms",
@@ -123,13 +123,13 @@ async fn test(
     };
     let sent = within(Some(timeout), sending).await.unwrap_or_else(no_reply);
 
-    let change = Change::of("sent", &sent.is_ok());
+    let audit_change = Change::of("sent", &sent.is_ok());
     let result = ChannelTest {
         sent: sent.is_ok(),
         reply: sent.as_ref().ok().cloned(),
         error: sent.err().map(|failure| failure.cause),
     };
-    Ok(Extended(Json(result), Some(change)))
+    Ok(Extended(Json(result), Some(audit_change)))
 }
 
 /// Builds a test alert with a random id, so that no receiver drops it as a duplicate.
@@ -179,7 +179,8 @@ impl Served for channel::Channel {
         }
     }
 
-    async fn add_status(call: &ResourceCall, shown: &mut [Owned<Channel>]) {
+    /// Adds to each channel whether its messages are failing or waiting, and when the last one was sent.
+    async fn add_status(call: &ResourceCall, channels: &mut [Owned<Channel>]) {
         let namespace = call.editor.namespace.as_str();
         let has_rules = call.directory.rules_of(namespace).next().is_some();
 
@@ -193,7 +194,7 @@ impl Served for channel::Channel {
             Vec::new()
         };
 
-        for channel in shown {
+        for channel in channels {
             set_delivery_status(&mut channel.resource, &deliveries);
         }
     }

@@ -17,7 +17,7 @@ use xcron_types::limits::INSTANT_MS_MAX;
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
 
-const WAIT: Duration = Duration::from_secs(10);
+const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of response lines buffered for the client. When the buffer is full, the test clock stops advancing
 /// until the client reads.
 const LINES_MAX: usize = 256;
@@ -54,6 +54,7 @@ static ADVANCE: Operation = Operation {
     ..Operation::post("/v1/clock/advance")
 };
 
+/// Advances the test clock, and streams a line of JSON for each attempt that is made on the way.
 async fn advance(
     State(api): Shared,
     context: Context,
@@ -64,27 +65,31 @@ async fn advance(
         return Err(ApiError::new(Code::ClockNotFrozen, message));
     };
     let now = Timestamp::from_millis(api.clock.wall_ms());
-    let goal = check_goal(&request, now)?;
+    let goal = parse_goal(&request, now)?;
 
     let (sender, mut events) = mpsc::channel(LINES_MAX);
     let advancing = async move {
-        if let Err(error) = clock.advance(goal, request.wait.map_or(WAIT, Into::into), sender).await {
+        if let Err(error) = clock
+            .advance(goal, request.wait.map_or(DEFAULT_WAIT, Into::into), sender)
+            .await
+        {
             tracing::error!(%error, "cannot advance the test clock");
         }
         // Incidents depend on the time, so a test finds the notices of an advance queued when its response ends.
         Box::pin(crate::incidents::review(&api)).await;
     };
 
-    let lines = stream::poll_fn(move |task| events.poll_recv(task));
+    let lines = stream::poll_fn(move |poll_context| events.poll_recv(poll_context));
     let lines = lines.map(|event| serde_json::to_string(&event).expect("plain structs always encode") + "\n");
 
     // Poll the advance as part of the response stream, so that closing the connection stops the clock.
-    let lines = stream::select(lines, advancing.into_stream().filter_map(async |()| None));
+    let advancing_without_lines = advancing.into_stream().filter_map(async |()| None);
+    let lines = stream::select(lines, advancing_without_lines);
     let lines = lines.take_until(async move { context.stopped().await });
     Ok(NoStore(Ndjson(Body::from_stream(lines.map(Ok::<_, Infallible>)))))
 }
 
-fn check_goal(request: &AdvanceRequest, now: Timestamp) -> Result<Goal, ApiError> {
+fn parse_goal(request: &AdvanceRequest, now: Timestamp) -> Result<Goal, ApiError> {
     match (request.by, request.to) {
         (Some(by), None) if now.as_millis() + by.as_millis() <= INSTANT_MS_MAX => Ok(Goal::By(by.as_millis())),
         (Some(_), None) => Err(ApiError::malformed("`by` must not lead beyond the year 9999")),

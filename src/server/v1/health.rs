@@ -53,17 +53,19 @@ async fn report(
     State(api): Shared,
     caller: Caller,
     visibility: UrlVisibility,
-    only: Option<Namespace>,
+    only_namespace: Option<Namespace>,
 ) -> Result<Json<HealthReport>, ApiError> {
-    let only = only.as_ref().map(Namespace::as_str);
-    Ok(Json(gather(&api, only, caller.namespace.is_none(), visibility).await))
+    let only_namespace = only_namespace.as_ref().map(Namespace::as_str);
+    Ok(Json(
+        gather(&api, only_namespace, caller.namespace.is_none(), visibility).await,
+    ))
 }
 
-/// Builds the report for the namespace `only`, or for all. Without `sees_cluster`, the report has only those problems
-/// of the cluster that a team may see.
+/// Builds the health report for `only_namespace`, or for all if that is `None`. `sees_cluster` is set for operators.
+/// Without it, the report has only those problems of the cluster that a team may see.
 pub(crate) async fn gather(
     api: &ApiState,
-    only: Option<&str>,
+    only_namespace: Option<&str>,
     sees_cluster: bool,
     visibility: UrlVisibility,
 ) -> HealthReport {
@@ -73,12 +75,12 @@ pub(crate) async fn gather(
     // Callers with cluster-wide access get a fresh cluster status instead of the cached one. During a rolling restart,
     // an operator stops the next node as soon as this report is clean, so it must not be outdated.
     let fresh_status = OptionFuture::from(sees_cluster.then(|| api.cluster.named_status()));
-    let (work, fresh_status, observed, (node_findings, node_settings), resource_findings) = join5(
-        api.health.work(only),
+    let (unfinished_work, fresh_status, observed, (node_findings, node_settings), resource_findings) = join5(
+        api.health.work(only_namespace),
         fresh_status,
         api.cluster.observe(),
         ask_nodes(api, sees_cluster),
-        of_resources(api, &directory, only, visibility),
+        of_resources(api, &directory, only_namespace, visibility),
     )
     .await;
     let (status, problems) = match &fresh_status {
@@ -87,38 +89,43 @@ pub(crate) async fn gather(
     };
 
     // A part that could not be read becomes a finding too, so that the report is never wrongly clean.
-    let mut unread = Vec::new();
+    let mut unreadable_parts = Vec::new();
     if known_directory.is_none() {
-        unread.push("the alert rules, calendars and flows".to_owned());
+        unreadable_parts.push("the alert rules, calendars and flows".to_owned());
     }
 
     let mut findings = of_cluster(api, &directory, status, problems, sees_cluster);
-    findings.extend(of_nodes(status, node_findings, sees_cluster, &mut unread));
+    findings.extend(of_nodes(status, node_findings, sees_cluster, &mut unreadable_parts));
 
-    let is_rolling = status
+    let is_rolling_restart = status
         .nodes
         .iter()
         .any(|node| node.alive && node.since_secs < SETTINGS_GRACE_SECS);
-    findings.extend(settings::findings(&node_settings, &api.cluster.names(), is_rolling));
+    findings.extend(settings::findings(
+        &node_settings,
+        &api.cluster.names(),
+        is_rolling_restart,
+    ));
 
-    if work.unknown_groups > 0 {
+    if unfinished_work.unknown_groups > 0 {
         let total = api.tasks.group_count();
-        unread.push(format!(
+        unreadable_parts.push(format!(
             "all unfinished work in {} of {total} groups",
-            work.unknown_groups
+            unfinished_work.unknown_groups
         ));
     }
-    for part in unread {
+    for part in unreadable_parts {
         let message = format!("Could not read {part}");
         findings.push(HealthFinding::new(FindingKind::Unknown, None, message));
     }
 
-    findings.extend(work.findings);
+    findings.extend(unfinished_work.findings);
     findings.extend(resource_findings);
     findings.extend(of_flows(&directory, &observed));
 
+    // Point out what no alert rule covers, because nobody would hear of trouble there.
     if known_directory.is_some() {
-        findings.extend(coverage::of_namespaces(&directory, &work.namespaces));
+        findings.extend(coverage::of_namespaces(&directory, &unfinished_work.namespaces));
         if api.tasks.supports(Feature::Incidents) {
             findings.extend(coverage::of_overdue_work(&directory, &findings));
             if sees_cluster {
@@ -127,10 +134,10 @@ pub(crate) async fn gather(
         }
     }
 
-    if only.is_some() {
-        findings.retain(|finding| finding.namespace.is_none() || finding.namespace.as_deref() == only);
+    if only_namespace.is_some() {
+        findings.retain(|finding| finding.namespace.is_none() || finding.namespace.as_deref() == only_namespace);
     }
-    HealthReport::new(only.map(str::to_owned), findings)
+    HealthReport::new(only_namespace.map(str::to_owned), findings)
 }
 
 /// Returns each node's findings about itself, and its settings, both by node id. Settings are read only
@@ -153,12 +160,13 @@ async fn ask_nodes(
     (findings_by_node, settings_by_node)
 }
 
-/// The findings from each node's report about itself. A live node that has not responded is added to `unread`.
+/// Collects the findings that each node reports about itself. A live node that has not responded is added to
+/// `unreadable_parts`.
 fn of_nodes(
     status: &ClusterStatus,
-    mut nodes: BTreeMap<String, Vec<HealthFinding>>,
+    mut findings_by_node: BTreeMap<String, Vec<HealthFinding>>,
     sees_cluster: bool,
-    unread: &mut Vec<String>,
+    unreadable_parts: &mut Vec<String>,
 ) -> Vec<HealthFinding> {
     let mut findings = Vec::new();
     for node in status.nodes.iter().filter(|node| node.alive || node.responds) {
@@ -167,8 +175,8 @@ fn of_nodes(
         } else {
             "a node".to_owned()
         };
-        let Some(reported) = nodes.remove(&node.id) else {
-            unread.push(format!("the problems of {name}"));
+        let Some(reported) = findings_by_node.remove(&node.id) else {
+            unreadable_parts.push(format!("the problems of {name}"));
             continue;
         };
 
@@ -257,17 +265,17 @@ fn text_finding(kind: FindingKind, severity: FindingSeverity, message: String) -
     finding
 }
 
-/// Returns findings for the calendars and alert channels of the namespace `only`, or of all namespaces.
+/// Returns findings for the calendars and alert channels of the namespace `only_namespace`, or of all namespaces.
 async fn of_resources(
     api: &ApiState,
     directory: &Directory,
-    only: Option<&str>,
+    only_namespace: Option<&str>,
     visibility: UrlVisibility,
 ) -> Vec<HealthFinding> {
     let mut namespaces = BTreeSet::new();
     for key in directory.rules.keys().chain(directory.calendars.keys()) {
         let (namespace, _) = parts_of(key);
-        if only.is_none_or(|only| only == namespace) {
+        if only_namespace.is_none_or(|wanted| wanted == namespace) {
             namespaces.insert(namespace);
         }
     }
@@ -306,7 +314,8 @@ async fn of_calendars(api: &ApiState, directory: &Directory, namespace: &str) ->
             // Without `valid_until`, the calendar's end is only inferred from its holidays. Report such a guess as a
             // note, which does not change the exit code of `xcron check`.
             finding.severity = FindingSeverity::Note;
-            if api.calendars.users(CalendarId::of(namespace, name)).await == Ok(0) {
+            let is_unused = api.calendars.users(CalendarId::of(namespace, name)).await == Ok(0);
+            if is_unused {
                 continue;
             }
         }
@@ -378,7 +387,7 @@ static RESOLVE_EXPIRED: Operation = Operation {
 
 async fn resolve_expired(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     namespace: Namespace,
     Json(request): Json<ResolveExpired>,
 ) -> Result<Extended<Json<ExpiredResolved>, Change>, ApiError> {
@@ -386,6 +395,6 @@ async fn resolve_expired(
 
     let resolving = api.health.resolve_expired(namespace.as_str());
     let mut response = ExpiredResolved::default();
-    response.resolved = of_groups(limit, "not all failures were resolved", resolving).await?;
+    response.resolved = of_groups(timeout, "not all failures were resolved", resolving).await?;
     Ok(Extended(Json(response), Some(Change::of("resolve", &request))))
 }

@@ -37,7 +37,8 @@ static FREEZE: Operation = Operation {
     ..Operation::post("/v1/cluster/freeze")
 };
 
-async fn freeze(State(api): Shared, Context { limit, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
+/// Holds all runs and refuses further writes, so that a backup can capture the cluster's final state.
+async fn freeze(State(api): Shared, Context { limit: timeout, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
     if !api.tasks.supports(Feature::Continuity) {
         return Err(ApiError::new(
             Code::Unavailable,
@@ -47,8 +48,8 @@ async fn freeze(State(api): Shared, Context { limit, .. }: Context) -> Result<Js
 
     // Record the freeze in the directory (the replicated cluster settings) before freezing the Raft groups; an unfreeze
     // clears that record last. If either request is interrupted, the cluster's status therefore still shows a freeze.
-    edit(&api, limit, Edit::frozen(Some(api.entropy.next_u64()))).await?;
-    let draining = of_groups(limit, "the cluster is partly frozen", api.continuity.freeze(true)).await?;
+    edit(&api, timeout, Edit::frozen(Some(api.entropy.next_u64()))).await?;
+    let draining = of_groups(timeout, "the cluster is partly frozen", api.continuity.freeze(true)).await?;
 
     let mut status = FreezeStatus::default();
     status.frozen = true;
@@ -65,9 +66,9 @@ static UNFREEZE: Operation = Operation {
     ..Operation::post("/v1/cluster/unfreeze")
 };
 
-async fn unfreeze(State(api): Shared, Context { limit, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
-    of_groups(limit, "some groups may still be frozen", api.continuity.freeze(false)).await?;
-    edit(&api, limit, Edit::frozen(None)).await?;
+async fn unfreeze(State(api): Shared, Context { limit: timeout, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
+    of_groups(timeout, "some groups may still be frozen", api.continuity.freeze(false)).await?;
+    edit(&api, timeout, Edit::frozen(None)).await?;
     Ok(Json(FreezeStatus::default()))
 }
 
@@ -80,11 +81,13 @@ static OVERDUE: Operation = Operation {
     ..Operation::get("/v1/cluster/overdue")
 };
 
+/// Lists one page of the overdue runs of all namespaces, so that an operator can review them before ending a hold.
 async fn overdue(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     QueryFirst(query): QueryFirst<OverdueQuery>,
 ) -> Result<Json<OverduePage>, ApiError> {
+    // A token is `group.time.key`, so all zeros is the start of the first group.
     let token = query.page_token.as_deref().unwrap_or("0.0.0");
     let from = parse_cursor(token)
         .filter(|(group, ..)| group.0 < api.tasks.group_count())
@@ -92,7 +95,7 @@ async fn overdue(
 
     let restored = known(&api)?.restored().unwrap_or_default();
     let reading = api.continuity.overdue(from, restored);
-    let (runs, next) = of_groups(limit, "could not list the runs", reading).await?;
+    let (runs, next) = of_groups(timeout, "could not list the runs", reading).await?;
 
     let mut page = OverduePage::default();
     for (id, due_ms, withheld) in runs {
@@ -131,25 +134,28 @@ static RESUME_FIRING: Operation = Operation {
     ..Operation::post("/v1/cluster/resume-firing")
 };
 
+/// Ends the hold on all runs that follows a restore or a recovery. With `overdue=fail`, the restored runs that should
+/// have started by now become failures instead of being sent.
 async fn resume_firing(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     QueryFirst(query): QueryFirst<ResumeQuery>,
 ) -> Result<Json<FiringResumed>, ApiError> {
     refuse_rehearsal(&api)?;
 
     if query.overdue == Some(OverduePolicy::Fail) {
         let directory = known(&api)?;
-        if let Some(held_ms) = directory.firing_held_ms {
+        if let Some(held_since_ms) = directory.firing_held_ms {
             // Runs are on hold after a restore or a recovery. Only a restore stores a `Restored` record, so use the
             // default record if there is none.
             let mut restored = directory.restored().unwrap_or_default();
-            restored.at_ms = restored.at_ms.max(held_ms);
+            restored.at_ms = restored.at_ms.max(held_since_ms);
             restored.fail_before_ms = api.clock.wall_ms();
-            edit(&api, limit, Edit::restored(&restored)).await?;
+            edit(&api, timeout, Edit::restored(&restored)).await?;
         }
     }
 
-    edit(&api, limit, Edit::HoldFiring(None)).await?;
+    let end_hold = Edit::HoldFiring(None);
+    edit(&api, timeout, end_hold).await?;
     Ok(Json(FiringResumed { firing_held: false }))
 }

@@ -69,18 +69,18 @@ impl Jobs {
 
     /// Rejects a task with `completion` if the node has no public URL to which its jobs could report.
     pub(crate) fn check(&self, definition: &Definition) -> Result<(), ApiError> {
-        self.check_if(|| definition.callback.completion().is_some())
+        self.require_public_url_if(|| definition.callback.completion().is_some())
     }
 
     /// Like [`Self::check`], for a merge patch that may set `completion`.
     pub(crate) fn check_patch(&self, patch: &str) -> Result<(), ApiError> {
         let sets_completion = |patch: Value| patch["callback"]["completion"].is_object();
-        self.check_if(|| serde_json::from_str(patch).is_ok_and(sets_completion))
+        self.require_public_url_if(|| serde_json::from_str(patch).is_ok_and(sets_completion))
     }
 
     /// Counts a request towards a job's rate limit. Each `kind` of request has its own limit, so that a flood of
     /// heartbeats or output cannot block the outcome.
-    fn take_rate(&self, ticket: &JobTicket, kind: &str) -> Result<(), ApiError> {
+    fn charge_rate_limit(&self, ticket: &JobTicket, kind: &str) -> Result<(), ApiError> {
         let job = format!("{} {} {kind}", ticket.fire_id(), ticket.attempt);
         if self.rate.take(&RequestClient::Token(job.into())).is_err() {
             let limit = format_args!("the limit of {REPORTS_PER_SECOND_MAX} reports per second for one job");
@@ -89,7 +89,7 @@ impl Jobs {
         Ok(())
     }
 
-    fn check_if(&self, has_completion: impl FnOnce() -> bool) -> Result<(), ApiError> {
+    fn require_public_url_if(&self, has_completion: impl FnOnce() -> bool) -> Result<(), ApiError> {
         if self.has_public_url || !has_completion() {
             return Ok(());
         }
@@ -117,6 +117,7 @@ static CANCEL_RUN: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/cancel-run")
 };
 
+/// Cancels the run `fire`, or all of the task's running and retrying runs if that is `None`. The schedule continues.
 async fn cancel_run(
     State(api): Shared,
     context: Context,
@@ -187,6 +188,7 @@ static REPORT: Operation = Operation {
     ..Operation::post("/v1/reports/{token}")
 };
 
+/// Handles a long job's heartbeat or outcome, and counts the result in the metrics.
 async fn report(
     State(api): Shared,
     Path(Token(token)): Path<Token>,
@@ -215,8 +217,8 @@ async fn report(
 /// a forged request costs only a signature check.
 async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let jobs = &api.jobs;
-    let limit = request.context.limit;
-    let (ticket, mut sender) = open_url(api, token)?;
+    let timeout = request.context.limit;
+    let (ticket, mut sender) = verify_report_url(api, token)?;
 
     let body: ClaimedReport = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
     sender.claimant = claimant_of(body.claimant.as_deref())?;
@@ -227,7 +229,7 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
     let mut report = validate_report(body, token)?;
 
     let is_heartbeat = report.has_succeeded.is_none();
-    jobs.take_rate(&ticket, if is_heartbeat { "heartbeat" } else { "outcome" })?;
+    jobs.charge_rate_limit(&ticket, if is_heartbeat { "heartbeat" } else { "outcome" })?;
     // Heartbeats go into the Raft log, and their output must stay out of it.
     let live_output = if is_heartbeat {
         std::mem::take(&mut report.output)
@@ -235,27 +237,27 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
         String::new()
     };
 
-    let stored = within(limit, store_report(jobs, sender, ticket, report)).await;
+    let stored = within(timeout, store_report(jobs, sender, ticket, report)).await;
     if !live_output.is_empty() && matches!(stored, Some(Ok(_))) {
-        output::keep_of_heartbeat(api, sender, ticket, live_output).await;
+        output::forward_heartbeat_output(api, sender, ticket, live_output).await;
     }
 
-    let unknown = "the report may or may not have been stored";
+    let uncertainty = "the report may or may not have been stored";
     let advice = "It is safe to send it again";
-    match stored {
-        None => Err(timed_out(limit, unknown, advice)),
-        Some(Ok(Some(response))) => Ok(response),
-        Some(Ok(None)) => Err(ApiError::malformed(
+    let result = stored.ok_or_else(|| timed_out(timeout, uncertainty, advice))?;
+    match result {
+        Ok(Some(response)) => Ok(response),
+        Ok(None) => Err(ApiError::malformed(
             "`claimant` and `in_doubt` are not supported until every node is upgraded: send the report without them",
         )),
-        Some(Err(Failed::NotDone(NotDone::TooMany { limit, retry_after_ms }))) => {
+        Err(Failed::NotDone(NotDone::TooMany { limit, retry_after_ms })) => {
             Err(ApiError::limit_reached(limit, retry_after_ms))
         }
-        Some(Err(Failed::NotDone(NotDone::Unavailable(cause)))) => Err(ApiError::new(
+        Err(Failed::NotDone(NotDone::Unavailable(cause))) => Err(ApiError::new(
             Code::Unavailable,
             format!("the report was not stored: {cause}. Try again"),
         )),
-        Some(Err(_)) => Err(ApiError::new(Code::Unknown, format!("{unknown}. {advice}"))),
+        Err(_) => Err(ApiError::new(Code::Unknown, format!("{uncertainty}. {advice}"))),
     }
 }
 
@@ -266,7 +268,8 @@ async fn store_report(
     ticket: JobTicket,
     report: StoredReport,
 ) -> Result<Option<ClaimResponse>, Failed> {
-    if sender != ReportSender::default() {
+    let has_sender_details = sender != ReportSender::default();
+    if has_sender_details {
         let response = jobs.calls.report_by(sender, ticket, report.clone()).await?;
 
         // The plain report below, which every release understands, would lose these two fields.
@@ -280,8 +283,9 @@ async fn store_report(
     Ok(Some(ClaimResponse::new(response, None)))
 }
 
-/// Verifies a report URL. Returns its ticket, and what the URL says about the sender.
-fn open_url(api: &ApiState, token: &str) -> Result<(JobTicket, ReportSender), ApiError> {
+/// Checks the signature and expiry of the `token` in a long job's report URL. Returns the ticket in it, which
+/// identifies the job's attempt, and a sender that records whether the job began before a restore.
+fn verify_report_url(api: &ApiState, token: &str) -> Result<(JobTicket, ReportSender), ApiError> {
     let jobs = &api.jobs;
 
     // First check whether this cluster signed the report URL itself. `open_restored` also accepts URLs of the cluster

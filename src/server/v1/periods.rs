@@ -46,9 +46,10 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/tasks/{id}/periods")
 };
 
+/// Lists one page of a task's periods (the days, weeks or months that its runs process), newest first.
 async fn list(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     uri: Uri,
     TaskInPath(id): TaskInPath,
     Query(query): Query<PeriodQuery>,
@@ -58,9 +59,10 @@ async fn list(
         return Err(ApiError::malformed(format!("invalid `state`: must be {names}")));
     }
 
-    let page = within(limit, api.tasks.periods(id, query))
+    let page = within(timeout, api.tasks.periods(id, query))
         .await
-        .ok_or_else(|| timed_out(limit, "could not read the periods", "retry"))?;
+        .ok_or_else(|| timed_out(timeout, "could not read the periods", "retry"))?;
+    // `read_error` would report every rejection as a missing task, even if the task only has no periods.
     let page = page.map_err(|failed| match failed {
         Failed::Rejected(_) => words("read").error(failed),
         _ => read_error(failed, "id"),
@@ -114,22 +116,24 @@ static LEDGERS: Operation = Operation {
     ..Operation::get("/v1/ledgers")
 };
 
+/// Lists one page of retired ledgers: the records of processed periods that remain after a task was deleted or has lost
+/// its `period`.
 async fn ledgers(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     uri: Uri,
-    only: Option<Namespace>,
+    only_namespace: Option<Namespace>,
     Query(query): Query<PageQuery>,
 ) -> Result<Page<Json<LedgerPage>>, ApiError> {
-    let tokens = PageTokens::new(&api, format!("ledgers {:x} {only:?}", api.cluster.id()));
+    let tokens = PageTokens::new(&api, format!("ledgers {:x} {only_namespace:?}", api.cluster.id()));
     let from = match query.token() {
         Some(token) => tokens.read(token, |text| text.parse().ok())?,
         None => Cursor::default(),
     };
 
-    let (ledgers, next) = within(limit, api.tasks.retired_ledgers(only, from, query.size()))
+    let (ledgers, next) = within(timeout, api.tasks.retired_ledgers(only_namespace, from, query.size()))
         .await
-        .ok_or_else(|| timed_out(limit, "could not read the ledgers", "retry"))?
+        .ok_or_else(|| timed_out(timeout, "could not read the ledgers", "retry"))?
         .map_err(|failed| read_error(failed, "id"))?;
 
     let mut page = LedgerPage::default();

@@ -33,7 +33,7 @@ type Body = JsonBytes<DefinitionSchema>;
 /// The body of `PUT /v1/tasks/{id}`.
 pub(super) struct Replacement {
     pub(super) json: Body,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     writer: Writer,
 }
 
@@ -44,7 +44,7 @@ impl Input for Replacement {
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(Self {
-            limit: request.context.limit,
+            timeout: request.context.limit,
             writer: Writer::of(request),
             json: Body::extract(request).await?,
         })
@@ -59,7 +59,7 @@ enum Writer {
     /// The value of `xcron-known-fields`.
     Declared(String),
     /// Looks like a write by `xcron apply` of release 0.3.0.
-    ThirdApply,
+    UnmarkedApply,
     /// The plan of an `xcron apply` of release 0.3.0 or 0.4.0, or the write that a marked plan has announced. The value
     /// is the field that the release removes by omitting it.
     Planned(&'static str),
@@ -69,25 +69,33 @@ enum Writer {
 }
 
 impl Writer {
-    /// Uses the fields that the client declares. Only a client that declares none is recognised by its request.
+    /// Identifies the client, to tell whether it omits a field in order to remove it, or because it does not know it.
+    ///
+    /// Current clients declare their fields in a header. Older deploy tools are recognised by the shape of their
+    /// requests.
     fn of(request: &Incoming) -> Self {
         let headers = &request.parts.headers;
         if let Some(fields) = headers.get(KNOWN_FIELDS_HEADER) {
             return Self::Declared(fields.to_str().unwrap_or_default().to_owned());
         }
 
-        let has = |parameter| request.query().split('&').any(|pair| pair.starts_with(parameter));
+        let has_parameter = |parameter| request.query().split('&').any(|pair| pair.starts_with(parameter));
         let is_conditional = headers.contains_key(IF_MATCH);
-        let is_plan = has("revive=true") && has("dry_run=true");
+        // `xcron apply` first plans with a dry run. Its write then returns the plan's revision in `If-Match`, including
+        // the `PLAN_MARK` bit if a node has set it.
+        let is_plan = has_parameter("revive=true") && has_parameter("dry_run=true");
         let is_marked = matches!(if_match(headers), Ok(Some(PLAN_MARK..)));
         let is_planned = is_plan || is_marked;
-        let may_be_apply = headers.contains_key("idempotency-key") && has("namespace=");
+        let may_be_apply = headers.contains_key("idempotency-key") && has_parameter("namespace=");
 
+        // The `xcron apply` of release 0.3.0 sends no user agent, and that of 0.4.0 sends `xcron-rust`.
         match headers.get(USER_AGENT) {
             None if may_be_apply && is_planned => Self::Planned("period"),
-            None if may_be_apply && is_conditional => Self::ThirdApply,
+            None if may_be_apply && is_conditional => Self::UnmarkedApply,
             Some(agent) if agent == "xcron-rust" && may_be_apply && is_planned => Self::Planned("overdue_after"),
-            Some(agent) if agent == "xcron-java" && is_conditional && has("revive=true") => Self::JavaSchedules,
+            Some(agent) if agent == "xcron-java" && is_conditional && has_parameter("revive=true") => {
+                Self::JavaSchedules
+            }
             _ => Self::Unknown,
         }
     }
@@ -96,7 +104,7 @@ impl Writer {
     fn knows(&self, field: &str, body: &str) -> bool {
         match (self, field) {
             (Self::Declared(fields), _) => fields.split(',').any(|known| ["*", field].contains(&known.trim())),
-            (Self::ThirdApply | Self::JavaSchedules, "period") => !is_written_back(body),
+            (Self::UnmarkedApply | Self::JavaSchedules, "period") => !is_written_back(body),
             (Self::JavaSchedules, "overdue_after") => true,
             (Self::Planned(known), _) => field == *known,
             _ => false,
@@ -126,7 +134,8 @@ impl Replacement {
         String::from_utf8_lossy(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))
     }
 
-    /// Parses the new definition. If the task keeps fields that the body omits, also returns a note that says so.
+    /// Parses the new definition. An omitted field that the client does not know keeps its stored value, so that an
+    /// older client cannot remove it by accident. In that case, also returns a note that says so.
     pub(super) async fn read(self, api: &ApiState, id: &TaskId) -> Result<(Definition, Option<String>), ApiError> {
         let now_ms = api.clock.wall_ms();
         let parsed = read::replacement(&self.json.bytes, id.namespace(), now_ms);
@@ -137,9 +146,10 @@ impl Replacement {
             return Ok((parsed.map_err(read::DefinitionError::into_invalid)?, None));
         }
 
-        let stored = call::within(self.limit, api.tasks.read(id.clone(), Consistency::Linearizable)).await;
-        match stored.ok_or_else(|| call::timed_out(self.limit, "the task was not updated", "try again"))? {
+        let stored = call::within(self.timeout, api.tasks.read(id.clone(), Consistency::Linearizable)).await;
+        match stored.ok_or_else(|| call::timed_out(self.timeout, "the task was not updated", "try again"))? {
             Ok(stored) => Ok(keeping(&fields, body, &stored.task.definition, id.namespace(), now_ms)?),
+            // The task does not exist, so there is nothing to keep.
             Err(Failed::Rejected(_)) => Ok((parsed.map_err(read::DefinitionError::into_invalid)?, None)),
             // Word the failed read as a failed update, which is what the client asked for.
             Err(failed) => Err(words("updated").error(failed)),

@@ -35,24 +35,25 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/runs")
 };
 
+/// Lists one page of the namespace's runs that match the filter.
 async fn list(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     uri: Uri,
     visibility: UrlVisibility,
     namespace: Namespace,
     Query(filter): Query<RunFilter>,
-    Query(page): Query<PageQuery>,
+    Query(paging): Query<PageQuery>,
 ) -> Result<Page<Json<RunPage>>, ApiError> {
     let selection = selection(&namespace, &filter)?;
     let tokens = PageTokens::new(&api, format!("runs {:x} {selection:?}", api.cluster.id()));
-    let from = match page.token() {
+    let from = match paging.token() {
         Some(token) => tokens.read(token, |position| URL_SAFE_NO_PAD.decode(position).ok())?,
         None => Vec::new(),
     };
 
-    let list = within(limit, api.runs.list_runs(&selection, from, page.size())).await;
-    let list = list.ok_or_else(|| timed_out(limit, "could not read the runs", "retry"))?;
+    let list = within(timeout, api.runs.list_runs(&selection, from, paging.size())).await;
+    let list = list.ok_or_else(|| timed_out(timeout, "could not read the runs", "retry"))?;
     let RunList { found, missing } = list.map_err(|failed| read_error(failed, "task"))?;
 
     let now_ms = api.clock.wall_ms();

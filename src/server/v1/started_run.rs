@@ -24,17 +24,21 @@ pub(super) struct RunReport {
     pub(super) warning: Option<String>,
 }
 
-/// Reads the task after the write with the stored idempotency key `key`. Fails only if `must_identify` is set.
+/// Reads the task after a "run now" write with the stored idempotency key `key`, and warns if an earlier run is still
+/// waiting for a retry.
+///
+/// With `must_identify`, also looks up the new run, and fails if the task cannot be read. Otherwise a failed read is
+/// only a warning.
 pub(super) async fn describe(
     api: &ApiState,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     id: TaskId,
     key: u128,
     must_identify: bool,
 ) -> Result<RunReport, ApiError> {
-    let limit = if must_identify { limit } else { Some(WARNING_TIME) };
+    let timeout = if must_identify { timeout } else { Some(WARNING_TIME) };
 
-    match show(api, limit, id, Consistency::Linearizable, "id").await {
+    match show(api, timeout, id, Consistency::Linearizable, "id").await {
         Ok(view) => Ok(RunReport {
             run: if must_identify { find(&view, key) } else { None },
             warning: second_run_warning(&view, key),
@@ -51,7 +55,8 @@ pub(super) async fn describe(
     }
 }
 
-/// Warns if a run other than the one that `key` has started is still waiting for a retry.
+/// Warns that the work may be done twice if an earlier run is still waiting for a retry. `key` is the idempotency key
+/// of the "run now" request, whose own run does not count.
 fn second_run_warning(TaskView { task, state }: &TaskView, key: u128) -> Option<String> {
     // A task with `period` never has two runs for the same work.
     if state.ledger.is_some() {
@@ -65,11 +70,11 @@ fn second_run_warning(TaskView { task, state }: &TaskView, key: u128) -> Option<
 
     let due_at = Timestamp::from_millis(waiting.fire.due_ms);
     let fire_id = state.run(waiting.fire).id(task.id.key());
-    let resolve = command(task.id.namespace(), "task resolve --note TEXT", task.id.id(), "");
+    let resolve_command = command(task.id.namespace(), "task resolve --note TEXT", task.id.id(), "");
     Some(format!(
         "This adds a second run with a new webhook-id, so the work may be done twice: the run due at {due_at} is still \
          waiting for a retry. `xcron task retry` sends a waiting run without adding one. If the new run does the work, \
-         end the waiting one: {resolve} {fire_id}"
+         end the waiting one: {resolve_command} {fire_id}"
     ))
 }
 
@@ -116,7 +121,7 @@ fn find_manual_run(state: &TaskState, key: u128) -> Option<(FireKey, u32)> {
 /// order.
 fn started_by(key: u128, writes: &[(u128, u64)], mut runs: Vec<(FireKey, u32)>) -> Option<(FireKey, u32)> {
     let &(_, at_ms) = writes.iter().find(|(request, _)| *request == key)?;
-    let writes: Vec<u128> = writes
+    let simultaneous_keys: Vec<u128> = writes
         .iter()
         .filter(|(_, written_ms)| *written_ms == at_ms)
         .map(|(request, _)| *request)
@@ -125,9 +130,9 @@ fn started_by(key: u128, writes: &[(u128, u64)], mut runs: Vec<(FireKey, u32)>) 
     runs.retain(|(fire, _)| fire.trigger == Trigger::Manual && fire.due_ms == at_ms);
     runs.sort_unstable();
 
-    let position = writes.iter().position(|request| *request == key)?;
+    let position = simultaneous_keys.iter().position(|request| *request == key)?;
     // If the counts differ, the match is ambiguous: one write was of another kind, or a run is no longer stored.
-    (runs.len() == writes.len()).then(|| runs[position])
+    (runs.len() == simultaneous_keys.len()).then(|| runs[position])
 }
 
 #[cfg(test)]

@@ -31,15 +31,16 @@ static STATS: Operation = Operation {
     ..Operation::get("/v1/stats")
 };
 
+/// Counts the namespace's finished runs by verdict, in total and for each step of the requested time range.
 async fn stats(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     namespace: Namespace,
     Query(query): Query<StatsQuery>,
 ) -> Result<Json<Stats>, ApiError> {
     let period = period(&namespace, &query, api.clock.wall_ms())?;
-    let counted = within(limit, api.runs.count_runs(&period)).await;
-    let counted = counted.ok_or_else(|| timed_out(limit, "could not count the runs", "retry"))?;
+    let counted = within(timeout, api.runs.count_runs(&period)).await;
+    let counted = counted.ok_or_else(|| timed_out(timeout, "could not count the runs", "retry"))?;
     let RunCounts { buckets, missing } = counted.map_err(|failed| read_error(failed, "namespace"))?;
 
     let mut total = ByVerdict::default();

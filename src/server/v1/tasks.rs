@@ -70,6 +70,7 @@ static CREATE: Operation = Operation {
     ..Operation::post("/v1/tasks")
 };
 
+/// Creates a task or, in a dry run, explains what it would do. The response has notes about likely mistakes.
 async fn create(
     State(api): Shared,
     options: WriteOptions,
@@ -77,7 +78,11 @@ async fn create(
     namespace: Namespace,
     body: JsonBytes<TaskSpec>,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
-    let WriteOptions { limit, key, is_dry_run } = options;
+    let WriteOptions {
+        timeout,
+        key,
+        is_dry_run,
+    } = options;
     let (id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
     drop(body);
     api.jobs.check(&definition)?;
@@ -85,24 +90,33 @@ async fn create(
     // An id that is derived from the idempotency key lets a retry find the same task.
     let is_named_by_key = id.is_none() && key.is_some();
     let id = id.or_else(|| key.map(|key| id_from_key(key, &namespace)));
-    sizes.check(&api, limit, id.as_ref(), &definition.callback).await?;
+    sizes.check(&api, timeout, id.as_ref(), &definition.callback).await?;
 
     let intent = Intent::Create(definition);
     if is_dry_run {
-        return Box::pin(dry_run::explain(&api, limit, namespace.as_str(), id, intent, "created")).await;
+        return Box::pin(dry_run::explain(
+            &api,
+            timeout,
+            namespace.as_str(),
+            id,
+            intent,
+            "created",
+        ))
+        .await;
     }
 
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
-    let words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
+    let error_words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
+    // Prepare the notes first, because the write consumes the intent.
     let has_period = intent.period().is_some();
     let mut notes = write_notes(&api, &id, &intent);
     let burst_note = Note::of(&api, &id, &intent);
 
-    let written = write(&api, limit, key, id.clone(), intent, &words).await;
+    let written = write(&api, timeout, key, id.clone(), intent, &error_words).await;
     let written = written.map_err(|error| if is_named_by_key { key_reused(error) } else { error })?;
 
     if written.is_new && has_period {
-        notes.extend(Box::pin(new_ledger_notes(&api, limit, &id)).await);
+        notes.extend(Box::pin(new_ledger_notes(&api, timeout, &id)).await);
     }
     notes.extend(burst_note.texts(&api, &id).await);
     Ok(response(&id, written, notes))
@@ -143,6 +157,7 @@ static REPLACE: Operation = Operation {
     ..Operation::put("/v1/tasks/{id}")
 };
 
+/// Creates the task, or replaces its definition. Fields that an older client does not know keep their stored values.
 async fn replace(
     State(api): Shared,
     Conditions(condition): Conditions,
@@ -153,19 +168,21 @@ async fn replace(
     TaskInPath(id): TaskInPath,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
     options.key = request_key(options.key, &arming.name(), condition, &body.json.bytes);
+    // An older `xcron apply` removes a field by omitting it. Its dry run gets a marked revision, which its write sends
+    // back in `If-Match` to show that the removal is meant. The mark is no part of the real revision.
     let condition = body.unmarked(condition);
     let planned_removal = body.planned_removal();
 
     let (definition, kept_fields_note) = body.read(&api, &id).await?;
     api.jobs.check(&definition)?;
     sizes
-        .check(&api, options.limit, Some(&id), &definition.callback)
+        .check(&api, options.timeout, Some(&id), &definition.callback)
         .await?;
 
     // In a create-only `PUT`, an idempotency key distinguishes a retry by the task's creator from another client's
     // request for an identical task. If the task exists, `Condition::Unclaimed` lets only the creator's retry succeed.
-    let has_own_key = condition == Condition::Absent && options.key.is_some() && !options.is_dry_run;
-    let condition = if has_own_key && api.tasks.supports(Feature::Lifecycle) {
+    let is_keyed_create = condition == Condition::Absent && options.key.is_some() && !options.is_dry_run;
+    let condition = if is_keyed_create && api.tasks.supports(Feature::Lifecycle) {
         Condition::Unclaimed
     } else {
         condition
@@ -190,6 +207,7 @@ static UPDATE: Operation = Operation {
     ..Operation::patch("/v1/tasks/{id}")
 };
 
+/// Applies a JSON merge patch to the task's definition.
 async fn update(
     State(api): Shared,
     IfMatch(condition): IfMatch,
@@ -216,6 +234,8 @@ static DELETE: Operation = Operation {
     ..Operation::delete("/v1/tasks/{id}")
 };
 
+/// Deletes a task, and reports whether its callback was sent first. A dry run lists the periods that would stay
+/// unfinished.
 async fn delete(
     State(api): Shared,
     context: Context,
@@ -231,14 +251,16 @@ async fn delete(
             preview,
             ..TaskDeleted::default()
         };
+        // Revision 0 omits the `ETag` header.
         return Ok(Tagged(0, Json(response)));
     }
 
-    let (name, intent) = match query.if_unsent {
+    let (request_name, intent) = match query.if_unsent {
         Some(true) => ("DELETE if unsent", Intent::DeleteIfUnsent(condition)),
         _ => ("DELETE", Intent::Delete(condition)),
     };
-    let key = request_key(key, name, condition, &[]);
+    let empty_body = b"";
+    let key = request_key(key, request_name, condition, empty_body);
     let Written { revision, fired, .. } = write(&api, context.limit, key, id, intent, &words("deleted")).await?;
 
     let response = TaskDeleted {
@@ -252,7 +274,7 @@ async fn delete(
 /// The options that create, replace and update share: the timeout, the idempotency key and `dry_run`.
 #[derive(Clone, Copy)]
 struct WriteOptions {
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     key: Option<u128>,
     is_dry_run: bool,
 }
@@ -265,7 +287,7 @@ impl Input for WriteOptions {
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(Self {
-            limit: request.context.limit,
+            timeout: request.context.limit,
             key: IdempotencyKey::extract(request).await?.0,
             is_dry_run: Query::<WriteQuery>::extract(request).await?.0.dry_run == Some(true),
         })
@@ -288,9 +310,15 @@ impl Input for EditOptions {
 }
 
 /// Applies a replace or an update, or explains it in a dry run.
+///
+/// `open_runs` is the client's choice of what happens to the task's unfinished runs, if it has made one.
 async fn change(
     api: &ApiState,
-    WriteOptions { limit, key, is_dry_run }: WriteOptions,
+    WriteOptions {
+        timeout,
+        key,
+        is_dry_run,
+    }: WriteOptions,
     open_runs: Option<OpenRuns>,
     id: TaskId,
     intent: Intent,
@@ -302,7 +330,7 @@ async fn change(
     if is_dry_run {
         return Box::pin(dry_run::explain(
             api,
-            limit,
+            timeout,
             id.namespace(),
             Some(id.clone()),
             intent,
@@ -319,13 +347,14 @@ async fn change(
     let may_have_notes = !matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts);
 
     let key = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
-    let written = write(api, limit, Some(key), id.clone(), intent, &words("updated")).await?;
+    let written = write(api, timeout, Some(key), id.clone(), intent, &words("updated")).await?;
 
     if written.is_new && has_period {
-        notes.extend(Box::pin(new_ledger_notes(api, limit, &id)).await);
+        notes.extend(Box::pin(new_ledger_notes(api, timeout, &id)).await);
     }
-    if may_have_notes && !written.is_new && written.revision > 1 {
-        let mut run_notes = Box::pin(edit_notes(api, limit, &id, key)).await;
+    let has_been_edited = !written.is_new && written.revision > 1;
+    if may_have_notes && has_been_edited {
+        let mut run_notes = Box::pin(edit_notes(api, timeout, &id, key)).await;
         run_notes.retain(|note| !notes.contains(note));
         notes.append(&mut run_notes);
     }
@@ -336,21 +365,23 @@ async fn change(
 const RUNS_UNREAD: &str = "The edit is done, but its effect on runs could not be read: check the task's open failures.";
 const LEDGER_UNREAD: &str = "The write is done, but its effect on periods could not be read: check the task's periods.";
 
-async fn new_ledger_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId) -> Vec<String> {
-    match call::show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
-        Ok(view) => ledger_notes(api, limit, view).await,
+async fn new_ledger_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId) -> Vec<String> {
+    match call::show(api, timeout, id.clone(), Consistency::Linearizable, "id").await {
+        Ok(view) => ledger_notes(api, timeout, view).await,
         Err(_) => vec![LEDGER_UNREAD.to_owned()],
     }
 }
 
-async fn ledger_notes(api: &ApiState, limit: Option<Duration>, mut view: TaskView) -> Vec<String> {
+/// Returns notes on how a completed write affects the task's periods (the days, weeks or months that its runs process).
+async fn ledger_notes(api: &ApiState, timeout: Option<Duration>, mut view: TaskView) -> Vec<String> {
     if view.state.any_ledger().is_none() {
         return Vec::new();
     }
 
     let preview = async {
-        attach_calendar(api, limit, view.task.id.namespace(), &mut view.task.definition.bounds).await?;
-        dry_run::ledger_effect(api, &view, true).await
+        attach_calendar(api, timeout, view.task.id.namespace(), &mut view.task.definition.bounds).await?;
+        let is_changed = true;
+        dry_run::ledger_effect(api, &view, is_changed).await
     };
     match preview.await {
         Ok(preview) => preview.notes,
@@ -359,8 +390,8 @@ async fn ledger_notes(api: &ApiState, limit: Option<Duration>, mut view: TaskVie
 }
 
 /// Rereads the task, and returns notes on how the edit with the idempotency key `key` has affected its runs.
-async fn edit_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId, key: u128) -> Vec<String> {
-    let view = match call::show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
+async fn edit_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId, key: u128) -> Vec<String> {
+    let view = match call::show(api, timeout, id.clone(), Consistency::Linearizable, "id").await {
         Ok(view) => view,
         Err(error) if error.code == Code::TaskNotFound => return Vec::new(),
         Err(_) => return vec![RUNS_UNREAD.to_owned()],
@@ -378,7 +409,7 @@ async fn edit_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId, key: u
     let mut notes = no_effect_notes(api, id, &task.definition, Language::English);
     notes.extend_from_slice(&state.tracking.notes);
     notes.extend(distant_retry_note(task, state, api.clock.wall_ms()));
-    notes.extend(ledger_notes(api, limit, view).await);
+    notes.extend(ledger_notes(api, timeout, view).await);
     notes
 }
 

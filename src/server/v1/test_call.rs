@@ -70,7 +70,7 @@ impl TestCalls {
     fn permit<'a>(&'a self, namespace: &'a Namespace, clock: &dyn Clock) -> Result<Permit<'a>, ApiError> {
         let mut permits = self.permits.lock();
         let began = clock.monotonic();
-        permits.retain(|(_, end)| *end > began);
+        permits.retain(|(_, expiry)| *expiry > began);
 
         let in_namespace = permits.iter().filter(|(other, _)| other == namespace).count();
         if in_namespace >= TEST_CALLS_PER_NAMESPACE_MAX || permits.len() >= TEST_CALLS_MAX {
@@ -78,6 +78,7 @@ impl TestCalls {
             return Err(ApiError::limit_reached(limit, 1_000));
         }
 
+        // The permit does not expire while the call runs. Dropping it sets the real expiry.
         permits.push((namespace.clone(), Duration::MAX));
         Ok(Permit {
             calls: self,
@@ -144,7 +145,9 @@ async fn rendered(api: &ApiState, namespace: &Namespace, view: TaskView, fire: F
 /// Sends the request's callback once, as a manual run of a temporary task.
 async fn test(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context {
+        limit: request_timeout, ..
+    }: Context,
     namespace: Namespace,
     body: JsonBytes<TestCallRequest>,
 ) -> Result<Extended<Json<TestCallResult>, Change>, ApiError> {
@@ -155,7 +158,7 @@ async fn test(
     };
     let _permit = api.test_calls.permit(&namespace, api.clock.as_ref())?;
 
-    let view = Box::pin(tested_task(&api, limit, &namespace, request)).await?;
+    let view = Box::pin(tested_task(&api, request_timeout, &namespace, request)).await?;
     let fire = FireKey {
         due_ms: api.clock.wall_ms(),
         trigger: Trigger::Manual,
@@ -163,22 +166,23 @@ async fn test(
     };
     let callback = rendered(&api, &namespace, view.clone(), fire).await?;
 
-    let timeout = limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
+    let timeout = request_timeout.map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
     let (attempt, extras) = compose(&api, &namespace, &view, &callback, fire);
     let result = send(&api, attempt, extras, timeout).await?;
 
     let origin = origin_text(&callback.url).unwrap_or_default();
-    let change = Change::of(&format!("test call to {origin}"), &result.reason);
-    Ok(Extended(Json(result), Some(change)))
+    let audit_change = Change::of(&format!("test call to {origin}"), &result.reason);
+    Ok(Extended(Json(result), Some(audit_change)))
 }
 
 /// Sends a test call, and describes how it ended. Fails only if this node lacks the resources to try.
 async fn send(api: &ApiState, attempt: Attempt, extras: Extras, timeout: Duration) -> Result<TestCallResult, ApiError> {
     let fire_id = attempt.fire_id;
-    let reading = extras.reading.clone();
+    let response_rules = extras.reading.clone();
     let began = api.clock.monotonic();
 
-    let pacing = Pacing::new(Precedence::Exempt, 1);
+    let sending_nodes = 1;
+    let pacing = Pacing::new(Precedence::Exempt, sending_nodes);
     let may_send = Box::new(|| true);
     let sending = api.test_calls.deliver.attempt_paced(attempt, extras, may_send, pacing);
     let exchange = within(Some(timeout), async { sending.await.0 }).await;
@@ -198,13 +202,14 @@ async fn send(api: &ApiState, attempt: Attempt, extras: Extras, timeout: Duratio
             let answer = TargetAnswer::None {
                 kind: NoAnswer::Timeout,
             };
-            (answer, true, Some(Box::new(captured)))
+            let may_have_been_sent = true;
+            (answer, may_have_been_sent, Some(Box::new(captured)))
         }
     };
 
     // The receiver of a batch can reject one item in an otherwise successful response.
-    let is_success = matches!(answer, TargetAnswer::Status { code, .. } if reading.is_success(code));
-    let rejection = match reading.batch {
+    let is_success = matches!(answer, TargetAnswer::Status { code, .. } if response_rules.is_success(code));
+    let rejection = match response_rules.batch {
         Some(batch) if is_success => batch.rejection(fire_id),
         _ => None,
     };
@@ -231,7 +236,7 @@ async fn send(api: &ApiState, attempt: Attempt, extras: Extras, timeout: Duratio
 /// task's state is used.
 async fn tested_task(
     api: &ApiState,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     namespace: &Namespace,
     WithPeriod { base: request, fields }: WithPeriod<TestCallRequest>,
 ) -> Result<TaskView, ApiError> {
@@ -247,7 +252,7 @@ async fn tested_task(
 
     // A masked secret in the request stands for the stored task's value.
     let stored = match request.id {
-        Some(_) => read_if_exists(api, limit, &id).await?,
+        Some(_) => read_if_exists(api, timeout, &id).await?,
         None => None,
     };
     let stored_callback = stored.as_ref().map(|view| &view.task.definition.callback);
@@ -257,7 +262,7 @@ async fn tested_task(
         return Err(ApiError::new(Code::Unavailable, message));
     }
 
-    let directory = fresh(api, limit).await?;
+    let directory = fresh(api, timeout).await?;
     directory.attach_calendar(namespace.as_str(), &mut definition.bounds);
     check_not_paused(&directory, &id, &definition)?;
 
@@ -315,6 +320,7 @@ fn compose(
         capture: Capture::Always,
         ..Reading::of(callback, Capture::Always)
     };
+    // A receiver that expects batches gets a batch of one run.
     let mut body = callback.body.clone();
     if callback.batch_max().is_some() {
         reading.batch = Some(Arc::new(Batched::new(vec![(fire_id, fire.trigger, 0)])));
@@ -329,6 +335,7 @@ fn compose(
         body = batch::body(std::iter::once(item));
     }
 
+    // A long job needs a signed URL to which it can report.
     let report_to = callback.completion().map(JobTerms::from).map(|terms| {
         Box::new(api.jobs.report_to(&JobTicket {
             key,

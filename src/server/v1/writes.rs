@@ -112,6 +112,7 @@ pub(super) fn distant_retry_note(task: &Task, state: &TaskState, now_ms: u64) ->
         return None;
     }
 
+    // A parked run needs no warning, because its leader wakes it as soon as the receiver works again.
     let is_parked = |live: &LiveFire| state.tracking.parked.iter().any(|run| run.fire == live.fire);
     let unparked = state.retrying().filter(|live| !is_parked(live));
     let retry_ms = unparked.map(LiveFire::at_ms).max()?;

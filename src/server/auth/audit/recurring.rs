@@ -48,15 +48,16 @@ impl RecurringTrail {
     }
 }
 
-/// The indexes of the requests that write to recurring tasks.
-pub(crate) async fn among(api: &ApiState, limit: Option<Duration>, requests: &[Request]) -> Vec<usize> {
+/// Returns the indexes of the requests that write to recurring tasks, in no particular order. Where this node cannot
+/// tell, it asks the task's leader, and waits up to `timeout`.
+pub(crate) async fn among(api: &ApiState, timeout: Option<Duration>, requests: &[Request]) -> Vec<usize> {
     let mut recurring = Vec::new();
     let mut lookups = Vec::new();
     for (index, Request { id, intent, .. }) in requests.iter().enumerate() {
         match is_known_as_recurring(api, id, intent) {
             Some(true) => recurring.push(index),
             Some(false) => {}
-            None => lookups.push(async move { is_stored_as_recurring(api, limit, id).await.then_some(index) }),
+            None => lookups.push(async move { is_stored_as_recurring(api, timeout, id).await.then_some(index) }),
         }
     }
 
@@ -85,13 +86,13 @@ pub(crate) fn note(id: &TaskId) {
 /// write brings no definition of its own.
 pub(crate) async fn is_about_recurring_task(
     api: &ApiState,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     id: &TaskId,
     intent: &Intent,
 ) -> bool {
     match is_known_as_recurring(api, id, intent) {
         Some(is_recurring) => is_recurring,
-        None => is_stored_as_recurring(api, limit, id).await,
+        None => is_stored_as_recurring(api, timeout, id).await,
     }
 }
 
@@ -106,7 +107,7 @@ fn is_known_as_recurring(api: &ApiState, id: &TaskId, intent: &Intent) -> Option
     }
 }
 
-async fn is_stored_as_recurring(api: &ApiState, limit: Option<Duration>, id: &TaskId) -> bool {
-    let stored = Box::pin(within(limit, api.tasks.stored_state(id.clone()))).await;
+async fn is_stored_as_recurring(api: &ApiState, timeout: Option<Duration>, id: &TaskId) -> bool {
+    let stored = Box::pin(within(timeout, api.tasks.stored_state(id.clone()))).await;
     matches!(stored, Some(Ok(Some(state))) if state.is_recurring())
 }

@@ -60,16 +60,17 @@ impl Trail {
         CURRENT.try_with(Self::clone).ok()
     }
 
-    /// Runs a handler, and writes its actions to the audit log. `success` is the result to log if the handler succeeds
-    /// without noting any action.
-    pub(crate) async fn follow(self, success: &str, handler: impl Future<Output = Response>) -> Response {
+    /// Runs a handler, and writes its actions to the audit log. `default_result` is the result to log if the handler
+    /// succeeds without noting any action.
+    pub(crate) async fn follow(self, default_result: &str, handler: impl Future<Output = Response>) -> Response {
         let response = CURRENT.scope(self.clone(), handler).await;
         self.0.is_answered.store(true, Ordering::Relaxed);
 
+        // Each `Deed` is one action, and becomes one entry. Every audited request gets at least one.
         let mut deeds = self.take();
         if deeds.is_empty() {
             deeds.push(Deed {
-                result: result_of_response(&response, success).to_owned(),
+                result: result_of_response(&response, default_result).to_owned(),
                 ..Deed::default()
             });
         }
@@ -169,8 +170,9 @@ pub(crate) fn result<T>(written: &Result<T, ApiError>) -> &str {
     }
 }
 
-/// Returns the result to log for a request whose handler has noted no action.
-fn result_of_response<'a>(response: &'a Response, success: &'a str) -> &'a str {
+/// Returns the result to log for a request whose handler has noted no action. A request that has succeeded normally
+/// gets `default_result`.
+fn result_of_response<'a>(response: &'a Response, default_result: &'a str) -> &'a str {
     if let Some(ProblemCode(code)) = response.extensions().get() {
         return code;
     }
@@ -181,9 +183,9 @@ fn result_of_response<'a>(response: &'a Response, success: &'a str) -> &'a str {
     // A background operation or a stream may still write after its handler has returned.
     let is_streamed = response.body().size_hint().exact().is_none();
     let is_still_running = response.status() == StatusCode::ACCEPTED || is_streamed;
-    if is_still_running && success == NOTHING_DONE {
+    if is_still_running && default_result == NOTHING_DONE {
         BEGUN
     } else {
-        success
+        default_result
     }
 }

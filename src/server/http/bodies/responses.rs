@@ -70,17 +70,19 @@ enum Account {
 }
 
 impl ResponseMemory {
-    /// Reserves memory for a list request, and then runs its handler. `limit` is the longest wait for the memory.
+    /// Reserves memory for a list request, and then runs its handler. `wait_max` is the longest wait for the memory.
     pub(crate) async fn collect(
         &self,
         tenant: Tenant,
-        limit: Option<Duration>,
+        wait_max: Option<Duration>,
         handler: impl Future<Output = Response>,
     ) -> Result<Response, ApiError> {
         let queue = self.0.list_queues.get(tenant, ListQueue::default);
-        let _reserved = self.wait_for_list_memory(&queue, Account::Lists(tenant), limit).await?;
+        let _reserved = self
+            .wait_for_list_memory(&queue, Account::Lists(tenant), wait_max)
+            .await?;
         let _collecting = queue.collecting.clone();
-        Ok(self.count(Account::Lists(tenant), handler.await).await)
+        Ok(self.charge(Account::Lists(tenant), handler.await).await)
     }
 
     /// Runs a write's handler, unless the tenant already exceeds its share of response memory. A completed write cannot
@@ -93,7 +95,7 @@ impl ResponseMemory {
         if !self.fits(Account::Others(tenant), 0) {
             return Err(full());
         }
-        Ok(self.count(Account::Others(tenant), handler.await).await)
+        Ok(self.charge(Account::Others(tenant), handler.await).await)
     }
 
     /// Reserves memory for the response to a read. If it does not fit, drops the response and returns an error.
@@ -106,7 +108,7 @@ impl ResponseMemory {
     }
 
     /// Charges a response to `account`, even if that exceeds the limit.
-    async fn count(&self, account: Account, response: Response) -> Response {
+    async fn charge(&self, account: Account, response: Response) -> Response {
         let Some(bytes) = counted_bytes(&response) else {
             return response;
         };
@@ -114,21 +116,21 @@ impl ResponseMemory {
         attach_reservation(response, held).await
     }
 
-    /// Waits for the memory to build one page of a list. Waits up to `limit` while the tenant's other list handlers are
-    /// running, because they finish soon. Gives up after one `UNREAD_WAIT` if unread responses hold the memory, because
-    /// clients may never read them.
+    /// Waits for the memory to build one page of a list. Waits up to `wait_max` while the tenant's other list handlers
+    /// are running, because they finish soon. Gives up after one `UNREAD_WAIT` if unread responses hold the memory,
+    /// because clients may never read them.
     async fn wait_for_list_memory(
         &self,
         queue: &ListQueue,
         account: Account,
-        limit: Option<Duration>,
+        wait_max: Option<Duration>,
     ) -> Result<Reservation, ApiError> {
-        let mut reserved = pin!(async {
+        let mut reserving = pin!(async {
             let _head_of_queue = queue.first.lock().await;
             loop {
                 let released = self.0.released.notified();
                 match self.reserve(account, LIST_COLLECTING_BYTES) {
-                    Some(held) => return held,
+                    Some(reservation) => return reservation,
                     None => released.await,
                 }
             }
@@ -136,14 +138,15 @@ impl ResponseMemory {
 
         let mut waited = Duration::ZERO;
         loop {
-            if let Ok(held) = timeout(UNREAD_WAIT, &mut reserved).await {
-                return Ok(held);
+            if let Ok(reservation) = timeout(UNREAD_WAIT, &mut reserving).await {
+                return Ok(reservation);
             }
             waited += UNREAD_WAIT;
 
+            // The queue holds one reference, and each running list handler holds another.
             let has_running_lists = Arc::strong_count(&queue.collecting) > 1;
             let will_free_up = has_running_lists || self.fits(account, LIST_COLLECTING_BYTES);
-            let is_out_of_time = limit.is_some_and(|limit| waited + UNREAD_WAIT > limit);
+            let is_out_of_time = wait_max.is_some_and(|wait_max| waited + UNREAD_WAIT > wait_max);
             if !will_free_up || is_out_of_time {
                 return Err(full());
             }

@@ -41,6 +41,8 @@ fn preference(ranges: &[&str], kind: &str, subtype: &str, versions: &[&str]) -> 
 
 /// Returns the weight and specificity of one media range of `Accept`. Returns `None` if the range is malformed, or is
 /// for another type or version.
+///
+/// The specificity rises from `*/*` through `text/*` and `text/plain` to a range that names a version.
 fn of_range(range: &str, kind: &str, subtype: &str, versions: &[&str]) -> Option<Preference> {
     let range = range.to_ascii_lowercase();
     let mut parts = split(&range, ';');

@@ -44,7 +44,8 @@ impl Admission {
         }
     }
 
-    /// Handles a request on the connection with `peer`.
+    /// Identifies the caller of a request from `peer`, and either refuses the request or passes it to its route. The
+    /// connection's `slot` stays busy, and the caller's concurrency permits stay taken, until the response has ended.
     pub(super) fn respond(
         &self,
         mut request: Request<Incoming>,
@@ -77,11 +78,13 @@ impl Admission {
             server: server.clone(),
         };
 
+        // The guard refuses unsafe requests, such as those of foreign web pages. Most need only its quick check.
         let refusal = if parts.guard.is_ordinary(&request, accepted_host) {
             None
         } else {
             parts.guard.refuse(&request, source.is_trusted, context.id)
         };
+        // A request that passes the guard must also fit into its caller's share of the concurrent requests.
         let (permits, refusal) = match refusal {
             Some(refusal) => (Permits::default(), Some(refusal)),
             None => match self.shares.take(&request, &caller, &party) {
@@ -95,14 +98,14 @@ impl Admission {
         };
 
         // A streamed response ends when its token is revoked.
-        let revoked = if caller.0.is_ok() {
+        let revocation = if caller.0.is_ok() {
             Some(access.revoked(headers))
         } else {
             None
         };
         let revoked = async move {
-            match revoked {
-                Some(revoked) => revoked.await,
+            match revocation {
+                Some(revocation) => revocation.await,
                 None => std::future::pending().await,
             }
         };

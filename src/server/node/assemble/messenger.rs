@@ -27,6 +27,7 @@ impl Messenger for ClusterMessenger {
         Box::pin(async move { sending.await.map(|receipt| receipt.reply) })
     }
 
+    /// Sends the message from this node and, if that fails, through a peer. If both fail, returns this node's error.
     fn send_with_receipt(
         &self,
         key: &str,

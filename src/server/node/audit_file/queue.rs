@@ -12,10 +12,10 @@ pub(super) struct Queue {
     bytes_max: usize,
     lines: String,
     /// The bytes of queued entries for each share (per-caller partition) of the audit log.
-    held: BTreeMap<String, usize>,
+    queued_bytes: BTreeMap<String, usize>,
     /// For each share (per-caller partition) of the audit log that has overflowed the queue: its latest entry, and how
     /// many entries were dropped before that one.
-    lost: BTreeMap<String, (String, u64)>,
+    overflow: BTreeMap<String, (String, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,8 +32,8 @@ impl Queue {
         Self {
             bytes_max,
             lines: String::new(),
-            held: BTreeMap::new(),
-            lost: BTreeMap::new(),
+            queued_bytes: BTreeMap::new(),
+            overflow: BTreeMap::new(),
         }
     }
 
@@ -42,19 +42,21 @@ impl Queue {
     pub(super) fn push(&mut self, share: &str, line: &str) -> Pushed {
         let bytes = line.len() + 1;
         let free = self.bytes_max - self.lines.len();
-        let held = self.held.get(share).copied().unwrap_or(0);
+        let queued_bytes = self.queued_bytes.get(share).copied().unwrap_or(0);
 
         // After an overflow, even a short entry stays out of the queue, so that the share's entries remain in order.
-        if held + bytes <= free && !self.lost.contains_key(share) {
-            self.held.insert(share.to_owned(), held + bytes);
+        if queued_bytes + bytes <= free && !self.overflow.contains_key(share) {
+            self.queued_bytes.insert(share.to_owned(), queued_bytes + bytes);
             self.lines.extend([line, "\n"]);
             return Pushed::Kept;
         }
 
-        let has_own_counter = self.lost.len() < LOSS_COUNTERS_MAX || self.lost.contains_key(share);
+        // Keep the entry aside as the share's latest, which drops the one kept before. If too many shares overflow, the
+        // rest of them use one common slot, under the empty name.
+        let has_own_counter = self.overflow.len() < LOSS_COUNTERS_MAX || self.overflow.contains_key(share);
         let share = if has_own_counter { share } else { "" };
-        let dropped = self.lost.get(share).map_or(0, |(_, dropped)| dropped + 1);
-        self.lost.insert(share.to_owned(), (line.to_owned(), dropped));
+        let dropped = self.overflow.get(share).map_or(0, |(_, dropped)| dropped + 1);
+        self.overflow.insert(share.to_owned(), (line.to_owned(), dropped));
 
         match dropped {
             0 => Pushed::Kept,
@@ -66,8 +68,10 @@ impl Queue {
     /// Drains the queue, and returns its lines. An entry that follows dropped ones gets their number in the field
     /// `lost_before`.
     pub(super) fn take(&mut self) -> String {
-        let Self { mut lines, lost, .. } = std::mem::replace(self, Self::new(self.bytes_max));
-        for (line, dropped) in lost.into_values() {
+        let Self {
+            mut lines, overflow, ..
+        } = std::mem::replace(self, Self::new(self.bytes_max));
+        for (line, dropped) in overflow.into_values() {
             match line.strip_suffix('}') {
                 Some(fields) if dropped > 0 => lines.extend([fields, ",\"lost_before\":", &dropped.to_string(), "}\n"]),
                 _ => lines.extend([&line, "\n"]),

@@ -45,16 +45,16 @@ fn merge(files: [&Path; 2], merged: &Path, bytes_max: u64) -> io::Result<()> {
     let mut file = BufWriter::new(File::create(merged)?);
     let mut dropped = 0_u64;
     for_each_line(files, |line| {
-        let Some(remaining_bytes) = remaining_bytes.get_mut(&*share_of(line)) else {
+        let Some(share_bytes) = remaining_bytes.get_mut(&*share_of(line)) else {
             return Ok(());
         };
-        if *remaining_bytes <= share_bytes_max {
+        if *share_bytes <= share_bytes_max {
             file.write_all(line)?;
             file.write_all(b"\n")?;
         } else {
             dropped += 1;
         }
-        *remaining_bytes = remaining_bytes.saturating_sub(line.len() as u64 + 1);
+        *share_bytes = share_bytes.saturating_sub(line.len() as u64 + 1);
         Ok(())
     })?;
     file.into_inner()?.sync_all()?;

@@ -67,12 +67,13 @@ async fn trim_when_short(
             continue;
         }
 
-        let _turn = group.turn("").await;
-        let pages = halve(&group).await?;
-        if pages > 0 {
+        // A node trims one group at a time. The work belongs to no namespace, hence the empty name.
+        let _permit = group.turn("").await;
+        let removed_pages = halve(&group).await?;
+        if removed_pages > 0 {
             tracing::warn!(
                 group = group.id().0,
-                fires = pages * HISTORY_PAGE_OUTCOMES as u64,
+                fires = removed_pages * HISTORY_PAGE_OUTCOMES as u64,
                 nodes = ?short_nodes.iter().map(|node| format!("{node:016x}")).collect::<Vec<_>>(),
                 "a disk is full except for its reserve: removed the older half of each task's history in the group. \
                  This repeats until there is space"
@@ -107,6 +108,7 @@ fn must_trim(
 /// node loses the leadership.
 pub(in crate::node) async fn halve(group: &Group) -> Result<u64, StoreError> {
     let store = group.store();
+    // The empty key starts at the first task, and `None` means that all tasks have been visited.
     let mut cursor = Some(Vec::new());
     let mut removed = 0;
 
@@ -117,24 +119,24 @@ pub(in crate::node) async fn halve(group: &Group) -> Result<u64, StoreError> {
             && batch_pages < PAGES_AT_ONCE
             && let Some(from) = cursor.take()
         {
-            let (task, following) = store.next_with_history(&from)?;
-            cursor = following;
+            let (task, next_cursor) = store.next_with_history(&from)?;
+            cursor = next_cursor;
 
             if let Some(key) = task
                 && let Some(state) = store.state(key)?
             {
-                let older_half = state.pages.count().div_ceil(2);
-                let first = state.pages.first + older_half;
-                trims.push((Op::Trim { key, first }, older_half));
-                batch_pages += older_half;
+                let pages_to_remove = state.pages.count().div_ceil(2);
+                let first_kept = state.pages.first + pages_to_remove;
+                trims.push((Op::Trim { key, first: first_kept }, pages_to_remove));
+                batch_pages += pages_to_remove;
             }
             tokio::task::yield_now().await;
         }
 
         let replies = join_all(trims.iter().map(|(op, _)| group.propose_waiting(op))).await;
-        for ((_, older_half), reply) in trims.iter().zip(&replies) {
+        for ((_, pages_to_remove), reply) in trims.iter().zip(&replies) {
             if matches!(reply, Ok(Reply::Done)) {
-                removed += u64::from(*older_half);
+                removed += u64::from(*pages_to_remove);
             }
         }
         if replies.iter().any(Result::is_err) {

@@ -30,6 +30,7 @@ pub(super) fn parse(json: &RawJson, namespace: &Namespace) -> Result<(String, Fi
     let JsonMembers(members) = serde_json::from_str(json.as_str()).map_err(|_| invalid())?;
 
     let own_namespace = || vec![Scalar::String(namespace.to_string())];
+    // Each parameter is a map of its own, because a single map would sort the names.
     let mut parameters = Vec::new();
     if !namespace.is_default() {
         parameters.push(BTreeMap::from([("namespace", own_namespace())]));

@@ -15,7 +15,7 @@ use xcron_core::features::calendars::CalendarId;
 use xcron_core::features::periods::notes::of_calendar;
 use xcron_core::secondary_index::Facet;
 use xcron_core::task::{Life, Task};
-use xcron_schedule::{Calendar, Day, steps};
+use xcron_schedule::{Calendar, Day, Timetable, steps};
 use xcron_types::calendars::{CalendarEffect, RunChange};
 use xcron_types::json::Timestamp;
 use xcron_types::limits::{CALENDAR_DRY_RUN_CHANGES_MAX, CALENDAR_DRY_RUN_TASKS_MAX, REQUEST_STEPS_MAX};
@@ -24,7 +24,8 @@ use xcron_types::limits::{CALENDAR_DRY_RUN_CHANGES_MAX, CALENDAR_DRY_RUN_TASKS_M
 const READ_TIME: Duration = Duration::from_secs(2);
 const NOTES_MAX: usize = 20;
 
-/// Returns the runs that replacing the calendar `old` by `new` would change, and notes on past dates.
+/// Returns the runs that replacing the calendar `old` by `new` would change, and notes on past dates. `old` is `None`
+/// if the calendar is being created, which changes no runs.
 pub(super) async fn effect(
     api: &ApiState,
     editor: &Editor,
@@ -36,23 +37,26 @@ pub(super) async fn effect(
         return Ok(Default::default());
     };
 
-    let reading = read_users(api, editor, name, old, &new);
-    let Some(users) = within(editor.limit, reading).await else {
-        return Err(timed_out(editor.limit, "could not read the calendar's tasks", "retry"));
+    let timeout = editor.limit;
+    let reading = read_calendar_tasks(api, editor, name, old, &new);
+    let Some(calendar_tasks) = within(timeout, reading).await else {
+        return Err(timed_out(timeout, "could not read the calendar's tasks", "retry"));
     };
-    let CalendarUsers { tasks, has_more, notes } = users?;
+    let CalendarTasks { tasks, has_more, notes } = calendar_tasks?;
 
+    // Computing the due times can be slow, so `run_search` may move the comparison to another thread.
     let old = Arc::new(old.clone());
     let new = Arc::new(new);
     let now_ms = api.clock.wall_ms();
-    let search = move || Ok(compare(&tasks, &old, &new, now_ms));
+    let compare_runs = move || Ok(compare(&tasks, &old, &new, now_ms));
 
-    let mut effect = run_search(api, editor.namespace.as_str(), search).await?;
+    let mut effect = run_search(api, editor.namespace.as_str(), compare_runs).await?;
     effect.truncated |= has_more;
     Ok((effect, notes))
 }
 
-/// Collects the earliest changes to the runs of `tasks`, as far as one request's search steps allow.
+/// Collects the earliest runs of `tasks` that differ between two versions of a calendar. The result is `truncated` if
+/// there are too many, or if computing their due times takes more steps than one request may use.
 fn compare(tasks: &[Task], old: &Arc<Calendar>, new: &Arc<Calendar>, now_ms: u64) -> CalendarEffect {
     let dates = old.days.affected_by(&new.days, Day::at(now_ms));
     let mut effect = CalendarEffect::default();
@@ -74,7 +78,7 @@ fn compare(tasks: &[Task], old: &Arc<Calendar>, new: &Arc<Calendar>, now_ms: u64
 }
 
 /// The pending tasks that use a calendar.
-pub(super) struct CalendarUsers {
+pub(super) struct CalendarTasks {
     /// The tasks, without their callback bodies.
     tasks: Vec<Task>,
     has_more: bool,
@@ -83,22 +87,24 @@ pub(super) struct CalendarUsers {
 }
 
 /// Reads the pending tasks that use a calendar, up to the limits on their number and on time.
-pub(super) async fn read_users(
+///
+/// Also collects notes on how the change from `old` to `new` affects the past dates of the calendar's tasks.
+pub(super) async fn read_calendar_tasks(
     api: &ApiState,
     editor: &Editor,
     name: &str,
     old: &Calendar,
     new: &Calendar,
-) -> Result<CalendarUsers, ApiError> {
-    let id = CalendarId::of(editor.namespace.as_str(), name);
+) -> Result<CalendarTasks, ApiError> {
+    let calendar_id = CalendarId::of(editor.namespace.as_str(), name);
     let deadline = api.clock.monotonic() + READ_TIME;
 
     let mut tasks = Vec::new();
     let mut notes = Vec::new();
-    let mut next = Some(Cursor::default());
+    let mut next_page = Some(Cursor::default());
     while tasks.len() <= CALENDAR_DRY_RUN_TASKS_MAX && api.clock.monotonic() < deadline {
-        let Some(from) = next.take() else { break };
-        let index = Some(Facet::Label(id.label()));
+        let Some(from) = next_page.take() else { break };
+        let index = Some(Facet::Label(calendar_id.label()));
         let reading = api.tasks.page_of(&editor.namespace, index, from, Consistency::Stale);
         let page = reading.await.map_err(|failed| read_error(failed, "id"))?;
 
@@ -106,24 +112,25 @@ pub(super) async fn read_users(
             if notes.len() < NOTES_MAX {
                 notes.extend(of_calendar(&view, &old.days, &new.days, api.clock.wall_ms()));
             }
-            if view.state.life == Life::Pending && view.state.extract.calendar == Some(id) {
+            if view.state.life == Life::Pending && view.state.extract.calendar == Some(calendar_id) {
                 // Bodies can be large, and do not affect the schedule.
                 view.task.definition.callback.body = Vec::new();
                 tasks.push(view.task);
             }
         }
-        next = page.next;
+        next_page = page.next;
     }
 
-    let has_more = next.is_some() || tasks.len() > CALENDAR_DRY_RUN_TASKS_MAX;
+    let has_more = next_page.is_some() || tasks.len() > CALENDAR_DRY_RUN_TASKS_MAX;
     tasks.truncate(CALENDAR_DRY_RUN_TASKS_MAX);
     if notes.len() >= NOTES_MAX {
         notes.push("More tasks may be affected.".to_owned());
     }
-    Ok(CalendarUsers { tasks, has_more, notes })
+    Ok(CalendarTasks { tasks, has_more, notes })
 }
 
-/// Compares one task's runs on `dates` under two versions of its calendar. Returns `None` if it has no business days.
+/// Lists how one task's runs on `dates` move, appear or disappear if its calendar changes from `old` to `new`. Returns
+/// `None` if the task's schedule does not use business days.
 fn changes(
     task: &Task,
     old: &Arc<Calendar>,
@@ -131,18 +138,14 @@ fn changes(
     dates: &BTreeSet<Day>,
     now_ms: u64,
 ) -> Option<Vec<RunChange>> {
-    let timetable_with = |calendar: &Arc<Calendar>| {
-        let mut task = task.clone();
-        task.definition.bounds.calendar.as_mut()?.attached = Some(calendar.clone());
-        task.timetable().ok()?
-    };
-    let old = timetable_with(old)?;
-    let new = timetable_with(new)?;
+    let old_timetable = timetable_with(task, old)?;
+    let new_timetable = timetable_with(task, new)?;
 
-    let span = (now_ms.max(old.start_ms.saturating_sub(1)), old.end_ms);
-    let changes = old
+    // Only future runs can change. The lower bound is exclusive, so it lies just before the schedule's start.
+    let after_ms = now_ms.max(old_timetable.start_ms.saturating_sub(1));
+    let changes = old_timetable
         .business()?
-        .changes(new.business()?, dates, span)
+        .changes(new_timetable.business()?, dates, (after_ms, old_timetable.end_ms))
         .map(|(date, change, from_ms, to_ms)| RunChange {
             task: task.id.id().to_owned(),
             date: date.date(),
@@ -153,4 +156,12 @@ fn changes(
 
     // One more than the limit tells the caller that the list is truncated.
     Some(changes.take(CALENDAR_DRY_RUN_CHANGES_MAX + 1).collect())
+}
+
+/// Returns the timetable that the task would have with this version of its calendar, or `None` if it has no calendar or
+/// no valid timetable.
+fn timetable_with(task: &Task, calendar: &Arc<Calendar>) -> Option<Timetable> {
+    let mut task = task.clone();
+    task.definition.bounds.calendar.as_mut()?.attached = Some(calendar.clone());
+    task.timetable().ok()?
 }

@@ -16,8 +16,8 @@ pub(super) fn of_namespaces(directory: &Directory, namespaces: &BTreeSet<String>
     without_rule.map(|name| note(name, message.to_owned())).collect()
 }
 
-/// Notes the first overdue task of each namespace that none of the namespace's rules reports. The rules that cover the
-/// cluster pass these notes on.
+/// Returns a note for the first overdue task of each namespace that none of the namespace's alert rules reports. The
+/// operators' rules, which cover the cluster, send these notes, so that somebody still hears of the task.
 pub(super) fn of_overdue_work(directory: &Directory, findings: &[HealthFinding]) -> Vec<HealthFinding> {
     let mut notes: Vec<HealthFinding> = Vec::new();
     for overdue in findings.iter().filter(|finding| finding.kind == FindingKind::Overdue) {
@@ -33,6 +33,7 @@ pub(super) fn of_overdue_work(directory: &Directory, findings: &[HealthFinding])
             continue;
         }
 
+        // A finding without a task summarises those that the report does not list one by one.
         let tasks = overdue.task.as_deref().unwrap_or("further tasks");
         let mut finding = note(
             namespace,
@@ -45,7 +46,8 @@ pub(super) fn of_overdue_work(directory: &Directory, findings: &[HealthFinding])
     notes
 }
 
-/// Notes that no channel gets the problems of the cluster. A cluster without any rule has its namespaces' notes instead.
+/// Returns a note if no alert rule sends the cluster's problems to a channel. Returns `None` if there are no rules at
+/// all, because the report then says so for each namespace.
 pub(super) fn of_cluster(directory: &Directory) -> Option<HealthFinding> {
     let is_covered = directory.rules.iter().any(|(key, rule)| {
         let (namespace, _) = parts_of(key);

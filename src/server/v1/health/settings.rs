@@ -91,18 +91,19 @@ fn public_key(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFindi
     Some(finding(format!("{file} on {}: {advice}", names.join(", ")), is_in_use))
 }
 
-/// Reports that the nodes have different values for the setting `key`.
-fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str, is_rolling: bool) -> Option<HealthFinding> {
-    let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+/// Returns a finding if the nodes have different values for the setting `key`. It is a warning only if the values must
+/// match, and no rolling restart is under way.
+fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str, is_rolling_restart: bool) -> Option<HealthFinding> {
+    let mut nodes_by_value: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for (name, node) in nodes {
-        groups.entry(comparable(node, key)).or_default().push(name);
+        nodes_by_value.entry(comparable(node, key)).or_default().push(name);
     }
-    if groups.len() < 2 {
+    if nodes_by_value.len() < 2 {
         return None;
     }
 
     // The smallest group comes first, because it most likely has the wrong value.
-    let mut groups: Vec<_> = groups.into_values().collect();
+    let mut groups: Vec<_> = nodes_by_value.into_values().collect();
     groups.sort_by_key(Vec::len);
     let groups: Vec<_> = groups.iter().map(|names| names.join(", ")).collect();
     let message = format!(
@@ -111,7 +112,8 @@ fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str, is_rolling: bool) ->
     );
 
     let must_match = MUST_MATCH.contains(&key);
-    let mut finding = finding(message, must_match && !is_rolling);
+    let is_warning = must_match && !is_rolling_restart;
+    let mut finding = finding(message, is_warning);
     finding.cause = must_match.then(|| "settings".to_owned());
     Some(finding)
 }

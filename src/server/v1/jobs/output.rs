@@ -7,7 +7,7 @@ use axum::extract::State;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Incoming, Input, Json, Operation, Path, READS, Signature, TaskInPath};
-use crate::v1::jobs::{Token, claimant_of, open_url};
+use crate::v1::jobs::{Token, claimant_of, verify_report_url};
 use crate::{ApiState, Shared};
 use xcron_core::op::job::JobTicket;
 use xcron_core::op::tracking::ReportSender;
@@ -34,13 +34,15 @@ pub(super) static SEND: Operation = Operation {
     ..Operation::post("/v1/reports/{token}/output")
 };
 
+/// Forwards a running job's latest output to the task's leader, which keeps it in memory. The signed `token` in the URL
+/// authenticates the job.
 pub(super) async fn send(
     State(api): Shared,
     Path(Token(token)): Path<Token>,
     UnreadUpdate(mut request): UnreadUpdate,
 ) -> Result<Json<OutputReceipt>, ApiError> {
-    let (ticket, mut sender) = open_url(&api, &token)?;
-    api.jobs.take_rate(&ticket, "output")?;
+    let (ticket, mut sender) = verify_report_url(&api, &token)?;
+    api.jobs.charge_rate_limit(&ticket, "output")?;
 
     let mut update: OutputUpdate = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
     sender.claimant = claimant_of(update.claimant.as_deref())?;
@@ -60,7 +62,7 @@ pub(super) async fn send(
 }
 
 /// Passes on the output of a heartbeat that was stored. A failure is ignored, because it must not fail the heartbeat.
-pub(super) async fn keep_of_heartbeat(api: &ApiState, sender: ReportSender, ticket: JobTicket, output: String) {
+pub(super) async fn forward_heartbeat_output(api: &ApiState, sender: ReportSender, ticket: JobTicket, output: String) {
     let forwarding = api.jobs.calls.put_output(sender, ticket, OutputUpdate::new(output));
     let _ = within(Some(FORWARD_TIMEOUT), forwarding).await;
 }
@@ -83,13 +85,13 @@ pub(super) static READ: Operation = Operation {
 
 pub(super) async fn read(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
 ) -> Result<Json<LiveOutputList>, ApiError> {
-    match within(limit, api.jobs.calls.live_output(id)).await {
+    match within(timeout, api.jobs.calls.live_output(id)).await {
         Some(Ok(list)) => Ok(Json(list)),
         Some(Err(failed)) => Err(read_error(failed, "id")),
-        None => Err(timed_out(limit, "could not read the output", "retry")),
+        None => Err(timed_out(timeout, "could not read the output", "retry")),
     }
 }
 

@@ -27,9 +27,11 @@ static COUNT: Operation = Operation {
     ..Operation::get("/v1/tasks:count")
 };
 
+/// Counts the tasks that match the filter, by health. The response says if the scan has stopped at its limit, or could
+/// not read some groups.
 async fn count(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     namespace: Namespace,
     Query(filter): Query<tasks::Filter>,
     Query(query): Query<CountQuery>,
@@ -47,11 +49,11 @@ async fn count(
         }
     };
     let scanned = within(
-        limit,
+        timeout,
         scan(&api, &filter, read_max.unwrap_or(SORTED_TASKS_MAX), count_task),
     )
     .await;
-    let scanned = scanned.ok_or_else(|| timed_out(limit, "could not count the tasks", "retry"))?;
+    let scanned = scanned.ok_or_else(|| timed_out(timeout, "could not count the tasks", "retry"))?;
 
     counts.more = scanned.has_more;
     for (group, failed) in scanned.failed {

@@ -24,15 +24,16 @@ const HISTORIES_AT_ONCE: usize = 32;
 /// task's state are enough, or if the history could not be read.
 pub(super) async fn outcomes(api: &ApiState, views: Vec<&TaskView>, details: ListDetails) -> Vec<Option<Vec<Outcome>>> {
     let mut outcomes_by_task = vec![None; views.len()];
-    let Some(count) = requested_outcomes(details) else {
+    let Some(wanted_count) = requested_outcomes(details) else {
         return outcomes_by_task;
     };
 
     let mut reads = Vec::new();
     for (index, TaskView { task, state }) in views.into_iter().enumerate() {
-        let has_history = state.pages.first < state.pages.end;
-        if has_history && state.outcomes.len() < count {
-            reads.push(async move { (index, api.tasks.fires(task.id.clone(), NEWEST, count).await) });
+        // The state holds only the latest outcomes. Older ones are in the history pages numbered `first..end`.
+        let has_history_pages = state.pages.first < state.pages.end;
+        if has_history_pages && state.outcomes.len() < wanted_count {
+            reads.push(async move { (index, api.tasks.fires(task.id.clone(), NEWEST, wanted_count).await) });
         }
     }
 
@@ -45,6 +46,7 @@ pub(super) async fn outcomes(api: &ApiState, views: Vec<&TaskView>, details: Lis
             }
         }
     };
+    // A timeout is no error: the histories read so far are kept, and the other entries stay `None`.
     within(Some(HISTORY_TIME), reading).await;
     outcomes_by_task
 }
@@ -67,8 +69,8 @@ pub(super) fn task(
             .collect();
     }
 
-    if let Some(count) = requested_outcomes(details) {
-        let surplus = task.outcomes.len().saturating_sub(count);
+    if let Some(wanted_count) = requested_outcomes(details) {
+        let surplus = task.outcomes.len().saturating_sub(wanted_count);
         task.outcomes.drain(..surplus);
     }
     Ok(task)

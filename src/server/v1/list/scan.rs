@@ -23,17 +23,22 @@ pub(super) struct Scanned {
 
 /// Gives `visit` each matching task, until more than `read_max` of the namespace's tasks have been read.
 pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut visit: impl FnMut(TaskView)) -> Scanned {
-    let read = async |from: Cursor| (from.group, filter.read(api, from).await);
+    let read_page = async |from: Cursor| (from.group, filter.read(api, from).await);
     let start_of_group = |number| Cursor {
         group: GroupId(number),
         row: Vec::new(),
     };
     let mut unread_groups = (0..api.tasks.group_count()).map(start_of_group);
-    let mut reading: FuturesUnordered<_> = unread_groups.by_ref().take(GROUPS_AT_ONCE.into()).map(read).collect();
+    let mut pending_reads: FuturesUnordered<_> = unread_groups
+        .by_ref()
+        .take(GROUPS_AT_ONCE.into())
+        .map(read_page)
+        .collect();
 
     let mut scanned = Scanned::default();
     let mut tasks_read = 0;
-    while let Some((group, page)) = reading.next().await {
+    while let Some((group, page)) = pending_reads.next().await {
+        // A failed read is recorded, and then treated as its group's empty last page.
         let page = page
             .map_err(|failed| scanned.failed.push((group, failed)))
             .unwrap_or_default();
@@ -51,7 +56,7 @@ pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut v
             Some(next) if next.group == group => Some(next),
             _ => unread_groups.next(),
         };
-        reading.extend(next.map(read));
+        pending_reads.extend(next.map(read_page));
 
         if tasks_read > read_max {
             scanned.has_more = true;

@@ -42,31 +42,33 @@ pub(super) async fn by_name(api: &ApiState, filter: &Filter, from: (String, Task
 }
 
 /// Returns the page of tasks with the lowest sort keys from `from` on. Holds only one page in memory during the scan.
+///
+/// Omits the tasks for which `sort_key_of` returns `None`. `to_position` converts a sort key for use in a page token.
 async fn sorted<P: Ord>(
     api: &ApiState,
     filter: &Filter,
     from: P,
     page_size: usize,
     sort_key_of: impl Fn(&TaskView) -> Option<P>,
-    position: fn(P) -> Position,
+    to_position: fn(P) -> Position,
 ) -> Sorted {
     let mut page: BTreeMap<P, TaskView> = BTreeMap::new();
-    let mut bytes = 0;
+    let mut page_bytes = 0;
     // The lowest sort key that did not fit into the page.
-    let mut next = None;
+    let mut next_page_start = None;
 
     let add_to_page = |task: TaskView| {
-        let fits = |sort_key: &P| *sort_key >= from && next.as_ref().is_none_or(|next| sort_key < next);
-        if let Some(sort_key) = sort_key_of(&task).filter(fits) {
-            bytes += task_bytes(&task);
+        let is_in_range = |sort_key: &P| *sort_key >= from && next_page_start.as_ref().is_none_or(|end| sort_key < end);
+        if let Some(sort_key) = sort_key_of(&task).filter(is_in_range) {
+            page_bytes += task_bytes(&task);
             page.insert(sort_key, task);
         }
 
-        while (page.len() > page_size || bytes > LIST_PAGE_BYTES_MAX)
+        while (page.len() > page_size || page_bytes > LIST_PAGE_BYTES_MAX)
             && let Some((sort_key, evicted)) = page.pop_last()
         {
-            bytes -= task_bytes(&evicted);
-            next = Some(sort_key);
+            page_bytes -= task_bytes(&evicted);
+            next_page_start = Some(sort_key);
         }
     };
     let mut scanned = scan(api, filter, SORTED_TASKS_MAX, add_to_page).await;
@@ -85,9 +87,9 @@ async fn sorted<P: Ord>(
     Ok(StoredPage {
         tasks: page
             .into_iter()
-            .map(|(sort_key, view)| (position(sort_key), view))
+            .map(|(sort_key, view)| (to_position(sort_key), view))
             .collect(),
-        next: next.map(position),
+        next: next_page_start.map(to_position),
         missing: Vec::new(),
     })
 }

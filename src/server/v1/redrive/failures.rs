@@ -14,8 +14,8 @@ pub(super) const SEARCH_TIME: Duration = Duration::from_secs(1);
 /// A position in the order of failures.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
-    place: DueCursor,
-    /// The label of a period, or else empty. Thousands of missed periods can share one `place`.
+    cursor: DueCursor,
+    /// The label of a period, or else empty. Thousands of missed periods can share one `cursor`.
     period: String,
 }
 
@@ -24,16 +24,16 @@ impl Position {
         Self::at(DueCursor::at(wanted.since_ms))
     }
 
-    fn at(place: DueCursor) -> Self {
+    fn at(cursor: DueCursor) -> Self {
         Self {
-            place,
+            cursor,
             period: String::new(),
         }
     }
 
     pub(super) fn of(FailedFire { task, outcome, .. }: &FailedFire) -> Self {
         Self {
-            place: DueCursor {
+            cursor: DueCursor {
                 at_ms: outcome.at_ms,
                 key: task.key(),
             },
@@ -43,18 +43,18 @@ impl Position {
 
     /// The position as page tokens have it. Frozen, because the next request may reach a node of another release.
     pub(super) fn text(&self) -> String {
-        let place = due_text(self.place);
+        let cursor = due_text(self.cursor);
         if self.period.is_empty() {
-            place
+            cursor
         } else {
-            format!("{place}~{}", self.period)
+            format!("{cursor}~{}", self.period)
         }
     }
 
     pub(super) fn read(text: &str) -> Option<Self> {
-        let (place, period) = text.split_once('~').unwrap_or((text, ""));
+        let (cursor, period) = text.split_once('~').unwrap_or((text, ""));
         Some(Self {
-            place: read_due(place)?,
+            cursor: read_due(cursor)?,
             period: period.to_owned(),
         })
     }
@@ -72,15 +72,15 @@ pub(super) fn cutoff_ms(api: &ApiState) -> u64 {
     api.clock.wall_ms() + u64::from(api.test_clock.is_some())
 }
 
-/// Reads about `limit` failures that `takes` accepts, between `start` and `before_ms`. Leaves out those that are being
-/// redriven.
+/// Reads about `page_size` open failures that match both `wanted` and `accepts`, from `start` until `before_ms`. Leaves
+/// out those that are being retried already. Stops early after `SEARCH_TIME`, or if a group cannot be read.
 pub(super) async fn search(
     api: &ApiState,
     wanted: &Wanted,
     start: &Position,
     before_ms: u64,
-    limit: usize,
-    takes: &(dyn Fn(&Outcome) -> bool + Sync),
+    page_size: usize,
+    accepts: &(dyn Fn(&Outcome) -> bool + Sync),
 ) -> FailurePage {
     let began = api.clock.monotonic();
     let mut result = FailurePage {
@@ -89,27 +89,27 @@ pub(super) async fn search(
         missing: Vec::new(),
     };
 
-    // Other tasks may have failed more often than the wanted ones.
+    // Each read returns failures of the whole namespace, so filling a page with matching ones can take several.
     while let Some(from) = &result.next
-        && result.fires.len() < limit
+        && result.fires.len() < page_size
         && result.missing.is_empty()
         && api.clock.monotonic().saturating_sub(began) < SEARCH_TIME
     {
-        let remaining = limit - result.fires.len();
+        let remaining = page_size - result.fires.len();
         let page = api
             .tasks
-            .failures_of(&wanted.namespace, from.place, before_ms, remaining)
+            .failures_of(&wanted.namespace, from.cursor, before_ms, remaining)
             .await;
 
         let mut fires = page.fires;
         fires.retain(|fire| {
-            wanted.includes(fire) && !fire.is_redriven && takes(&fire.outcome) && Position::of(fire) >= *start
+            wanted.includes(fire) && !fire.is_redriven && accepts(&fire.outcome) && Position::of(fire) >= *start
         });
         fires.sort_by_cached_key(Position::of);
 
         // A page cannot end between two failures that have the same position.
-        let end =
-            (remaining..fires.len()).find(|&index| Position::of(&fires[index]) != Position::of(&fires[index - 1]));
+        let starts_new_position = |index: &usize| Position::of(&fires[*index]) != Position::of(&fires[*index - 1]);
+        let end = (remaining..fires.len()).find(starts_new_position);
         let rest = fires.split_off(end.unwrap_or(fires.len()));
 
         result.fires.extend(fires);

@@ -108,7 +108,8 @@ impl Sweep<'_> {
         }
     }
 
-    /// Adds waiting runs to the page. Returns the start of the next page.
+    /// Adds the runs that wait for their next attempt to the page, until it is full, the time is up or a group cannot
+    /// be read. Returns the start of the next page, or `None` after the last task.
     async fn read_waiting(&self, mut from: Cursor, page: &mut SweepPage) -> Option<Stage> {
         let ApiState { tasks, clock, .. } = self.api;
         let deadline = clock.monotonic() + SEARCH_TIME;
@@ -149,7 +150,7 @@ impl Sweep<'_> {
         Some(Stage::Waiting(from))
     }
 
-    /// Turns an open failure into a candidate, and decides whether the sweep must leave it alone.
+    /// Turns an open failure into a candidate for the bulk retry. Its `omission` is set if it must not be retried.
     fn failure(&self, fire: FailedFire) -> Candidate {
         let start = Stage::Failures(Position::of(&fire));
         let FailedFire { task, outcome, .. } = fire;
@@ -157,8 +158,10 @@ impl Sweep<'_> {
         let omission = if outcome.reason == Reason::WaitingForParent {
             Some(OmissionCause::Parent)
         } else if outcome.is_count() {
+            // The entry only counts failures whose runs are no longer stored.
             Some(OmissionCause::TooOld)
         } else if outcome.is_in_doubt() && !self.request.in_doubt {
+            // The run may have done its work, so the client must ask for its retry explicitly.
             Some(OmissionCause::InDoubt)
         } else {
             None
@@ -175,7 +178,11 @@ impl Sweep<'_> {
         }
     }
 
-    /// Returns `None` if the run was due too late for the filter, or has had its retry.
+    /// Turns a run that waits for its next attempt into a candidate for the bulk retry. Its `omission` is set if it
+    /// must not be retried.
+    ///
+    /// Returns `None` if the run is not waiting, was due too late for the filter, or has been retried since the bulk
+    /// retry began.
     fn waiting_run(&self, TaskView { task, state }: &TaskView, live: &LiveFire, from: &Cursor) -> Option<Candidate> {
         let Phase::Retrying { reason, .. } = live.phase else {
             return None;
@@ -193,6 +200,7 @@ impl Sweep<'_> {
         let omission = if last_attempt.is_some_and(|last| last.at_ms < self.wanted.since_ms) {
             Some(OmissionCause::BeforeSince)
         } else if reason == Reason::HeartbeatLost && !self.request.in_doubt {
+            // A job that has gone silent may still have done its work.
             Some(OmissionCause::InDoubt)
         } else if state.is_held(live) {
             Some(OmissionCause::Paused)

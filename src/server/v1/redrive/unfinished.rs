@@ -52,6 +52,7 @@ impl Progress {
         format!("{}.{:x}.{stage}", self.began_ms, self.key)
     }
 
+    /// Parses the output of [`Self::text`]: the start time, the key in hexadecimal and the stage, separated by dots.
     fn read(text: &str) -> Option<Self> {
         let (began_ms, rest) = text.split_once('.')?;
         let (key, stage) = rest.split_once('.')?;
@@ -69,15 +70,18 @@ impl Progress {
     }
 }
 
-/// Retries one page of unfinished runs, and returns a token for the rest.
+/// Retries one page of the failed and waiting runs that match the filter, and returns a token for the rest.
+///
+/// The token carries the start time and idempotency key of the first request, so that later pages can skip the runs
+/// that have been retried already.
 async fn retry(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     IdempotencyKey(key): IdempotencyKey,
     namespace: Namespace,
     Json(request): Json<RetryRunsRequest>,
 ) -> Result<Json<RetryRunsResponse>, ApiError> {
-    let wanted = check_filter(namespace, &request)?;
+    let wanted = parse_filter(namespace, &request)?;
     let tokens = page_tokens(&api, &wanted, &request);
     let Progress { began_ms, key, stage } = match &request.page_token {
         Some(token) => tokens.read(token, Progress::read)?,
@@ -89,7 +93,7 @@ async fn retry(
     };
 
     let writes = RunWrites {
-        limit,
+        limit: timeout,
         key: Some(key),
         note: None,
     };
@@ -100,25 +104,26 @@ async fn retry(
         writes: &writes,
         began_ms,
     };
-    let Some(page) = within(limit, sweep.read(stage)).await else {
-        return Err(timed_out(limit, "could not read the unfinished runs", "retry"));
+    let Some(page) = within(timeout, sweep.read(stage)).await else {
+        return Err(timed_out(timeout, "could not read the unfinished runs", "retry"));
     };
 
     let mut response = RetryRunsResponse::default();
     response.incomplete = incomplete(&page.missing);
 
     let deadline = api.clock.monotonic() + WRITE_TIME;
-    let mut rest = &page.runs[..];
-    while !rest.is_empty() {
-        let (batch, later) = rest.split_at(batch_len(rest));
+    let mut remaining_runs = &page.runs[..];
+    while !remaining_runs.is_empty() {
+        let (batch, later) = remaining_runs.split_at(batch_len(remaining_runs));
         retry_batch(&sweep, batch, &mut response).await;
-        rest = later;
+        remaining_runs = later;
         if api.clock.monotonic() >= deadline {
             break;
         }
     }
 
-    let next = rest.first().map(|run| run.start.clone()).or(page.next);
+    // If the time ran out, the next page starts at the first run that was not handled.
+    let next = remaining_runs.first().map(|run| run.start.clone()).or(page.next);
     response.next_page_token = next.map(|stage| tokens.sealed(&Progress { began_ms, key, stage }.text()));
     Ok(Json(response))
 }
@@ -151,7 +156,7 @@ async fn retry_batch(sweep: &Sweep<'_>, runs: &[Candidate], response: &mut Retry
 }
 
 /// Validates the request's filter. An empty one needs `all`, so that nobody retries everything by mistake.
-fn check_filter(namespace: Namespace, request: &RetryRunsRequest) -> Result<Wanted, ApiError> {
+fn parse_filter(namespace: Namespace, request: &RetryRunsRequest) -> Result<Wanted, ApiError> {
     let filter = FailedFilter {
         verdict: None,
         since: request.since,
@@ -164,7 +169,9 @@ fn check_filter(namespace: Namespace, request: &RetryRunsRequest) -> Result<Want
             r#"select runs with `label`, `target`, `since` or `until`, or send {"all": true}"#,
         ));
     }
-    if request.until.is_some() && request.since >= request.until {
+    if let (Some(since), Some(until)) = (request.since, request.until)
+        && since >= until
+    {
         return Err(ApiError::malformed("`since` must be before `until`"));
     }
     Wanted::new(namespace, &filter)

@@ -33,19 +33,21 @@ impl RunWrites {
         request_key(self.key, name, Condition::None, run.to_string().as_bytes())
     }
 
-    /// Returns one result for each run, in the same order.
+    /// Retries each of the runs or, if there is a note, resolves it. Returns one result for each run, in the same
+    /// order.
     pub(super) async fn send(&self, api: &ApiState, runs: Vec<(TaskId, FireId)>) -> Vec<Result<(), ApiError>> {
         let words = words(if self.note.is_some() { "resolved" } else { "redriven" });
 
-        // Concurrent writes to one ledger would make each other start again.
-        let locks: BTreeMap<_, _> = runs.iter().map(|(task, _)| (task.key(), Mutex::new(()))).collect();
+        // Write one run of a task at a time: concurrent writes to its ledger of periods would make each other start
+        // again.
+        let task_locks: BTreeMap<_, _> = runs.iter().map(|(task, _)| (task.key(), Mutex::new(()))).collect();
 
         let writes = runs.into_iter().map(async |(task, run)| {
             let intent = match &self.note {
                 Some(note) => Intent::Resolve(run, note.clone()),
                 None => Intent::Redrive(run),
             };
-            let _only_write = locks[&task.key()].lock().await;
+            let _task_guard = task_locks[&task.key()].lock().await;
             write(api, self.limit, self.key_of(run), task, intent, &words)
                 .await
                 .map(drop)

@@ -28,17 +28,17 @@ use xcron_types::ledgers::LedgerPreview;
 use xcron_types::v1::TaskDiff;
 
 /// Simulates a write, and describes the task that it would produce. `id` is `None` if the node would generate one.
-/// `done` is the verb for error messages, such as "created".
+/// `verb` is the verb for error messages, such as "created".
 pub(super) async fn explain(
     api: &ApiState,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     namespace: &str,
     id: Option<TaskId>,
     intent: Intent,
-    done: &'static str,
+    verb: &'static str,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
     let stored = match &id {
-        Some(id) => read_if_exists(api, limit, id).await?,
+        Some(id) => read_if_exists(api, timeout, id).await?,
         None => None,
     };
 
@@ -50,22 +50,23 @@ pub(super) async fn explain(
         intent,
     };
 
-    let rejected = |rejection| words(done).error(Failed::Rejected(rejection));
+    let rejected = |rejection| words(verb).error(Failed::Rejected(rejection));
+    // Each check has two errors: the outer one if it could not be made, and the inner one if it rejects the write.
     if stored.is_none() {
-        check_not_deleted(api, limit, &request).await?.map_err(rejected)?;
+        check_not_deleted(api, timeout, &request).await?.map_err(rejected)?;
     }
-    check_needs(api, limit, &request).await?.map_err(rejected)?;
+    check_needs(api, timeout, &request).await?.map_err(rejected)?;
 
     let directory = if may_need_calendar(&request.intent, stored.as_ref()) {
-        fresh(api, limit).await?
+        fresh(api, timeout).await?
     } else {
         Arc::default()
     };
 
-    // A task with `period` continues the ledger of a deleted task with the same id.
+    // A task with `period` continues the ledger (the record of processed periods) of a deleted task with the same id.
     let deleted = match &id {
         Some(id) if stored.is_none() && request.intent.period().is_some() => {
-            let result = within(limit, api.tasks.deleted_with_ledger(id.clone())).await;
+            let result = within(timeout, api.tasks.deleted_with_ledger(id.clone())).await;
             result
                 .unwrap_or(Err(Failed::Unknown))
                 .map_err(|failed| read_error(failed, "id"))?
@@ -73,21 +74,24 @@ pub(super) async fn explain(
         _ => None,
     };
 
-    let old = stored.as_ref().map(|view| view.task.clone());
-    let search_directory = directory.clone();
-    let search = move || {
+    let old_task = stored.as_ref().map(|view| view.task.clone());
+    let directory_copy = directory.clone();
+    let simulate_write = move || {
         bounded("use fewer exclusions", || {
-            rehearse_over(&request, (stored.clone(), deleted.clone()), &search_directory, now_ms)
+            rehearse_over(&request, (stored.clone(), deleted.clone()), &directory_copy, now_ms)
         })
     };
-    let view = run_search(api, namespace, search).await?.map_err(rejected)?;
+    let view = run_search(api, namespace, simulate_write).await?.map_err(rejected)?;
     let mut view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
 
-    if old.as_ref().is_none_or(|old| old.definition != view.task.definition) {
-        check_size(api, &view).map_err(|exceeded| words(done).error(Failed::NotDone(NotDone::Quota(exceeded))))?;
+    let is_new_definition = old_task
+        .as_ref()
+        .is_none_or(|old| old.definition != view.task.definition);
+    if is_new_definition {
+        check_size(api, &view).map_err(|exceeded| words(verb).error(Failed::NotDone(NotDone::Quota(exceeded))))?;
     }
     directory.attach_calendar(namespace, &mut view.task.definition.bounds);
-    describe(api, view, id.as_ref(), old).await
+    describe(api, view, id.as_ref(), old_task).await
 }
 
 /// Stands in for the id that the node would generate.
@@ -99,7 +103,7 @@ fn placeholder_id(namespace: &str, now_ms: u64) -> TaskId {
 /// Rejects a restart without `revive` if its id belongs to a deleted task. The outer error means that the check failed.
 async fn check_not_deleted(
     api: &ApiState,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     request: &intent::Request,
 ) -> Result<Result<(), Rejection>, ApiError> {
     let definition = match request.intent.bare() {
@@ -114,7 +118,7 @@ async fn check_not_deleted(
         ..request.clone()
     };
 
-    match within(limit, api.tasks.write(probe)).await {
+    match within(timeout, api.tasks.write(probe)).await {
         Some(Err(Failed::Rejected(reserved @ Rejection::Reserved { .. }))) => Ok(Err(reserved)),
         Some(Ok(_) | Err(Failed::Rejected(_))) => Ok(Ok(())),
         Some(Err(failed)) => Err(read_error(failed, "id")),
@@ -140,7 +144,8 @@ async fn describe(
     };
 
     let is_edited = old.as_ref().is_some_and(|old| old.revision != view.state.revision);
-    let preview = ledger_effect(api, &view, old.is_none() || is_edited).await?;
+    let is_changed = old.is_none() || is_edited;
+    let preview = ledger_effect(api, &view, is_changed).await?;
     body.periods = preview.periods;
     body.notes.extend(preview.notes);
     if is_edited {
@@ -154,6 +159,7 @@ async fn describe(
         body.request = Some(rendered(&view, next_run));
     }
 
+    // Nothing was stored, and revision 0 omits the `ETag` header.
     Ok(Tagged(0, Upserted { body, location: None }))
 }
 
@@ -170,12 +176,12 @@ fn diff(old: &Task, new: &Task) -> Option<TaskDiff> {
 /// unfinished.
 pub(super) async fn delete(
     api: &ApiState,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     id: TaskId,
     condition: Condition,
 ) -> Result<LedgerPreview, ApiError> {
-    let stored = show(api, limit, id.clone(), Consistency::Linearizable, "id").await?;
-    let directory = fresh(api, limit).await?;
+    let stored = show(api, timeout, id.clone(), Consistency::Linearizable, "id").await?;
+    let directory = fresh(api, timeout).await?;
 
     let now_ms = api.clock.wall_ms();
     let request = intent::Request {
@@ -185,12 +191,15 @@ pub(super) async fn delete(
         intent: Intent::Delete(condition),
     };
 
-    let search = move || match rehearse_over(&request, (Some(stored.clone()), None), &directory, now_ms) {
-        Ok(Some(deleted)) => Ok(effect::of_write(&deleted, true, now_ms)),
+    let simulate_delete = move || match rehearse_over(&request, (Some(stored.clone()), None), &directory, now_ms) {
+        Ok(Some(deleted)) => {
+            let is_changed = true;
+            Ok(effect::of_write(&deleted, is_changed, now_ms))
+        }
         Ok(None) => Ok(LedgerPreview::default()),
         Err(rejection) => Err(words("deleted").error(Failed::Rejected(rejection))),
     };
-    run_search(api, id.namespace(), search).await
+    run_search(api, id.namespace(), simulate_delete).await
 }
 
 /// Computes a write's effect on the task's periods with [`effect::of_write`], under the usual limits for schedule
@@ -206,12 +215,13 @@ pub(super) async fn ledger_effect(
     run_search(api, view.task.id.namespace(), search).await
 }
 
+/// Validates the parent tasks that the write lists in `needs`. The outer error means that the check failed.
 async fn check_needs(
     api: &ApiState,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     request: &intent::Request,
 ) -> Result<Result<(), Rejection>, ApiError> {
-    match within(limit, api.tasks.check_needs(request)).await {
+    match within(timeout, api.tasks.check_needs(request)).await {
         Some(Ok(())) => Ok(Ok(())),
         Some(Err(Failed::Rejected(rejection))) => Ok(Err(rejection)),
         Some(Err(failed)) => Err(read_error(failed, "id")),

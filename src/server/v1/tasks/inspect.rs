@@ -31,22 +31,24 @@ pub(super) static REQUEST: Operation = Operation {
     ..Operation::get("/v1/tasks/{id}/request")
 };
 
+/// Shows the HTTP request that the task's current callback gives for one run, without sending it.
 pub(super) async fn request(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
     Query(query): Query<RequestQuery>,
 ) -> Result<Json<RenderedRequest>, ApiError> {
     let parse = |text: String| FireId::parse(&text).ok_or_else(|| must_be("fire_id", "32 hexadecimal digits"));
     let wanted = query.fire_id.map(parse).transpose()?;
 
-    let mut view = show(&api, limit, id.clone(), Consistency::Linearizable, "id").await?;
-    fresh(&api, limit)
+    let mut view = show(&api, timeout, id.clone(), Consistency::Linearizable, "id").await?;
+    // Placeholders can count business days, so they need the dates of the task's calendar.
+    fresh(&api, timeout)
         .await?
         .attach_calendar(id.namespace(), &mut view.task.definition.bounds);
 
     let fire = match wanted {
-        Some(fire_id) => find_run(&api, limit, &view, fire_id).await?,
+        Some(fire_id) => find_run(&api, timeout, &view, fire_id).await?,
         // Without an id, show the request that "run now" would send.
         None => FireKey {
             due_ms: api.clock.wall_ms(),
@@ -62,7 +64,7 @@ pub(super) async fn request(
 /// Looks for a run among the task's unfinished runs and failures, and then in its history.
 async fn find_run(
     api: &ApiState,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     TaskView { task, state }: &TaskView,
     fire_id: FireId,
 ) -> Result<FireKey, ApiError> {
@@ -81,15 +83,17 @@ async fn find_run(
         return Err(unknown_run());
     }
 
-    let history = within(limit, api.tasks.fires(task.id.clone(), u64::MAX, LIST_TASKS_MAX))
+    // Reading back from `u64::MAX` gives the newest runs.
+    let history = within(timeout, api.tasks.fires(task.id.clone(), u64::MAX, LIST_TASKS_MAX))
         .await
-        .ok_or_else(|| timed_out(limit, "could not read the history", "retry"))?
+        .ok_or_else(|| timed_out(timeout, "could not read the history", "retry"))?
         .map_err(|failed| read_error(failed, "id"))?;
 
     let mut outcomes = history.fires.into_iter().map(|run| run.outcome);
     let outcome = outcomes
         .find(|outcome| outcome.run().id(key) == fire_id)
         .ok_or_else(unknown_run)?;
+    // Describe the finished run as its retry would be sent. That retry is never queued, so its number is left at 0.
     Ok(outcome.fire.again(outcome.id_revision(), 0))
 }
 
@@ -125,11 +129,11 @@ pub(super) static DELETION: Operation = Operation {
 
 pub(super) async fn deletion(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
 ) -> Result<Json<TaskDeletion>, ApiError> {
-    let deletion = within(limit, api.tasks.deletion(id)).await;
-    let deletion = deletion.ok_or_else(|| timed_out(limit, "could not read the task", "retry"))?;
+    let deletion = within(timeout, api.tasks.deletion(id)).await;
+    let deletion = deletion.ok_or_else(|| timed_out(timeout, "could not read the task", "retry"))?;
     let deletion = deletion.map_err(|failed| read_error(failed, "id"))?;
 
     let (at_ms, fired) =

@@ -13,6 +13,7 @@ pub(crate) fn jobs(state: &TaskState, key: TaskKey, visibility: UrlVisibility) -
         .collect()
 }
 
+/// Converts a running long job for the response. `live` is the unfinished run that has started the job.
 fn show_job(fire_id: String, live: &LiveFire, job: &LongJob, visibility: UrlVisibility) -> RunningJob {
     let mut shown = RunningJob::default();
     shown.fire_id = fire_id;

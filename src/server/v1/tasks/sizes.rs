@@ -42,21 +42,21 @@ impl SizeLimits {
     pub(super) async fn check(
         self,
         api: &ApiState,
-        limit: Option<Duration>,
+        timeout: Option<Duration>,
         id: Option<&TaskId>,
         callback: &Callback,
     ) -> Result<(), ApiError> {
         if self.is_import {
             return Ok(());
         }
-        let Err(excess) = sizes::check(callback, None) else {
+        let Err(size_error) = sizes::check(callback, None) else {
             return Ok(());
         };
 
-        let Some(id) = id else { return Err(excess.into()) };
-        match Box::pin(call::show(api, limit, id.clone(), Consistency::Linearizable, "id")).await {
+        let Some(id) = id else { return Err(size_error.into()) };
+        match Box::pin(call::show(api, timeout, id.clone(), Consistency::Linearizable, "id")).await {
             Ok(stored) => Ok(sizes::check(callback, Some(&stored.task.definition.callback))?),
-            Err(error) if error.code == Code::TaskNotFound => Err(excess.into()),
+            Err(error) if error.code == Code::TaskNotFound => Err(size_error.into()),
             Err(error) => Err(error),
         }
     }

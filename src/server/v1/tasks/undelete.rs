@@ -36,9 +36,14 @@ pub(super) static UNDELETE: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/undelete")
 };
 
+/// Brings a deleted task back. A delete discards the definition but keeps the state for a while, so the client sends
+/// the definition from an export.
+///
+/// If the task must be left alone, for example because it exists, the response is still a success, and gives the
+/// reason.
 pub(super) async fn undelete(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { limit: timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
     Query(query): Query<UndeleteQuery>,
     Query(mode): Query<WriteQuery>,
@@ -58,36 +63,37 @@ pub(super) async fn undelete(
         return Err(must_be("revision", "the revision of the exported task").into());
     }
 
-    let (state, deleted_ms) = read_tombstone(&api, limit, &id).await?;
-    let checked = check(&query, &definition, state.as_ref(), deleted_ms);
-    let mut response = Undeleted::new(checked.err().unwrap_or(UndeleteResult::Revived));
+    let (stored_state, deleted_ms) = read_tombstone(&api, timeout, &id).await?;
+    let eligibility = check(&query, &definition, stored_state.as_ref(), deleted_ms);
+    let mut response = Undeleted::new(eligibility.err().unwrap_or(UndeleteResult::Revived));
     response.deleted_at = deleted_ms.map(Timestamp::from_millis);
-    response.bulk = state.as_ref().is_some_and(was_deleted_in_bulk);
-    let Ok(checked) = checked else {
+    response.bulk = stored_state.as_ref().is_some_and(was_deleted_in_bulk);
+    let Ok(checked_delete) = eligibility else {
         return Ok(Json(response));
     };
 
     api.jobs.check(&definition)?;
-    sizes.check(&api, limit, None, &definition.callback).await?;
+    sizes.check(&api, timeout, None, &definition.callback).await?;
     let directory = match definition.bounds.calendar {
-        Some(_) => fresh(&api, limit).await?,
+        Some(_) => fresh(&api, timeout).await?,
         None => Arc::default(),
     };
 
     // Simulate the write first, because only that shows the state in which the task comes back.
-    let intent = Intent::Undelete(definition, checked);
+    let intent = Intent::Undelete(definition, checked_delete);
     let request = intent::Request {
         id: id.clone(),
         key: random_key(api.entropy.as_ref()),
         received_ms: now_ms,
         intent: intent.clone(),
     };
-    let rehearsal = move || {
+    let simulate_write = move || {
         bounded("use fewer exclusions", || {
-            rehearse_over(&request, (None, state.clone()), &directory, now_ms)
+            let existing_task = None;
+            rehearse_over(&request, (existing_task, stored_state.clone()), &directory, now_ms)
         })
     };
-    let revived = run_search(&api, id.namespace(), rehearsal).await?;
+    let revived = run_search(&api, id.namespace(), simulate_write).await?;
 
     let words = words("revived");
     if let Some(TaskView { state, .. }) = revived.map_err(|rejection| words.error(Failed::Rejected(rejection)))? {
@@ -98,7 +104,8 @@ pub(super) async fn undelete(
     }
 
     if mode.dry_run != Some(true) {
-        Box::pin(write(&api, limit, None, id, intent, &words)).await?;
+        let idempotency_key = None;
+        Box::pin(write(&api, timeout, idempotency_key, id, intent, &words)).await?;
     }
     Ok(Json(response))
 }
@@ -107,7 +114,7 @@ pub(super) async fn undelete(
 /// the time of the delete.
 async fn read_tombstone(
     api: &ApiState,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     id: &TaskId,
 ) -> Result<(Option<TaskState>, Option<u64>), ApiError> {
     let read = async {
@@ -121,7 +128,7 @@ async fn read_tombstone(
         Ok((state, Some(at_ms)))
     };
 
-    within(limit, Box::pin(read))
+    within(timeout, Box::pin(read))
         .await
         .unwrap_or(Err(Failed::Unknown))
         .map_err(|failed| read_error(failed, "id"))

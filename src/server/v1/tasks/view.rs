@@ -15,6 +15,7 @@ use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
 use xcron_types::v1::{ClaimedRun, Pause, QueuedRun, RetryingRun, TaskInfo, TaskStatus};
 
+/// Converts a stored task for a response. `visibility` decides whether secrets in its URLs are masked.
 pub(crate) fn task(TaskView { task, state }: &TaskView, visibility: UrlVisibility) -> Result<TaskInfo, ApiError> {
     let definition = show::public_spec(&task.definition, |url| visibility.url(url)).map_err(|error| {
         ApiError::new(
@@ -67,7 +68,8 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, visibility: UrlVisibilit
     Ok(info)
 }
 
-/// The task with all of its fields, and with its schedule in words if a language is given.
+/// Converts a stored task for a response, including its counts of open failures and overdue work. If a language is
+/// given, also describes the schedule in words.
 pub(crate) fn described(
     api: &ApiState,
     stored: &TaskView,
@@ -93,7 +95,8 @@ pub(crate) fn described(
     info.next_due_at = stored.earliest_next_due_ms(now_ms).map(Timestamp::from_millis);
 
     info.unfinished.open_failures = state.open_failures();
-    if may_owe(state, now_ms) {
+    let may_be_overdue = may_owe(state, now_ms);
+    if may_be_overdue {
         let context = api
             .health
             .overdue_context(now_ms)
