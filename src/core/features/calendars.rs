@@ -145,6 +145,7 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
     // A calendar change never affects the runs that were due before it.
     let is_affected = match state.next_due_ms {
         Some(due_ms) => due_ms > change_ms,
+        // A task that has run out of due times may get one from the new calendar.
         None => state.extract.stays_pending,
     };
     if is_affected {

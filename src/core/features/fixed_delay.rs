@@ -96,7 +96,7 @@ impl<V: View> Batch<'_, V> {
             *next_due_ms = end_ms.saturating_add(delay_ms).max(start_ms);
         }
 
-        // With placeholders, each run sends another request, so a later run does not do the work of an earlier one.
+        // A success makes up for earlier failures, unless placeholders make each run send a different request.
         if ended.verdict == Verdict::Delivered && is_tracking && !state.extract.is_template {
             close_earlier_failures(state, &ended);
         }

@@ -74,13 +74,13 @@ pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredRe
     }
 
     // A job that has only lost its heartbeat is not told to stop, so that it can still report its result.
-    let is_over = matches!(
+    let is_conclusive = matches!(
         end_reason,
         Reason::JobTimeout | Reason::JobSucceeded | Reason::JobFailed
     );
     let is_still_working = report.has_succeeded.is_none();
     ReportResponse {
-        cancel: is_over && is_still_working,
+        cancel: is_conclusive && is_still_working,
         late: true,
     }
 }
@@ -114,14 +114,17 @@ pub fn reason_of(report: &StoredReport) -> Option<Reason> {
     }
 }
 
-/// Returns the operation that stores a job's report, or `None` if there is nothing to store. `kept` reads the late
-/// report already stored for an attempt.
+/// Returns the operation that stores a job's report, or `None` if there is nothing to store. A report without
+/// `has_succeeded` is a heartbeat.
+///
+/// A report for a job that has ended is *late*, and is stored only if it contradicts that end. `read_late_report`
+/// returns the one already stored for an attempt.
 pub fn decide_report<E>(
     view: &TaskView,
     ticket: JobTicket,
     report: StoredReport,
     defaults: JobDefaults,
-    kept: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
+    read_late_report: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
 ) -> Result<Option<JobOp>, E> {
     let state = &view.state;
     let JobTicket { key, fire, .. } = ticket;
@@ -145,7 +148,7 @@ pub fn decide_report<E>(
             }
 
             let attempt = AttemptKey { fire, number: attempt };
-            let stored = kept(attempt)?;
+            let stored = read_late_report(attempt)?;
             replaces(&report, stored.as_ref()).then_some(JobOp::Late { key, attempt, report })
         }
     };
@@ -201,6 +204,7 @@ pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -
     let mut ops = Vec::new();
 
     for (live, running) in view.state.running_jobs() {
+        // For a running job, `at_ms` is its next deadline.
         if live.at_ms() > watch.now_ms {
             continue;
         }
@@ -222,11 +226,12 @@ pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -
         } else {
             Reason::HeartbeatLost
         };
+        let has_succeeded = false;
         ops.push(JobOp::TimeOut {
             job,
             reason,
             at_ms: watch.now_ms,
-            ending: ending(view, live.fire, live.attempts, false, watch.now_ms, defaults),
+            ending: ending(view, live.fire, live.attempts, has_succeeded, watch.now_ms, defaults),
         });
     }
 
@@ -286,10 +291,12 @@ fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults:
     let default_policy = defaults.retry.for_fixed_delay(fixed_delay_ms);
     let policy = task.definition.retry.unwrap_or(default_policy);
 
+    // With `overlap: queue_one`, the next scheduled run waits for this one, so the policy is told when that would
+    // start.
     let blocks_next_run = state.extract.is_queued
         && fire.trigger == Trigger::Schedule
         && fixed_delay_ms.is_none()
-        && state.next_due_ms > Some(fire.due_ms);
+        && state.next_due_ms.is_some_and(|next_ms| next_ms > fire.due_ms);
     let tried = Tried {
         attempt: attempts,
         due_ms: state.aging_since_ms(fire, policy.is_persistent(), at_ms),

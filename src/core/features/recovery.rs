@@ -97,6 +97,9 @@ pub fn route_of(namespace: &str, state: &TaskState, url: &str) -> Route {
 
 /// Parks the run of a failed attempt, which must not be repeated before `not_before_ms`. Returns `None` if the run has
 /// ended, or if waking it would gain little.
+///
+/// A parked run waits out a long backoff, but its leader can wake it once the receiver works again, or send it early as
+/// a *probe* to find that out.
 pub fn park(
     settle: &Settle,
     state: &TaskState,
@@ -111,7 +114,7 @@ pub fn park(
         return None;
     }
 
-    let rest_ms = PROBE_REST_MS.max(policy.age_max_ms / PROBES_PER_RUN_MAX);
+    let probe_gap_ms = PROBE_REST_MS.max(policy.age_max_ms / PROBES_PER_RUN_MAX);
     Some(ParkedRun {
         key: settle.of.key,
         fire: settle.of.fire,
@@ -121,7 +124,7 @@ pub fn park(
         revision: settle.of.revision,
         retry_ms,
         not_before_ms,
-        probe_from_ms: not_before_ms.max(settle.at_ms + rest_ms),
+        probe_from_ms: not_before_ms.max(settle.at_ms + probe_gap_ms),
         was_unavailable: is_unavailable(settle.reason),
     })
 }

@@ -48,6 +48,9 @@ fn last_delete(state: &TaskState) -> u128 {
 
 /// Checks whether the deleted task in `state` may be undeleted as `query` asks. The error says why it must be left
 /// alone.
+///
+/// `definition` comes from the backup. `state` is the record that the delete left, or `None` if the cluster no longer
+/// has one.
 pub fn check(
     query: &UndeleteQuery,
     definition: &Definition,
@@ -106,7 +109,7 @@ fn is_selected(query: &UndeleteQuery, state: &TaskState, deleted_ms: Option<u64>
 
 /// Whether the deleted task's record, `state`, evidently belongs to a different task than `definition`. Equal revisions
 /// prove nothing, because revisions restart once an id has expired.
-fn is_other_task(definition: &Definition, state: &TaskState, runs: &[Outcome]) -> bool {
+fn is_other_task(definition: &Definition, state: &TaskState, cancelled_runs: &[Outcome]) -> bool {
     if let Some(rule) = &definition.period
         && let Some(ledger) = state.any_ledger()
         && rule.unit != ledger.unit
@@ -117,7 +120,7 @@ fn is_other_task(definition: &Definition, state: &TaskState, runs: &[Outcome]) -
     let Schedule::Once { at_ms } = definition.schedule else {
         return false;
     };
-    let Some(run) = runs.last() else { return false };
+    let Some(run) = cancelled_runs.last() else { return false };
 
     // Compare the due time only for a run without attempts, because only then does the state show whether a client
     // moved it.

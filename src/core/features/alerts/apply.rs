@@ -25,10 +25,11 @@ mod shared;
 mod tests;
 
 impl<V: View> Batch<'_, V> {
+    /// Applies an alert operation. Returns [`Reply::Changed`] if the stored state no longer allows it.
     pub(crate) fn alert(&mut self, op: &AlertOp) -> Result<Reply, V::Error> {
-        let is_done = match op {
+        let is_applied = match op {
             AlertOp::SetRules { rules, replaces } => self.set_rules(rules, *replaces)?,
-            AlertOp::Inspect(key, look) => self.inspect(*key, look.at_ms, |rule, state, created_ms| {
+            AlertOp::Inspect(key, look) => self.raise_time_based(*key, look.at_ms, |rule, state, created_ms| {
                 rule.overdue(*key, state, *look, created_ms)
             })?,
             AlertOp::ReportOverdue(report) => self.report_overdue(report)?,
@@ -60,7 +61,7 @@ impl<V: View> Batch<'_, V> {
             }
         };
 
-        Ok(if is_done { Reply::Done } else { Reply::Changed })
+        Ok(if is_applied { Reply::Done } else { Reply::Changed })
     }
 
     /// Queues alert events about a run's new outcome, for each alert rule that matches the task.
@@ -76,6 +77,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
+        // Replicas must raise identical events, so each of these two special cases applies only once all replicas
+        // support it.
         let is_timer_retry = state.is_timer_redrive(outcome.fire) && self.keeps_ledgers()?;
         let rules = self.alert_rules()?;
         let has_ended_task =
@@ -83,7 +86,7 @@ impl<V: View> Batch<'_, V> {
 
         let met_conditions = |rule: &GroupRule, state: &TaskState, created_ms| {
             // A rule that no longer matches the task must still report the recovery from an earlier alert.
-            let mut when = if rule.matches(key, state) {
+            let mut alert_on = if rule.matches(key, state) {
                 rule.when
             } else {
                 Conditions::default()
@@ -92,19 +95,19 @@ impl<V: View> Batch<'_, V> {
             // No further failures will follow to reach the rule's threshold, so alert on this one.
             let is_last_failure =
                 (has_ended_task && state.is_recurring()) || matches!(outcome.reason, Reason::Missed | Reason::Restored);
-            if is_last_failure && when.failed_after.is_some() {
-                when.failed_after = Some(1);
+            if is_last_failure && alert_on.failed_after.is_some() {
+                alert_on.failed_after = Some(1);
             }
 
             // An SDK retries its timer until it succeeds, so only the first failure is news.
             let reported = state.alerted.by(rule.id);
             if is_timer_retry && reported.is_some() {
-                when.failed_after = None;
+                alert_on.failed_after = None;
             }
 
-            conditions::at_outcome(&when, reported, state, outcome, created_ms)
+            conditions::at_outcome(&alert_on, reported, state, outcome, created_ms)
         };
-        let raised = self.raise(key, outcome, None, met_conditions)?;
+        let raised = self.raise_events(key, outcome, None, met_conditions)?;
 
         if let Some(state) = self.state_mut(key) {
             update_alert_marks(key, state, outcome, &rules, &raised);
@@ -127,7 +130,7 @@ impl<V: View> Batch<'_, V> {
         };
         let text = "This run has succeeded after all. Do not repeat it.";
 
-        self.raise(key, &success, Some(text), |rule, state, _| {
+        self.raise_events(key, &success, Some(text), |rule, state, _| {
             // A later success may have cleared `state.alerted`, the record of which rules alerted. So also notify the
             // rules that report every failure, because they must have reported this one.
             let reports_every_failure =
@@ -153,7 +156,7 @@ impl<V: View> Batch<'_, V> {
         let text =
             "The job went silent, and another receiver has taken it over. Check that its work was not done twice.";
 
-        self.raise(key, silent, Some(text), |rule, state, _| {
+        self.raise_events(key, silent, Some(text), |rule, state, _| {
             failure_finding(rule, key, state)
         })?;
         Ok(())
@@ -190,7 +193,9 @@ impl<V: View> Batch<'_, V> {
 
     /// Queues an alert event about `outcome` for each met condition that `find` returns for a rule, and returns the
     /// rule and kind of each event. The event quotes `text`, or else the receiver's response.
-    fn raise(
+    ///
+    /// `find` gets a rule, the task's state and the task's creation time.
+    fn raise_events(
         &mut self,
         key: TaskKey,
         outcome: &Outcome,
@@ -218,6 +223,7 @@ impl<V: View> Batch<'_, V> {
         let mut events = Vec::new();
         for &(rule, finding) in &findings {
             let Some(state) = self.state_mut(key) else { break };
+            // One outcome can stand for several skipped runs or failed periods.
             let count = match finding.kind {
                 EventKind::Skipped | EventKind::Lost => outcome.count,
                 EventKind::Failed if outcome.fire.trigger.period().is_some() => outcome.count,
@@ -272,13 +278,15 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Raises one calendar expiry event for each rule that matches any of `tasks`.
+    ///
+    /// The event names the first task that the rule matches. `copy` is this group's copy of the expiring calendar.
     pub(crate) fn warn_of_expiry(
         &mut self,
         copy: &CalendarCopy,
         tasks: &[TaskKey],
         at_ms: u64,
     ) -> Result<(), V::Error> {
-        let mut unwarned = RuleSet::clone(&*self.alert_rules()?);
+        let mut unwarned_rules = RuleSet::clone(&*self.alert_rules()?);
 
         // Replicas of different releases store the same text here: `CalendarOp::Warn` is logged only for a calendar
         // with `valid_until`, whose warning has never changed.
@@ -287,7 +295,7 @@ impl<V: View> Batch<'_, V> {
 
         for &key in tasks {
             self.touch(key)?;
-            let matched = self.findings(key, &unwarned, |rule, state, _| {
+            let matched = self.findings(key, &unwarned_rules, |rule, state, _| {
                 finding_if(rule.matches(key, state), EventKind::CalendarExpires)
             })?;
             let Some(TaskFindings { task, findings }) = matched else {
@@ -301,7 +309,7 @@ impl<V: View> Batch<'_, V> {
                     ..event::describe(finding, at_ms, &task, state, None)
                 };
                 self.add_event(rule, event)?;
-                unwarned.rules.retain(|other| other.id != rule);
+                unwarned_rules.rules.retain(|other| other.id != rule);
             }
         }
         Ok(())
@@ -317,6 +325,8 @@ impl<V: View> Batch<'_, V> {
         Ok(self.alert_rules.insert(Arc::new(rules)).clone())
     }
 
+    /// Stores `rules` if they are newer than the group's copy, or if that copy has the version `replaces`. Returns
+    /// whether they were stored.
     fn set_rules(&mut self, rules: &RuleSet, replaces: Option<u64>) -> Result<bool, V::Error> {
         let version = self.alert_rules()?.version;
         if rules.version <= version && replaces != Some(version) {
@@ -328,9 +338,11 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    fn edit_rules(&mut self, base: u64, changed: &RuleSet, removed: &[RuleId]) -> Result<bool, V::Error> {
+    /// Adds or replaces the `changed` rules in the group's copy, and deletes the `removed` ones. Returns false and
+    /// changes nothing unless the copy has `base_version` and `changed` is newer.
+    fn edit_rules(&mut self, base_version: u64, changed: &RuleSet, removed: &[RuleId]) -> Result<bool, V::Error> {
         let stored = self.alert_rules()?;
-        if stored.version != base {
+        if stored.version != base_version {
             return Ok(false);
         }
 
@@ -346,8 +358,11 @@ impl<V: View> Batch<'_, V> {
         self.set_rules(&edited, None)
     }
 
-    /// Raises an event for each time-based condition that `find` returns for a rule.
-    fn inspect(
+    /// Raises an event for each time-based condition, such as a late run, that `find` returns for a rule. Returns
+    /// whether there was any.
+    ///
+    /// `find` gets a rule, the task's state and the task's creation time, and returns each condition with its duration.
+    fn raise_time_based(
         &mut self,
         key: TaskKey,
         at_ms: u64,
@@ -467,6 +482,7 @@ fn update_alert_marks(
             });
         }
 
+        // A rule stays on record from its first alert until it has reported the recovery.
         for (rule, kind) in raised {
             if *kind == EventKind::Recovered {
                 marks.rules.remove(rule);

@@ -53,8 +53,10 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
     }
 }
 
-/// Returns the conditions of an alert rule that a run's new outcome meets, in order. `reported` has the time-based
-/// conditions that the rule has already reported for the task: see [`crate::task::Alerted::by`].
+/// Returns the conditions of an alert rule that a run's new outcome meets, in order.
+///
+/// `reported` has the time-based conditions that the rule has already reported for the task. It is `None` unless the
+/// rule has alerted for the task and has yet to report the recovery.
 pub fn at_outcome(
     when: &Conditions,
     reported: Option<&[Lasting]>,
@@ -62,13 +64,13 @@ pub fn at_outcome(
     outcome: &Outcome,
     created_ms: u64,
 ) -> Vec<Finding> {
-    let marks = reported.unwrap_or_default();
+    let reported_conditions = reported.unwrap_or_default();
     let mut findings = Vec::new();
 
     // Report late or slow runs that no periodic check saw, because they ended between two checks or while no node could
     // check.
     for (condition, elapsed_ms) in timings(state, outcome, created_ms) {
-        if is_unreported_breach(when, marks, condition, elapsed_ms) {
+        if is_unreported_breach(when, reported_conditions, condition, elapsed_ms) {
             findings.push(Finding::lasting(condition, elapsed_ms));
         }
     }
@@ -82,7 +84,10 @@ pub fn at_outcome(
         }
         Verdict::Delivered => {
             let has_alerted = reported.is_some() || !findings.is_empty();
-            (EventKind::Recovered, has_alerted && has_recovered(state, marks))
+            (
+                EventKind::Recovered,
+                has_alerted && has_recovered(state, reported_conditions),
+            )
         }
         Verdict::Skipped if when.skipped => (EventKind::Skipped, !is_requested(outcome)),
         Verdict::Skipped | Verdict::Cancelled => (EventKind::Lost, when.lost && is_lost(state, outcome)),
@@ -134,7 +139,7 @@ pub fn overdue(
     }
 
     let mut breaches = Vec::new();
-    let mut check = |condition, elapsed_ms| {
+    let mut add_if_breached = |condition, elapsed_ms| {
         if is_unreported_breach(when, reported, condition, elapsed_ms) {
             breaches.push((condition, elapsed_ms));
         }
@@ -144,26 +149,27 @@ pub fn overdue(
     if !look.is_sending {
         for fire in unstarted(state) {
             if let Some(late_ms) = lateness_ms(state, fire, look.at_ms, created_ms) {
-                check(Lasting::Late(fire), late_ms);
+                add_if_breached(Lasting::Late(fire), late_ms);
             }
         }
     }
 
+    // A running job may have had its first attempt too late, and may be taking too long.
     for job in state.jobs.running() {
-        if let Some(start_ms) = began_ms(state, job.fire, 1)
+        if let Some(start_ms) = attempt_start_ms(state, job.fire, 1)
             && let Some(late_ms) = lateness_ms(state, job.fire, start_ms, created_ms)
         {
-            check(Lasting::Late(job.fire), late_ms);
+            add_if_breached(Lasting::Late(job.fire), late_ms);
         }
     }
     for job in state.jobs.running() {
-        check(Lasting::Running(job.fire), look.at_ms.saturating_sub(job.accepted_ms));
+        add_if_breached(Lasting::Running(job.fire), look.at_ms.saturating_sub(job.accepted_ms));
     }
 
     if let Some(limit_ms) = when.no_success_for_ms {
         let since_ms = no_success_since_ms(state).max(created_ms);
         if is_success_overdue(state, since_ms, limit_ms, look.at_ms) {
-            check(Lasting::NoSuccess, look.at_ms.saturating_sub(since_ms));
+            add_if_breached(Lasting::NoSuccess, look.at_ms.saturating_sub(since_ms));
         }
     }
     breaches
@@ -249,19 +255,24 @@ fn runs(state: &TaskState) -> impl Iterator<Item = &Outcome> {
 /// How late the run of `outcome` started, and how long its last attempt or job took, in milliseconds.
 fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterator<Item = (Lasting, u64)> + use<> {
     let fire = outcome.fire;
-    let (first_ms, last_ms) = match (outcome.verdict, outcome.reason) {
+    let (first_start_ms, last_start_ms) = match (outcome.verdict, outcome.reason) {
         (Verdict::Cancelled, _) => (None, None),
+        // A run that was too late to start counts as late until the moment at which it was skipped.
         (Verdict::Skipped, Reason::Misfire | Reason::Grace) => (Some(outcome.at_ms), None),
-        _ => (began_ms(state, fire, 1), began_ms(state, fire, outcome.attempts)),
+        _ => (
+            attempt_start_ms(state, fire, 1),
+            attempt_start_ms(state, fire, outcome.attempts),
+        ),
     };
 
-    let late_ms = first_ms.and_then(|first_ms| lateness_ms(state, fire, first_ms, created_ms));
+    let late_ms = first_start_ms.and_then(|start_ms| lateness_ms(state, fire, start_ms, created_ms));
     let late = late_ms.map(|late_ms| (Lasting::Late(fire), late_ms));
-    let running = last_ms.map(|last_ms| (Lasting::Running(fire), outcome.at_ms.saturating_sub(last_ms)));
+    let running = last_start_ms.map(|start_ms| (Lasting::Running(fire), outcome.at_ms.saturating_sub(start_ms)));
     late.into_iter().chain(running)
 }
 
-fn began_ms(state: &TaskState, fire: FireKey, number: u16) -> Option<u64> {
+/// When attempt `number` of the run `fire` started, counting from 1. `None` if the task has no record of it.
+fn attempt_start_ms(state: &TaskState, fire: FireKey, number: u16) -> Option<u64> {
     let mut attempts = state.attempts.iter().rev();
     let attempt = attempts.find(|attempt| attempt.fire == fire && attempt.number == number)?;
     Some(attempt.at_ms.saturating_sub(attempt.took_ms))
@@ -293,7 +304,7 @@ fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
     fires.filter(|fire| state.pause.is_none() || !fire.trigger.is_scheduled())
 }
 
-/// Whether a recurring task has gone longer than `limit_ms` without a success.
+/// Whether a recurring task has gone longer than `limit_ms` without a success, counted from `since_ms`.
 ///
 /// A monthly task must not trigger a one-day limit between its runs. So if the next run is due after the limit and no
 /// run has been unsuccessful, the limit counts from that due time.

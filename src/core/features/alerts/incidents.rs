@@ -172,8 +172,9 @@ impl IncidentLog {
         // No review may have run since an incident ended, as when the cluster was down.
         self.incidents
             .retain(|incident| incident.stage != Stage::Over || !incident.is_forgotten(now_ms));
-        self.admit(&mut observations, now_ms);
+        self.add_new_incidents(&mut observations, now_ms);
 
+        // While many incidents are open, most new ones wait until `minor_news_ms`, so that they share a notice.
         let is_storm = self.open().filter(|incident| incident.stage != Stage::New).count() >= STORM_INCIDENTS;
         let minor_news_ms = self.noticed_ms + MINOR_NEWS_MS;
         for incident in &mut self.incidents {
@@ -184,6 +185,7 @@ impl IncidentLog {
         }
         self.incidents.retain(|incident| !incident.is_forgotten(now_ms));
 
+        // A notice is also needed if the previous one could not be sent and was dropped (folded).
         let is_due = |incident: &Incident| incident.needs_notice(self.noticed_ms, observations.is_complete, now_ms);
         let is_needed = was_folded(mailbox) || self.incidents.iter().any(is_due);
         if !is_needed || !has_passed(self.noticed_ms + digest_ms, digest_ms, now_ms) {
@@ -196,7 +198,8 @@ impl IncidentLog {
         self.incidents.iter().filter(|incident| incident.stage != Stage::Over)
     }
 
-    /// A clock that was far ahead must not postpone notices until its time comes.
+    /// Resets the stored times that lie in the future, so that a clock which was once far ahead cannot postpone
+    /// notices.
     fn forget_future_times(&mut self, now_ms: u64) {
         if self.noticed_ms > now_ms + MINUTE_MS {
             self.noticed_ms = 0;
@@ -215,7 +218,9 @@ impl IncidentLog {
     }
 
     /// Adds an incident for each new trouble, the most important first, as far as there is room.
-    fn admit(&mut self, observations: &mut Observations, now_ms: u64) {
+    ///
+    /// A full log first drops the incidents that are over. Troubles that still do not fit share [`Subject::Others`].
+    fn add_new_incidents(&mut self, observations: &mut Observations, now_ms: u64) {
         for subject in observations.troubles() {
             if self.incidents.iter().any(|incident| incident.subject == subject) {
                 continue;
@@ -282,8 +287,10 @@ impl Incident {
         }
     }
 
-    /// Updates the incident from a review's observation, and schedules a notice if that is news. News that is not urgent
-    /// is due at `minor_news_ms`.
+    /// Updates the incident from its latest observation, and schedules a notice if that shows something new to the
+    /// channel's readers.
+    ///
+    /// `is_storm` means that many incidents are open. News that is not urgent is due at `minor_news_ms`.
     fn observe(&mut self, observation: &Observation, is_storm: bool, minor_news_ms: u64, now_ms: u64) {
         if self.stage == Stage::Over {
             if !observation.is_trouble {
@@ -292,6 +299,7 @@ impl Incident {
             self.relapse(now_ms);
         }
 
+        // An event that leaves nothing to do restarts the quiet time after which the incident is over.
         self.quiet_since_ms = if observation.is_lasting() { None } else { Some(now_ms) };
         if self.label.is_empty() || observation.has_name {
             self.label.clone_from(&observation.label);
@@ -299,7 +307,7 @@ impl Incident {
 
         if matches!(self.subject, Subject::Finding(_)) {
             self.observe_finding(observation, now_ms);
-        } else if let Some(due_ms) = self.news_of_work(observation, is_storm, minor_news_ms, now_ms) {
+        } else if let Some(due_ms) = self.work_notice_due_ms(observation, is_storm, minor_news_ms, now_ms) {
             self.news_due_ms = Some(self.news_due_ms.map_or(due_ms, |earlier_ms| earlier_ms.min(due_ms)));
         }
 
@@ -310,6 +318,7 @@ impl Incident {
             self.deadlines_met_since_ms.get_or_insert(now_ms);
         }
 
+        // Remember the causes, such as `http_502`, so that each is news only once.
         let room = SIGNALS_MAX.saturating_sub(self.signals.len());
         let new_signals: Vec<String> = observation
             .signals
@@ -333,18 +342,20 @@ impl Incident {
         self.told_weight = 0;
     }
 
-    /// A finding is news once it has been new, or worse than reported, for its whole wait.
+    /// Schedules or cancels the notice about a health finding that concerns no runs, such as an absent node. The
+    /// finding must stay new, or worse than reported, for [`Observation::wait_ms`], so that a brief problem alerts
+    /// nobody.
     fn observe_finding(&mut self, observation: &Observation, now_ms: u64) {
         // In a rolling restart some node is always missing, but never one node for long.
         let had_absent_node = !self.absent_nodes.is_empty();
         self.absent_nodes
             .retain(|node, _| observation.absent_nodes.contains_key(node));
-        let is_next_node = had_absent_node && self.absent_nodes.is_empty() && now_ms < self.began_ms + HOUR_MS;
+        let is_rolling_restart = had_absent_node && self.absent_nodes.is_empty() && now_ms < self.began_ms + HOUR_MS;
         if self.absent_nodes.is_empty() {
             self.absent_nodes.clone_from(&observation.absent_nodes);
         }
 
-        if is_next_node || observation.weight() <= self.told_weight {
+        if is_rolling_restart || observation.weight() <= self.told_weight {
             self.news_due_ms = None;
         }
 
@@ -353,14 +364,24 @@ impl Incident {
         }
     }
 
-    /// When the readers must hear of this observation of a task or a target. `None` if the next update is soon enough.
-    fn news_of_work(&self, observation: &Observation, is_storm: bool, minor_news_ms: u64, now_ms: u64) -> Option<u64> {
-        let is_unknown = self.stage == Stage::New || (self.stage == Stage::Mentioned && observation.is_lasting());
-        if is_unknown {
+    /// When a notice is due for this observation of a task or a target: at once if it is urgent, or else at
+    /// `minor_news_ms`. `None` if it can wait for the next regular update. `is_storm` means that many incidents are
+    /// open.
+    fn work_notice_due_ms(
+        &self,
+        observation: &Observation,
+        is_storm: bool,
+        minor_news_ms: u64,
+        now_ms: u64,
+    ) -> Option<u64> {
+        let is_unreported = self.stage == Stage::New || (self.stage == Stage::Mentioned && observation.is_lasting());
+        if is_unreported {
             let is_urgent = !is_storm || observation.has_deadline || observation.has_periods();
             return Some(if is_urgent { now_ms } else { minor_news_ms });
         }
 
+        // A known incident is urgent again after a long time without events, or when it affects a task with
+        // `overdue_after` for the first time in hours.
         let were_deadlines_met = self
             .deadlines_met_since_ms
             .is_some_and(|since_ms| now_ms >= since_ms + RELAPSE_MS);
@@ -368,6 +389,7 @@ impl Incident {
             return Some(now_ms);
         }
 
+        // More unfinished work, or a new cause such as another HTTP status, is news but not urgent.
         let has_grown = match self.subject {
             Subject::Others => observation.weight() > self.told_weight,
             _ => observation.weight() >= GROWTH_FACTOR * self.told_weight.max(1),
@@ -395,7 +417,9 @@ impl Incident {
         }
     }
 
-    /// Handles a review without an observation. That proves nothing unless the whole report could be read.
+    /// Records that a review has found no sign of the incident, which starts the quiet time after which it is over.
+    /// Does nothing unless `is_complete`, because the trouble may be in a part of the health report that could not be
+    /// read.
     fn observe_nothing(&mut self, is_complete: bool, now_ms: u64) {
         if !is_complete {
             return;
@@ -407,6 +431,7 @@ impl Incident {
         if matches!(self.subject, Subject::Finding(_)) {
             self.news_due_ms = None;
         }
+        // An incident that was never reported as lasting ends without an all-clear.
         let has_nothing_to_tell = self.news_due_ms.is_none() && !self.has_untold_events;
         if self.stage == Stage::Mentioned && has_nothing_to_tell && self.has_settled(now_ms) {
             self.stage = Stage::Over;
@@ -433,6 +458,7 @@ impl Incident {
         self.stage == Stage::Told && is_complete && self.has_settled(now_ms)
     }
 
+    /// Whether news, a regular update or the all-clear is due. `noticed_ms` is the time of the previous notice.
     fn needs_notice(&self, noticed_ms: u64, is_complete: bool, now_ms: u64) -> bool {
         let is_lasting = self.stage == Stage::Told && self.quiet_since_ms.is_none();
 
@@ -447,6 +473,8 @@ impl Incident {
     }
 
     /// Records that a notice is being sent. Returns how it shows this incident, or `None` if it leaves it out.
+    ///
+    /// `is_complete` says whether the whole health report could be read, which an all-clear requires.
     fn record_notice(&mut self, observation: &Observation, is_complete: bool, now_ms: u64) -> Option<EntryState> {
         let had_events = take(&mut self.has_untold_events);
         if self.is_cleared(is_complete, now_ms) {
@@ -455,13 +483,15 @@ impl Incident {
             return Some(EntryState::Cleared);
         }
 
-        let is_waiting = matches!(self.subject, Subject::Finding(_)) && self.news_due_ms > Some(now_ms);
+        // Pending news goes out with this notice, unless it is a health finding that has not lasted long enough yet.
+        let is_finding = matches!(self.subject, Subject::Finding(_));
+        let is_waiting = is_finding && self.news_due_ms.is_some_and(|due_ms| due_ms > now_ms);
         let is_news = !is_waiting && self.news_due_ms.take().is_some();
         if !is_waiting {
             self.told_weight = self.told_weight.max(observation.weight());
         }
         // The all-clear quotes the text that the readers have got.
-        if is_news && matches!(self.subject, Subject::Finding(_)) && observation.is_lasting() {
+        if is_news && is_finding && observation.is_lasting() {
             self.label.clone_from(&observation.label);
         }
 

@@ -113,8 +113,9 @@ type StoredEvent = (
 
 impl From<AlertEvent> for StoredEvent {
     fn from(event: AlertEvent) -> Self {
-        let added = u32::from(event.open_failures) << 1 | u32::from(event.is_prominent);
-        let failures = widened::join(event.consecutive_failures, added);
+        // The encoding is frozen, so two newer fields share the upper half of the failure count.
+        let upper_half = u32::from(event.open_failures) << 1 | u32::from(event.is_prominent);
+        let failures = widened::join(event.consecutive_failures, upper_half);
         (
             event.kind,
             event.at_ms,
@@ -132,7 +133,8 @@ impl From<AlertEvent> for StoredEvent {
 
 impl From<StoredEvent> for AlertEvent {
     fn from((kind, at_ms, task, timezone, target, run, count, failures, elapsed_ms, excerpt): StoredEvent) -> Self {
-        let (consecutive_failures, added) = widened::split(failures);
+        // The upper half of the stored count has `is_prominent` in its lowest bit, and `open_failures` above that.
+        let (consecutive_failures, upper_half) = widened::split(failures);
         Self {
             kind,
             at_ms,
@@ -144,8 +146,8 @@ impl From<StoredEvent> for AlertEvent {
             consecutive_failures,
             elapsed_ms,
             excerpt,
-            open_failures: (added >> 1).try_into().unwrap_or(u16::MAX),
-            is_prominent: added & 1 != 0,
+            open_failures: (upper_half >> 1).try_into().unwrap_or(u16::MAX),
+            is_prominent: upper_half & 1 != 0,
         }
     }
 }
@@ -301,9 +303,9 @@ impl AlertMessage {
         self.events.is_empty() && self.notice().is_none()
     }
 
-    /// Makes this message a notice about incidents, of which `open` are not over yet. The encoding of messages is frozen,
-    /// so the text is stored as a first sample without a task.
-    pub fn set_notice(&mut self, text: String, open: u64) {
+    /// Makes this message a notice about incidents. The encoding of messages is frozen, so the text and the number of
+    /// open incidents are stored as a first sample without a task.
+    pub fn set_notice(&mut self, text: String, open_incidents: u64) {
         let sample = AlertEvent {
             kind: EventKind::StillOverdue,
             at_ms: self.created_ms,
@@ -311,7 +313,7 @@ impl AlertMessage {
             timezone: None,
             target: String::new(),
             run: None,
-            count: open,
+            count: open_incidents,
             consecutive_failures: 0,
             elapsed_ms: None,
             excerpt: text,

@@ -74,6 +74,7 @@ impl RuleSet {
 }
 
 impl GroupRule {
+    /// Converts the rule that the directory stores under `key` (`namespace/name`), hashing its task ids and labels.
     fn new(key: &str, rule: &Rule) -> Self {
         let (namespace, name) = parts_of(key);
 

@@ -25,7 +25,7 @@ pub fn is_digest_due(mailbox: &Mailbox, digest_ms: u64, now_ms: u64) -> bool {
 /// Among a channel's mailboxes (one for each alert rule), picks the one whose message has been due the longest, so that
 /// a rejected message does not block other rules. `None` if nothing is due, or the service has asked for a delay.
 pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64) -> Option<&'m Mailbox> {
-    let settings = settings_of(channel);
+    let settings = settings_hash(channel);
     let mut oldest: Option<(u64, &Mailbox)> = None;
 
     for mailbox in mailboxes {
@@ -62,15 +62,15 @@ pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, n
     } else {
         ALERT_RETRY_MS_MAX.min(ALERT_RETRY_MS_MIN.saturating_mul(2_u64.saturating_pow(attempts)))
     };
-    let asked_ms = error.retry_after_ms.map_or(0, |ms| ms.min(ALERT_RETRY_AFTER_MS_MAX));
+    let retry_after_ms = error.retry_after_ms.map_or(0, |ms| ms.min(ALERT_RETRY_AFTER_MS_MAX));
 
     SendFailure {
         since_ms: before.map_or(now_ms, |failure| failure.since_ms),
         attempts: attempts.saturating_add(1),
         cause: error.cause,
-        retry_ms: now_ms.saturating_add(backoff_ms.max(asked_ms)),
+        retry_ms: now_ms.saturating_add(backoff_ms.max(retry_after_ms)),
         is_throttled: error.retry_after_ms.is_some(),
-        settings: settings_of(channel),
+        settings: settings_hash(channel),
     }
 }
 
@@ -100,6 +100,9 @@ pub enum MessageEnd {
 
 /// Handles a failed attempt to send the mailbox's message. Returns the failure to record, and how the message ends, or
 /// `None` if it will be retried.
+///
+/// An attempt is *unconfirmed* if the message was transmitted, but no reply accepted or refused it. A chat or mail
+/// message is given up after two of those, because its readers may have got both.
 pub fn after_failure(
     mailbox: &Mailbox,
     channel: &Channel,
@@ -122,6 +125,7 @@ pub fn after_failure(
         shows_duplicates && matches!(previous, Some(FailureKind::Unconfirmed | FailureKind::OnceUnconfirmed));
     let is_unconfirmed = shows_duplicates && failure.kind() == FailureKind::Unconfirmed;
 
+    // A message that keeps failing must not block later events, so it is folded into the next message.
     let is_stuck = has_failed_before && (is_permanent || has_old_message(mailbox, now_ms));
     let ending = if was_unconfirmed && is_unconfirmed {
         Some(MessageEnd::GivenUp(failure.with_prefix(GIVEN_UP)))
@@ -131,6 +135,7 @@ pub fn after_failure(
         None
     };
 
+    // The stored failure has no field for an earlier unconfirmed attempt, so a suffix of its cause records that.
     if was_unconfirmed {
         failure.cause += ONCE_UNCONFIRMED;
     } else if is_unconfirmed {
@@ -194,7 +199,7 @@ impl SendFailure {
 pub fn is_failure_outdated(mailbox: &Mailbox, channel: &Channel, now_ms: u64) -> bool {
     mailbox.message.is_none()
         && mailbox.failure.as_ref().is_some_and(|failure| {
-            failure.settings != settings_of(channel) || now_ms.abs_diff(failure.retry_ms) > ALERT_GIVEN_UP_SHOWN_MS
+            failure.settings != settings_hash(channel) || now_ms.abs_diff(failure.retry_ms) > ALERT_GIVEN_UP_SHOWN_MS
         })
 }
 
@@ -204,11 +209,13 @@ pub(super) fn was_folded(mailbox: &Mailbox) -> bool {
     mailbox.message.is_none() && kind == Some(FailureKind::Folded)
 }
 
+/// Whether a wait of at most `longest_ms` that ends at `end_ms` is over. An end that is impossibly far ahead counts as
+/// passed, because it comes from a wrong clock.
 pub(super) fn has_passed(end_ms: u64, longest_ms: u64, now_ms: u64) -> bool {
     end_ms <= now_ms || end_ms - now_ms > longest_ms.saturating_add(CLOCK_STEP_MS_MAX)
 }
 
-fn settings_of(channel: &Channel) -> u64 {
+fn settings_hash(channel: &Channel) -> u64 {
     xxh3_64(&postcard::to_stdvec(channel).expect("plain structs encode into memory"))
 }
 

@@ -122,6 +122,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(reply);
         };
 
+        // Record the calendar version on which the next due time is based, or 0 for none.
         state.calendar_ms = match terms.calendar {
             Some(seen) if state.extract.calendar == Some(seen.id) => seen.since_ms,
             _ => 0,

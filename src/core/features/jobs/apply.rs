@@ -30,7 +30,7 @@ impl<V: View> Batch<'_, V> {
             } => self.accept(settle, captured.as_deref(), *terms),
             JobOp::Heartbeat { ticket, report } => self.heartbeat(ticket, report),
             JobOp::Finish { ticket, report, ending } => self.finish_job(ticket, report, *ending),
-            JobOp::Late { key, attempt, report } => self.keep_late(*key, *attempt, report),
+            JobOp::Late { key, attempt, report } => self.store_late_report(*key, *attempt, report),
             // Only the current leader can tell that a job has not reported.
             JobOp::Extend { job, .. } | JobOp::TimeOut { job, .. } if job.generation != self.group.generation => {
                 Ok(Reply::Stale)
@@ -54,25 +54,25 @@ impl<V: View> Batch<'_, V> {
 
     /// Records an attempt that got a 202 response, and marks its job as running.
     fn accept(&mut self, settle: &Settle, captured: Option<&Captured>, terms: JobTerms) -> Result<Reply, V::Error> {
-        let of = &settle.of;
-        if of.generation != self.group.generation {
+        let run = &settle.of;
+        if run.generation != self.group.generation {
             return Ok(Reply::Stale);
         }
 
         // A 202 begins a job in the same way as a first report, so build the ticket that such a report would have.
         let ticket = JobTicket {
-            key: of.key,
-            revision: of.revision,
-            fire: of.fire,
+            key: run.key,
+            revision: run.revision,
+            fire: run.fire,
             attempt: settle.attempt,
-            expected_ms: of.expected_ms,
-            skipped: of.skipped,
-            next_due_ms: of.next_due_ms,
+            expected_ms: run.expected_ms,
+            skipped: run.skipped,
+            next_due_ms: run.next_due_ms,
             terms,
             expire_ms: 0,
             edits: 0,
         };
-        let (touched, tally) = self.touch(of.key)?;
+        let (touched, tally) = self.touch(run.key)?;
         if let Some(state) = &mut touched.after {
             begin(state, &ticket, settle.at_ms, tally);
         }
@@ -131,13 +131,14 @@ impl<V: View> Batch<'_, V> {
         let Some(reason) = reason_of(report) else {
             return Ok(Reply::Changed);
         };
+        // The leader's decision is outdated if the job has ended, or the run has had another attempt since.
         if !is_open(state, ticket) || attempts_with(state, ticket) != ending.attempts {
             return Ok(Reply::Changed);
         }
 
         // A quick job can report its result before its 202 is recorded.
         begin(state, ticket, report.at_ms, tally);
-        let job = end(touched, ticket.fire, report.at_ms, reason, ending, tally);
+        let job = end_running_job(touched, ticket.fire, report.at_ms, reason, ending, tally);
 
         let last_progress = job.and_then(|job| job.progress);
         let report = StoredReport {
@@ -150,7 +151,7 @@ impl<V: View> Batch<'_, V> {
 
     fn extend_job(&mut self, job: &OverdueJob, until_ms: u64) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(job.key)?;
-        let Some(live) = overdue(touched, job) else {
+        let Some(live) = overdue_run(touched, job) else {
             return Ok(Reply::Changed);
         };
 
@@ -161,11 +162,11 @@ impl<V: View> Batch<'_, V> {
     /// Ends a job that has exceeded its timeout or lost its heartbeat, and keeps its last heartbeat as its report.
     fn time_out(&mut self, job: &OverdueJob, at_ms: u64, reason: Reason, ending: Ending) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(job.key)?;
-        if overdue(touched, job).is_none_or(|live| live.attempts != ending.attempts) {
+        if overdue_run(touched, job).is_none_or(|live| live.attempts != ending.attempts) {
             return Ok(Reply::Changed);
         }
 
-        let ended = end(touched, job.fire, at_ms, reason, ending, tally);
+        let ended = end_running_job(touched, job.fire, at_ms, reason, ending, tally);
         if let Some(heartbeat) = ended.as_ref().and_then(last_heartbeat) {
             self.keep_report(job.key, job.fire, ending.attempts, heartbeat)?;
         }
@@ -187,9 +188,11 @@ impl<V: View> Batch<'_, V> {
         };
 
         let is_selected = |live: &LiveFire| can_cancel(live) && fires.contains(&live.fire);
+        // A resumed worker is one that sent a heartbeat again after its job had been given up.
         let must_stop = |execution: &Execution| execution.is_resumed() && fires.contains(&execution.fire);
         let has_effect = state.live.iter().any(is_selected) || state.tracking.holders().any(must_stop);
-        if is_done(state, stamp) || !has_effect {
+        let is_repeated_request = is_done(state, stamp);
+        if is_repeated_request || !has_effect {
             return Ok(Reply::Changed);
         }
 
@@ -213,6 +216,7 @@ impl<V: View> Batch<'_, V> {
 
         answered(state, stamp);
         finish_if_done(state, expire_ms);
+        // The dispatcher may be about to send one of the cancelled runs.
         touched.is_cancelled |= state.claimed().is_none();
 
         for (fire, attempts, heartbeat) in heartbeats {
@@ -268,7 +272,13 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    fn keep_late(&mut self, key: TaskKey, attempt: AttemptKey, report: &StoredReport) -> Result<Reply, V::Error> {
+    /// Stores a report that arrived after its job had ended. The run's outcome stays as it is.
+    fn store_late_report(
+        &mut self,
+        key: TaskKey,
+        attempt: AttemptKey,
+        report: &StoredReport,
+    ) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(key)?;
         let exists = touched.after.as_ref().is_some_and(|state| state.life != Life::Deleted);
 
@@ -285,6 +295,9 @@ impl<V: View> Batch<'_, V> {
 
 /// Records an attempt whose job was already accepted. Only a successful status other than 202 ends the job. A failed
 /// request does not, because the receiver is known to have the job.
+///
+/// `recorded_by` is the leader and the log index. Returns [`Reply::Repeat`] if the attempt is neither new nor ends the
+/// job.
 fn settle_accepted(
     touched: &mut Touched,
     settle: &Settle,
@@ -318,7 +331,7 @@ fn settle_accepted(
             retry_ms: None,
             expire_ms: settle.expire_ms,
         };
-        end(touched, fire, settle.at_ms, settle.reason, ending, tally);
+        end_running_job(touched, fire, settle.at_ms, settle.reason, ending, tally);
         return Reply::Done;
     }
 
@@ -338,7 +351,7 @@ fn live_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
 
 /// The task's entry for the unfinished run of a job that is past its deadline. `None` if the job has ended or its
 /// deadline has moved since the leader checked it.
-fn overdue<'t>(touched: &'t mut Touched, job: &OverdueJob) -> Option<&'t mut LiveFire> {
+fn overdue_run<'t>(touched: &'t mut Touched, job: &OverdueJob) -> Option<&'t mut LiveFire> {
     let at_ms = job.expected_ms;
     live_mut(touched.after.as_mut()?, job.fire).filter(|live| live.phase == Phase::Running { at_ms })
 }
@@ -397,7 +410,7 @@ fn run_of_ticket(state: &TaskState, ticket: &JobTicket) -> FireRef {
 
 /// Ends a running job and returns it. The run gets its outcome, or waits for another attempt if `retry_ms` is set.
 /// `None` if `fire` has no running job.
-fn end(
+fn end_running_job(
     touched: &mut Touched,
     fire: FireKey,
     at_ms: u64,

@@ -40,6 +40,7 @@ impl<V: View> Batch<'_, V> {
                 queue(state, ticket.fire, at_ms);
                 begin(state, ticket, at_ms, tally);
             }
+            // The job has ended, but the task still has a record of this worker, whose status changes.
             Ruling::Late(Some((index, status))) => {
                 state.tracking.edit(|tracked| {
                     let execution = &mut tracked.executions[index];

@@ -20,39 +20,41 @@ pub struct ReportDecision {
     pub response: Option<ClaimResponse>,
 }
 
-/// Decides how to handle a job's report, taking into account which worker has claimed the job. `kept` reads the late
-/// report already stored for an attempt.
+/// Decides how to handle a job's report, taking into account which worker has claimed the job. `read_late_report`
+/// returns the report, if any, that was stored for an attempt after its job had ended.
 pub fn decide_claimed<E>(
     view: &TaskView,
     (ticket, sender): (JobTicket, ReportSender),
     report: &StoredReport,
     defaults: JobDefaults,
-    kept: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
+    read_late_report: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
 ) -> Result<ReportDecision, E> {
     let state = &view.state;
     let ticket = adjust_ticket(view, ticket, sender);
     let ruling = ruling(state, &ticket, sender, report.has_succeeded, report.at_ms);
 
-    let mut job = match ruling {
+    let mut job_op = match ruling {
         Ruling::Refused | Ruling::Adopted => None,
         // The run's current job belongs to another worker, so this report must not change it.
         Ruling::Late(_) if is_open(JobStanding::of(state, &ticket)) => None,
-        _ => decide_report(view, ticket, report.clone(), defaults, kept)?,
+        _ => decide_report(view, ticket, report.clone(), defaults, read_late_report)?,
     };
 
     // A job whose work may be done must not be rerun automatically.
     if sender.is_in_doubt
-        && let Some(JobOp::Finish { ending, .. }) = &mut job
+        && let Some(JobOp::Finish { ending, .. }) = &mut job_op
     {
         ending.retry_ms = None;
     }
 
     let response = claim_response(state, &ticket, sender, report, ruling);
-    if job.is_none() && !changes_tracking(state, &ticket, report, ruling) {
+    if job_op.is_none() && !changes_tracking(state, &ticket, report, ruling) {
         return Ok(ReportDecision { op: None, response });
     }
 
-    let kept_ms = retention_ms(view.task.definition.retention_ms, true, defaults);
+    // If this report finishes the task, keep the task as long as one with a failed run.
+    let has_failed = true;
+    let kept_ms = retention_ms(view.task.definition.retention_ms, has_failed, defaults);
     let op = RuledReport {
         ticket,
         sender,
@@ -60,7 +62,7 @@ pub fn decide_claimed<E>(
         at_ms: report.at_ms,
         expire_ms: report.at_ms.saturating_add(kept_ms),
         ruling,
-        job,
+        job: job_op,
     };
     Ok(ReportDecision { op: Some(op), response })
 }
@@ -158,6 +160,9 @@ pub fn job_of_sender(view: &TaskView, ticket: JobTicket, sender: ReportSender, n
 }
 
 /// Classifies a job's report by the state of the job and by who sent it. `has_succeeded` is `None` for a heartbeat.
+///
+/// A worker *claims* a job by sending a heartbeat with a `claimant`. An *execution* is the task's record of one
+/// worker's work on a run.
 pub(crate) fn ruling(
     state: &TaskState,
     ticket: &JobTicket,
@@ -173,6 +178,7 @@ pub(crate) fn ruling(
         let winner = executions_of(state, ticket).find(|(_, execution)| execution.status == ExecutionStatus::Running);
         return match (sender.claimant, winner) {
             (Some(_), None) if has_succeeded.is_none() => Ruling::Claim,
+            // Another worker has the job. The sender is still heard if it has claimed this run before.
             (Some(_), Some((_, winner))) if winner.claimant() != sender.claimant => match own_execution {
                 Some((index, _)) => late_ruling(state, ticket, index, has_succeeded, at_ms),
                 None => Ruling::Refused,
@@ -233,12 +239,16 @@ fn claimed_execution<'s>(
 }
 
 /// The new status of a `worker` that has sent a heartbeat after its job was recorded as ended.
+///
+/// A worker whose work is still wanted counts as resumed. Otherwise it is told to stop.
 fn after_heartbeat(state: &TaskState, ticket: &JobTicket, worker: &Execution, at_ms: u64) -> ExecutionStatus {
     let may_continue = may_continue(state, ticket, worker, at_ms);
 
     // Heartbeats that closely follow a stored one are not stored, so each deadline has a margin that covers them.
     let heard_until_ms = at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS);
-    let is_within_margin = worker.holds_until_ms() > Some(at_ms.saturating_add(worker.silence_ms));
+    let is_within_margin = worker
+        .holds_until_ms()
+        .is_some_and(|until_ms| until_ms > at_ms.saturating_add(worker.silence_ms));
 
     match worker.status {
         ExecutionStatus::Running | ExecutionStatus::Ended => worker.status,
@@ -253,6 +263,7 @@ fn after_heartbeat(state: &TaskState, ticket: &JobTicket, worker: &Execution, at
 
 /// Whether the work of a `worker` whose job was recorded as ended is still wanted at `at_ms`.
 fn may_continue(state: &TaskState, ticket: &JobTicket, worker: &Execution, at_ms: u64) -> bool {
+    // Find out whether the response to an empty heartbeat would tell the worker to stop.
     let heartbeat = StoredReport {
         at_ms,
         has_succeeded: None,
@@ -315,6 +326,7 @@ fn adjust_ticket(TaskView { task, state }: &TaskView, mut ticket: JobTicket, sen
     {
         ticket.expected_ms = next_ms;
         ticket.skipped = Skipped {
+            // `skipped` leaves out the latest due time before this run, so add that one.
             misfires: timetable.missed(next_ms, ticket.fire.due_ms - 1).skipped + 1,
             ..Skipped::default()
         };

@@ -64,6 +64,9 @@ pub(crate) fn is_current(state: &TaskState, revision: u32) -> bool {
 
 /// The state of the job that this attempt belongs to: [`JobStanding::Running`] or [`JobStanding::Ended`]. `None` if the
 /// attempt belongs to no accepted job.
+///
+/// A run has several jobs if it is rerun. Each ended job covers the attempts up to its own `attempt` that no earlier
+/// job covers.
 pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, attempt: u16) -> Option<JobStanding> {
     if !state.is_running() && state.jobs.ended().is_empty() {
         return None;

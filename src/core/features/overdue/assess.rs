@@ -84,6 +84,9 @@ pub fn may_owe(state: &TaskState, now_ms: u64) -> bool {
 
 impl<'a> Assessment<'a> {
     /// Collects the task's unfinished runs and periods, and computes when each becomes overdue.
+    ///
+    /// `task` is `None` for a deleted task. No deadline counts from before the task's creation or the cluster's
+    /// restore.
     pub fn new(task: Option<&'a Task>, state: &'a TaskState, context: &'a OverdueContext) -> Self {
         let items = owed_work(task, state, context.now_ms);
         let obstacle = if items.is_empty() {
@@ -92,7 +95,7 @@ impl<'a> Assessment<'a> {
             obstacle(task, &context.directory)
         };
 
-        let job_excuse_ms = task.map_or(0, |task| job_excuse_ms(task, state));
+        let job_grace_end_ms = task.map_or(0, |task| job_grace_end_ms(task, state));
         let earliest_ms = task.map_or(0, |task| task.created_ms).max(context.restored_ms);
         let overdue_after_ms = task.and_then(|task| task.definition.overdue_after_ms);
         let policy = task.and_then(|task| task.definition.retry);
@@ -114,7 +117,7 @@ impl<'a> Assessment<'a> {
             let since_ms = item.due_ms.max(earliest_ms);
             let deadline_ms = match overdue_after_ms {
                 Some(after_ms) => since_ms.saturating_add(after_ms),
-                None => default_deadline_ms(&item, state, since_ms, job_excuse_ms),
+                None => default_deadline_ms(&item, state, since_ms, job_grace_end_ms),
             };
             owed.push((item, deadline_ms));
         }
@@ -147,8 +150,11 @@ impl<'a> Assessment<'a> {
 
 /// When `item` becomes overdue if its task sets no `overdue_after`. Deliberate waits and recent progress extend this
 /// deadline.
-fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, job_excuse_ms: u64) -> u64 {
-    let excused_ms = match item.cause {
+///
+/// The allowed time counts from `since_ms` at the earliest. Queued and running work is never overdue before
+/// `job_grace_end_ms`. `u64::MAX` means that the item has no deadline for now.
+fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, job_grace_end_ms: u64) -> u64 {
+    let excused_until_ms = match item.cause {
         // A wait for a parent has its own limit, `needs.alert_after`.
         Cause::Parent { has_alerted: true, .. } => return since_ms,
         Cause::Parent { has_alerted: false, .. } => return u64::MAX,
@@ -158,18 +164,21 @@ fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, job_excuse
     };
 
     let resumed_ms = state.overdue.as_ref().map_or(0, |marks| marks.resumed_ms);
-    let from_ms = since_ms.max(excused_ms).max(resumed_ms).max(item.excused_until_ms);
+    let from_ms = since_ms
+        .max(excused_until_ms)
+        .max(resumed_ms)
+        .max(item.excused_until_ms);
     let deadline_ms = from_ms.saturating_add(DEFAULT_OVERDUE_AFTER_MS);
 
     match item.cause {
-        Cause::Queued | Cause::Running => deadline_ms.max(job_excuse_ms),
+        Cause::Queued | Cause::Running => deadline_ms.max(job_grace_end_ms),
         _ => deadline_ms,
     }
 }
 
-/// Until when the task's running jobs, and the runs that wait for them, are excused: the first due time after the oldest
-/// job began. 0 if there is no such job or no such due time.
-fn job_excuse_ms(task: &Task, state: &TaskState) -> u64 {
+/// The time before which neither the task's running jobs nor the runs behind them are overdue by default: the first due
+/// time after the oldest job began. 0 if there is no such job, or no such due time is found.
+fn job_grace_end_ms(task: &Task, state: &TaskState) -> u64 {
     let jobs = state.jobs.running().iter();
     let Some(began_ms) = jobs.map(|job| job.accepted_ms.max(job.fire.due_ms)).min() else {
         return 0;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::directory::Directory;
 use crate::features::alerts::event;
 use crate::features::overdue::assess::Assessment;
-use crate::features::overdue::item::{Cause, Owed, RETRY_MANY, command};
+use crate::features::overdue::item::{Cause, Owed, RETRY_MANY, command, namespace_command};
 use crate::features::periods::coarse::coarsened;
 use crate::task::{Delivery, Life, Task};
 use xcron_schedule::local_time;
@@ -46,14 +46,15 @@ impl Assessment<'_> {
     /// The finding for the task's failed periods and failed runs, if it has any.
     fn open_failures(&self) -> Option<HealthFinding> {
         let mut failed_runs = Vec::new();
-        let mut unlisted = 0;
+        let mut unlisted_count = 0;
 
         for outcome in self.state.listed_failures() {
-            // Failed periods are among the owed items already.
+            // Failed periods are in `self.owed`, from which they are taken below.
             if outcome.fire.trigger.period().is_some() {
                 continue;
             }
 
+            // A listed failure that is no longer in `failed` is being retried.
             let cause = if self.state.failed.contains(outcome) {
                 Cause::Failed(*outcome)
             } else {
@@ -62,7 +63,7 @@ impl Assessment<'_> {
             failed_runs.push(Owed::new(outcome.fire, outcome.fire.due_ms, cause));
 
             // One outcome can stand for many old failures.
-            unlisted += outcome.count.saturating_sub(1);
+            unlisted_count += outcome.count.saturating_sub(1);
         }
 
         let mut failures = self.owed_because(|cause| {
@@ -72,7 +73,7 @@ impl Assessment<'_> {
             )
         });
         failures.extend(&failed_runs);
-        self.finding(FindingKind::OpenFailures, &failures, unlisted)
+        self.finding(FindingKind::OpenFailures, &failures, unlisted_count)
     }
 
     fn coarse_schedule(&self) -> Option<HealthFinding> {
@@ -211,17 +212,17 @@ struct Bucket {
 }
 
 impl Bucket {
-    /// The place in `others` of the count that includes tasks like that of `finding`.
-    fn place_of(&self, finding: &HealthFinding) -> Option<usize> {
+    /// The index in `others` of the summary for tasks like that of `finding`. `None` if a new summary is needed.
+    fn summary_index(&self, finding: &HealthFinding) -> Option<usize> {
         let is_alike =
-            |count: &HealthFinding| count.target == finding.target && count.alert_rules == finding.alert_rules;
+            |summary: &HealthFinding| summary.target == finding.target && summary.alert_rules == finding.alert_rules;
         let shared = (self.others.len() > COUNTS_MAX).then_some(COUNTS_MAX);
         self.others.iter().position(is_alike).or(shared)
     }
 
     /// Adds `finding` to the summary of similar tasks, instead of listing its task.
-    fn count(&mut self, finding: HealthFinding) {
-        let index = self.place_of(&finding).unwrap_or(self.others.len());
+    fn add_to_summary(&mut self, finding: HealthFinding) {
+        let index = self.summary_index(&finding).unwrap_or(self.others.len());
         if index == self.others.len() {
             let mut summary = HealthFinding::new(finding.kind, finding.namespace.as_deref(), "");
             // The last summary is shared by all further targets, so it names none.
@@ -285,6 +286,8 @@ impl WorkSummary {
         self.insert(finding, true);
     }
 
+    /// Lists the task of `finding` by name, or adds it to a summary if the list is full. `may_be_counted` means that a
+    /// summary may include the task already.
     fn insert(&mut self, finding: HealthFinding, may_be_counted: bool) {
         let namespace = finding.namespace.clone().unwrap_or_default();
         let bucket = self.0.entry((namespace, finding.kind)).or_default();
@@ -293,13 +296,13 @@ impl WorkSummary {
         }
 
         // Take the task's runs out of the summary first, so that they are not counted twice.
-        if may_be_counted && let Some(index) = bucket.place_of(&finding) {
+        if may_be_counted && let Some(index) = bucket.summary_index(&finding) {
             let summary = &mut bucket.others[index];
             summary.count = summary.count.saturating_sub(finding.count);
         }
 
         if finding.task.is_none() {
-            bucket.count(finding);
+            bucket.add_to_summary(finding);
             return;
         }
 
@@ -313,7 +316,7 @@ impl WorkSummary {
         if bucket.named.len() > TASKS_NAMED
             && let Some(displaced) = bucket.named.pop()
         {
-            bucket.count(displaced);
+            bucket.add_to_summary(displaced);
         }
     }
 
@@ -323,18 +326,18 @@ impl WorkSummary {
         buckets.map(|(_, bucket)| bucket.total()).sum()
     }
 
-    /// The findings of the namespace `only`, or of all namespaces. Tasks that are not listed individually get a few
-    /// summary findings per namespace and kind.
-    pub fn findings(&self, only: Option<&str>) -> Vec<HealthFinding> {
+    /// The findings of `only_namespace`, or of all namespaces. Tasks that are not listed individually get a few summary
+    /// findings per namespace and kind.
+    pub fn findings(&self, only_namespace: Option<&str>) -> Vec<HealthFinding> {
         let mut findings = Vec::new();
 
         for ((namespace, kind), bucket) in &self.0 {
-            if only.is_some_and(|only| only != namespace) {
+            if only_namespace.is_some_and(|wanted| wanted != namespace) {
                 continue;
             }
             findings.extend_from_slice(&bucket.named);
 
-            let (heading, verb) = bucket.summary_texts(*kind);
+            let (heading, subcommand) = bucket.summary_texts(*kind);
             let summaries: Vec<&HealthFinding> = bucket.others.iter().filter(|summary| summary.count > 0).collect();
             for &summary in &summaries {
                 let mut finding = summary.clone();
@@ -342,7 +345,7 @@ impl WorkSummary {
                     Some(target) if summaries.len() > 1 => format!("{heading} at {target}: {}", summary.count),
                     _ => format!("{heading}: {}", summary.count),
                 };
-                finding.command = Some(command(namespace, verb, "", ""));
+                finding.command = Some(namespace_command(namespace, subcommand));
                 findings.push(finding);
             }
         }

@@ -217,6 +217,11 @@ fn may_be_done(outcome: &Outcome) -> bool {
         || (outcome.reason == Reason::Cancelled && outcome.is_sent)
 }
 
+/// Like [`command`], for a subcommand that takes no name and no further flags.
+pub(super) fn namespace_command(namespace: &str, subcommand: &str) -> String {
+    command(namespace, subcommand, "", "")
+}
+
 /// Builds an `xcron` command line that is safe to paste into a shell. `name` is user-supplied and may be empty. `flags`
 /// must be empty or begin with a space.
 pub fn command(namespace: &str, verb: &str, name: &str, flags: &str) -> String {

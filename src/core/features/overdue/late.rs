@@ -105,6 +105,9 @@ struct Episode {
 
 impl LateWork {
     /// Counts a run that has finished `delay_ms` after its due time. Does nothing if no alert rule matches its task.
+    ///
+    /// Similar late runs that follow each other closely form one *episode*, which the health report shows as one
+    /// finding. A recurring task has episodes of its own, and one-shots share those of their target.
     pub fn add(
         &mut self,
         run: &FinishedRun<'_>,

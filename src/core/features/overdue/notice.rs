@@ -7,7 +7,7 @@ use crate::features::alerts::event;
 use crate::features::alerts::message::{AlertEvent, EventKind, EventRun};
 use crate::features::alerts::rules::{GroupRule, RuleSet};
 use crate::features::overdue::assess::Assessment;
-use crate::features::overdue::item::{Cause, Owed, command};
+use crate::features::overdue::item::{Cause, Owed, namespace_command};
 use crate::op::alert::OverdueReport;
 use crate::reason::Reason;
 use crate::task::overdue::OverdueMarks;
@@ -27,14 +27,15 @@ impl Assessment<'_> {
         }
 
         let is_watching = |rule: &&GroupRule| rule.when.reports_overdue() && rule.matches(key, self.state);
-        let rules: Vec<&GroupRule> = rules.rules.iter().filter(is_watching).collect();
-        if rules.is_empty() {
+        let watching_rules: Vec<&GroupRule> = rules.rules.iter().filter(is_watching).collect();
+        if watching_rules.is_empty() {
             return;
         }
 
+        // The task's marks record which work was reported, to which rules, and when they were last reminded.
         let old_marks = self.state.overdue.as_deref().cloned().unwrap_or_default();
         let mut marks = old_marks.clone();
-        marks.rules = rules.iter().map(|rule| rule.id).collect();
+        marks.rules = watching_rules.iter().map(|rule| rule.id).collect();
 
         // Count the day until the first reminder from the original failure alert. A period that failed long before
         // the cluster supported reminders therefore gets one at once.
@@ -42,7 +43,7 @@ impl Assessment<'_> {
         if is_first_report {
             let alert_times = overdue
                 .iter()
-                .filter_map(|item| self.failure_alerted_ms(rules[0], item));
+                .filter_map(|item| self.failure_alerted_ms(watching_rules[0], item));
             marks.reminded_ms = alert_times.fold(now_ms, u64::min);
         }
 
@@ -52,7 +53,7 @@ impl Assessment<'_> {
             return;
         }
 
-        for rule in rules {
+        for rule in watching_rules {
             self.add_events(rule, &old_marks, is_reminder_due, report);
         }
         if is_reminder_due {
@@ -124,6 +125,7 @@ impl Assessment<'_> {
 
         let alerted_ms = match &item.cause {
             Cause::Parent { has_alerted: true, .. } => {
+                // The task records whether the rule has alerted, but not when.
                 self.state.alerted.by(rule.id)?;
                 self.context.now_ms
             }
@@ -150,17 +152,18 @@ impl Assessment<'_> {
         (created_ms <= alerted_ms).then_some(alerted_ms)
     }
 
-    /// Builds one alert event for `items`, with the details of the oldest. `None` if `items` is empty.
+    /// Builds one alert event for a task's overdue runs and periods, `items`, with the details of the oldest. `None` if
+    /// there are none.
     fn event(&self, kind: EventKind, items: &[&Owed]) -> Option<AlertEvent> {
         let oldest = items.first()?;
-        let id = self.state.extract.id.as_ref()?;
+        let task_id = self.state.extract.id.as_ref()?;
         let count = items.len() as u64;
 
         // The renderer breaks URLs to prevent link previews. If a flow is named after its URL, suggest `flow list`
         // instead, which shows the name intact.
-        let mut advice = oldest.advice(id, self.state);
+        let mut advice = oldest.advice(task_id, self.state);
         if matches!(&oldest.cause, Cause::FlowPaused(flow) if flow.contains("://")) {
-            advice.command = command(id.namespace(), "flow list", "", "");
+            advice.command = namespace_command(task_id.namespace(), "flow list");
         }
         let subject = self.subject(items, count);
 
@@ -171,19 +174,23 @@ impl Assessment<'_> {
             None => "a deleted task".to_owned(),
         };
 
+        let is_deleted = self.task.is_none();
+        let has_long_jobs = callback.is_some_and(|callback| callback.completion().is_some());
+
         Some(AlertEvent {
             kind,
             at_ms: self.context.now_ms,
-            task: id.id().to_owned(),
+            task: task_id.id().to_owned(),
             timezone: timezone.map(str::to_owned),
             target,
-            run: Some(self.event_run(id.key(), oldest)),
+            run: Some(self.event_run(task_id.key(), oldest)),
             count,
             consecutive_failures: self.state.consecutive_failures(),
             elapsed_ms: Some(self.context.now_ms.saturating_sub(oldest.due_ms)),
             excerpt: format!("{subject}: {}\nRun: {}", advice.explanation, advice.command),
             open_failures: 0,
-            is_prominent: self.state.is_recurring() || callback.is_none_or(|callback| callback.completion().is_some()),
+            // A message lists prominent events first, so that a flood of plain one-shots cannot hide them.
+            is_prominent: self.state.is_recurring() || is_deleted || has_long_jobs,
         })
     }
 

@@ -12,8 +12,13 @@ use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::REPLAYS_MAX;
 
 /// Records an operation's new outcomes in the task's ledger (its record of which periods are done), starts the next
-/// period, and returns the periods that have now succeeded. The new outcomes are `state.outcomes[first..]`.
-pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &mut Tally) -> Vec<ClosedPeriod> {
+/// period, and returns the periods that have now succeeded. `first_new_outcome` is an index in `state.outcomes`.
+pub(super) fn advance(
+    state: &mut TaskState,
+    first_new_outcome: usize,
+    at_ms: u64,
+    tally: &mut Tally,
+) -> Vec<ClosedPeriod> {
     // Take the ledger out of the state, so that both can be changed at once.
     let Some(mut ledger) = state.ledger.take() else {
         return Vec::new();
@@ -21,12 +26,13 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
     let before = ledger.clone();
 
     let mut closed = Vec::new();
-    for position in first..state.outcomes.len() {
+    for position in first_new_outcome..state.outcomes.len() {
         closed.extend(record_outcome(&mut ledger, state, state.outcomes[position]));
     }
     closed.extend(close_late_successes(&mut ledger, &before, state, at_ms));
-    follow_jobs(&mut ledger, state);
+    update_from_jobs(&mut ledger, state);
 
+    // Cancel the runs whose periods are done or have a newer run, but let running jobs finish.
     let keeps_run = |live: &LiveFire| live.is_running() || !is_superseded(&ledger, live.fire);
     cancel(state, keeps_run, None, (at_ms, Reason::Cancelled), tally);
 
@@ -36,6 +42,7 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
         state.failed = ledger.failures();
     }
 
+    // A new version rejects the operations that the leader decided on the old ledger.
     if ledger != before {
         ledger.version = ledger.version.wrapping_add(1);
     }
@@ -71,6 +78,7 @@ fn close_late_successes(
 
     let mut closed = Vec::new();
     for entry in before.entries.values() {
+        // The id of a period's run does not depend on the task's revision, so any will do.
         let resolution = state.tracking.resolution(entry.fire().run(0));
         if resolution.is_some_and(|resolution| resolution.by == ResolvedBy::LateSuccess) {
             closed.extend(close(ledger, entry.run, at_ms));
@@ -80,7 +88,7 @@ fn close_late_successes(
 }
 
 /// Updates the ledger entries that a long job has changed without adding an outcome.
-fn follow_jobs(ledger: &mut PeriodLedger, state: &TaskState) {
+fn update_from_jobs(ledger: &mut PeriodLedger, state: &TaskState) {
     // A restored cluster takes over the jobs that the old one started.
     for job in state.jobs.running() {
         if let Some(entry) = entry_mut(ledger, job.fire) {
@@ -113,7 +121,7 @@ fn is_superseded(ledger: &PeriodLedger, fire: FireKey) -> bool {
     ledger.entries.at(run.index).is_none_or(|entry| entry.fire() != fire)
 }
 
-/// Records how a run ended in its period's entry. Returns the period if the run has closed it.
+/// Records how a run ended in the ledger entry of its period. Returns the period if the run's success has completed it.
 fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
     let Some(run) = outcome.fire.trigger.period() else {
         replace_skipped_final_due(state, &outcome);
@@ -234,6 +242,8 @@ fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
 }
 
 /// The index of the waiting period that can start soonest. Of those that can start at once, the oldest comes first.
+///
+/// A period is ready if neither a parent task nor a pause holds it back.
 fn next_ready_period(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<u32> {
     // With `in_order`, no period may overtake an unfinished one.
     let last_allowed = if ledger.in_order {

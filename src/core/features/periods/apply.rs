@@ -46,16 +46,18 @@ impl<V: View> Batch<'_, V> {
             Change::OpenRanges(ranges, opened, tick) => {
                 open_on_tick(&mut ledger, state, ranges.unpack(), opened, *tick, at_ms, tally);
             }
+            // After a restore or an import, the old cluster may have run any period that is due.
             Change::Doubt(opened) => {
-                open(&mut ledger, state, opened, at_ms, tally);
+                add_periods(&mut ledger, state, opened, at_ms, tally);
                 put_in_doubt(&mut ledger, state, at_ms, tally);
                 ledger.epoch = restored.epoch;
                 ledger.is_imported = false;
             }
-            Change::Start(entries) => start(&mut ledger, state, entries, op.stamp, generation),
+            Change::Start(entries) => add_requested_periods(&mut ledger, state, entries, op.stamp, generation),
             Change::Resolve(index, note) => {
                 let run = ledger.latest_round(*index);
                 closed.extend(resolve(&mut ledger, *index, note, at_ms));
+                // The id of a period's run depends on no due time, run number or revision.
                 state.resolve(run.fire(0, 0).run(0), ResolvedBy::Person, at_ms, note);
             }
             Change::Parents(updates) => {
@@ -89,8 +91,13 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Updates the task's ledger (its record of which periods are done) after `op`. Called after every operation that
-    /// may affect the ledger. `first` is the index in the task's `outcomes` of the first outcome that `op` added.
-    pub(crate) fn advance_ledger(&mut self, key: TaskKey, op: &Op<'_>, first: usize) -> Result<(), V::Error> {
+    /// may affect the ledger. The outcomes that `op` added to the task begin at the index `first_new_outcome`.
+    pub(crate) fn advance_ledger(
+        &mut self,
+        key: TaskKey,
+        op: &Op<'_>,
+        first_new_outcome: usize,
+    ) -> Result<(), V::Error> {
         let (touched, tally) = self.touch(key)?;
         let Some(state) = &mut touched.after else { return Ok(()) };
 
@@ -98,7 +105,7 @@ impl<V: View> Batch<'_, V> {
         request_catch_up(state, op, at_ms);
 
         let outcomes_before = state.outcomes.len();
-        let closed = advance(state, first, at_ms, tally);
+        let closed = advance(state, first_new_outcome, at_ms, tally);
 
         // New outcomes mean that runs were cancelled. Notify the dispatcher, which may be about to send one of them.
         touched.is_cancelled |= state.outcomes.len() > outcomes_before;
@@ -192,7 +199,8 @@ fn time_of(op: &Op<'_>, state: &TaskState) -> u64 {
     outcome_ms.max(attempt_ms).max(write_ms)
 }
 
-/// Asks the leader to open past periods at once if `op` has resumed the task or changed its schedule.
+/// Asks the leader to start the periods of past due times at once, instead of at the next due time, if `op` has resumed
+/// the task or changed its schedule.
 fn request_catch_up(state: &mut TaskState, op: &Op<'_>, at_ms: u64) {
     let Some(ledger) = &mut state.ledger else { return };
     let Some(upkeep) = &mut ledger.upkeep else { return };
@@ -211,29 +219,31 @@ fn request_catch_up(state: &mut TaskState, op: &Op<'_>, at_ms: u64) {
     }
 }
 
-/// Consumes the due times of `tick`, if any, and opens the periods in `entries` and in `opened`.
+/// Moves the schedule past the due times in `tick`, if any, and adds the periods that have come due to the ledger. The
+/// operation carries those in `opened`, or in a compact form that the caller has decoded into `unpacked_entries`.
 fn open_on_tick(
     ledger: &mut PeriodLedger,
     state: &mut TaskState,
-    entries: Vec<Entry>,
+    unpacked_entries: Vec<Entry>,
     opened: &Opened,
     tick: Option<Tick>,
     at_ms: u64,
     tally: &mut Tally,
 ) {
     if let Some(tick) = tick {
-        let has_opened = !opened.entries.is_empty() || !entries.is_empty();
+        let has_opened = !opened.entries.is_empty() || !unpacked_entries.is_empty();
         consume_due_times(state, tick, has_opened, at_ms, tally);
     }
 
-    for entry in entries {
+    for entry in unpacked_entries {
         ledger.insert(entry);
     }
-    open(ledger, state, opened, at_ms, tally);
+    add_periods(ledger, state, opened, at_ms, tally);
 }
 
-/// Moves the schedule past the due times of `tick`. `has_opened` says whether they have opened any period.
+/// Moves the schedule past the due times of `tick`. `has_opened` says whether they have given any period a run.
 fn consume_due_times(state: &mut TaskState, tick: Tick, has_opened: bool, at_ms: u64, tally: &mut Tally) {
+    // Count the past due times separately, because `skip` below would count one of them again.
     let mut dues_past = state.dues_past;
 
     if let Some((count, next_due_ms)) = tick.advance {
@@ -243,6 +253,7 @@ fn consume_due_times(state: &mut TaskState, tick: Tick, has_opened: bool, at_ms:
         state.calendar_ms = state.calendar_ms.min(tick.due_ms.saturating_sub(1));
         state.forget_move();
     } else {
+        // A pause or an edit has stored this due time as a run, so the schedule is past it already.
         state.live.retain(|live| live.fire != FireKey::scheduled(tick.due_ms));
     }
 
@@ -254,7 +265,7 @@ fn consume_due_times(state: &mut TaskState, tick: Tick, has_opened: bool, at_ms:
 }
 
 /// Adds the new and the missed periods of `opened` to the ledger. The missed ones are reported as one failure.
-fn open(ledger: &mut PeriodLedger, state: &mut TaskState, opened: &Opened, at_ms: u64, tally: &mut Tally) {
+fn add_periods(ledger: &mut PeriodLedger, state: &mut TaskState, opened: &Opened, at_ms: u64, tally: &mut Tally) {
     for entry in &opened.entries {
         ledger.insert(entry.clone());
     }
@@ -296,7 +307,7 @@ fn apply_review(
         record_failure(state, missed, 1, tally);
     }
 
-    open(ledger, state, &review.opened, at_ms, tally);
+    add_periods(ledger, state, &review.opened, at_ms, tally);
 
     // Clear the request for ledger maintenance, unless the ledger was just imported. The pending request keeps an
     // imported task from finishing before the periods that the exporting cluster may have run are marked as in doubt.
@@ -328,6 +339,8 @@ fn record_failure(state: &mut TaskState, oldest: Outcome, count: usize, tally: &
 }
 
 /// Stops every unfinished period after a restore or an import, because the old cluster may have run it.
+///
+/// Each becomes a failure that is *in doubt*, which runs again only if a client names it.
 fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, tally: &mut Tally) {
     let period_runs: Vec<_> = state
         .live
@@ -347,8 +360,15 @@ fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, ta
     }
 }
 
-/// Adds the periods that a client has asked to run. A closed period begins a new round.
-fn start(ledger: &mut PeriodLedger, state: &mut TaskState, entries: &[Entry], stamp: Stamp, generation: u64) {
+/// Adds the periods that a client has asked to run. A period that was already done begins a new round, which gives its
+/// run a new `webhook-id`.
+fn add_requested_periods(
+    ledger: &mut PeriodLedger,
+    state: &mut TaskState,
+    entries: &[Entry],
+    stamp: Stamp,
+    generation: u64,
+) {
     for mut entry in entries.iter().cloned() {
         if ledger.is_closed(entry.run.index) {
             entry.run.round = new_round([generation, ledger.version.into(), stamp.at_ms]);

@@ -12,7 +12,10 @@ const GAPS: usize = 7;
 /// Runs that end this close together were started by one due time.
 const SAME_DUE_MS: u64 = 12 * 3_600_000;
 
-/// Returns the number of periods for each due time, if that is more than one and the task has not run so before.
+/// Detects an edit that has made the schedule coarser than the task's period, and returns the usual number of periods
+/// for each due time. For example, that is 7 for daily periods whose schedule has become weekly.
+///
+/// `None` if the schedule keeps up with the periods, or if the task has already run this way.
 pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
     if state.life != Life::Pending || state.ledger.is_none() || state.revision == 1 {
         return None;
@@ -23,11 +26,12 @@ pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
     let scheduled: Vec<&Outcome> = runs.filter(|run| run.fire.trigger.is_scheduled()).collect();
     let has_run_since_edit = scheduled.last().is_some_and(|run| run.revision == state.revision);
 
+    // The schedule was coarse before the edit if at least half of the consecutive runs shared a due time.
     let pairs = scheduled.windows(2);
-    let in_batches = pairs
+    let pairs_of_one_due = pairs
         .filter(|pair| pair[0].at_ms.abs_diff(pair[1].at_ms) < SAME_DUE_MS)
         .count();
-    let was_coarse = in_batches > 0 && 2 * in_batches >= scheduled.len() - 1;
+    let was_coarse = pairs_of_one_due > 0 && 2 * pairs_of_one_due >= scheduled.len() - 1;
     if has_run_since_edit || was_coarse {
         return None;
     }
@@ -36,6 +40,7 @@ pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
     (periods > 1).then_some(periods)
 }
 
+/// The median number of periods between consecutive due times, from `first_due_ms` on.
 fn periods_per_due(task: &Task, first_due_ms: u64) -> Option<usize> {
     let dates = Dates::of(task)?;
     let timetable = dates.timetable.as_ref()?;

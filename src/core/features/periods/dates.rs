@@ -12,6 +12,8 @@ use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
 /// Maximum number of due times to examine when searching for the one that opens a given period.
 const DUES_SEARCHED: usize = 64;
+/// Maximum number of periods to examine when searching past days off for a business day: a year of days.
+pub(super) const PERIODS_SEARCHED: u32 = 366;
 
 pub struct Dates<'t> {
     pub(crate) rule: &'t PeriodRule,
@@ -67,7 +69,7 @@ impl<'t> Dates<'t> {
 
     /// For a schedule that has ended, returns the first period that the task never has to run. `None` while the
     /// schedule continues.
-    pub(super) fn owed_before(&self, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
+    pub(super) fn first_period_after_end(&self, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
         let timetable = self.timetable.as_ref()?;
         if !state.is_schedule_over() || ledger.is_imported {
             return None;
@@ -78,7 +80,7 @@ impl<'t> Dates<'t> {
             return Some(ledger.next);
         }
 
-        let mut end = match self.end_at_ms {
+        let mut end_index = match self.end_at_ms {
             Some(end_ms) => ledger.unit.index(self.clock.day(end_ms)),
             None => u32::MAX,
         };
@@ -89,21 +91,22 @@ impl<'t> Dates<'t> {
             end_ms: u64::MAX,
             ..timetable.clone()
         };
-        let has_run_out =
-            self.end_at_ms.is_none() || steps::quickly(|| endless.next_after(timetable.end_ms - 1)) == Some(None);
+        let has_no_later_due = || steps::quickly(|| endless.next_after(timetable.end_ms - 1)) == Some(None);
+        let has_run_out = self.end_at_ms.is_none() || has_no_later_due();
         if has_run_out {
-            let unopened = (ledger.next..ledger.next + 366).filter(|index| self.exists(*index));
+            // Each run looks back by `lag` periods, so that many are left after the last run.
+            let unopened = (ledger.next..ledger.next + PERIODS_SEARCHED).filter(|index| self.exists(*index));
             let last_owed = unopened.take(self.rule.lag.into()).last();
-            end = end.min(last_owed.map_or(0, |last| last + 1));
+            end_index = end_index.min(last_owed.map_or(0, |last| last + 1));
         }
 
-        Some(end.max(ledger.next))
+        Some(end_index.max(ledger.next))
     }
 
     /// The periods that never got a run because the schedule ended: their dates lie before the end, but the due times
     /// that would process them lie after it. Empty until the schedule has ended.
     pub(super) fn cut_off(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> impl Iterator<Item = u32> {
-        let end = match self.owed_before(ledger, state) {
+        let end = match self.first_period_after_end(ledger, state) {
             Some(end) if self.end_at_ms.is_none_or(|end_ms| end_ms <= now_ms) => end,
             _ => 0,
         };
@@ -133,7 +136,10 @@ impl<'t> Dates<'t> {
         first..=last
     }
 
-    /// Like [`Self::period_at`], under the version of the calendar that was in force at `at_ms`.
+    /// The index of the period that the run due at `due_ms` processes, under the calendar as it was at `at_ms`.
+    ///
+    /// The run looks back by `lag` periods. For example, with business days and a lag of 1, Monday's run processes
+    /// Friday.
     fn period_at_as_of(&self, due_ms: u64, at_ms: u64) -> u32 {
         // A run that the calendar has moved still processes the period of its original date.
         let business = self.timetable.as_ref().and_then(Timetable::business);
@@ -219,7 +225,7 @@ impl<'t> Dates<'t> {
     /// Builds the ledger entry for the first run of period `index`, which came due at `due_ms` and is waiting to start.
     pub(super) fn entry(&self, ledger: &PeriodLedger, index: u32, due_ms: u64) -> Entry {
         // A period begins where the previous one ends, so a business day includes the days off before it.
-        let previous = (index.saturating_sub(366)..index).rfind(|&earlier| {
+        let previous = (index.saturating_sub(PERIODS_SEARCHED)..index).rfind(|&earlier| {
             if earlier < ledger.first {
                 self.exists(earlier)
             } else {
@@ -254,10 +260,12 @@ impl<'t> Dates<'t> {
         passed.filter(|index| self.needs_opening(ledger, *index))
     }
 
-    /// Computes the periods that become due with the due time `due_ms`. At most `most` of them get a run, and older
+    /// Computes the periods that become due with the due time `due_ms`. At most `runs_max` of them get a run, and older
     /// ones are marked as missed. Without a due time, the result has only the [overlooked](Self::overlooked) dates, as
     /// missed.
-    pub(super) fn opened(&self, ledger: &PeriodLedger, due_ms: Option<u64>, most: usize) -> Opened {
+    ///
+    /// For example, if five periods have come due during an outage and `runs_max` is 3, the oldest two are missed.
+    pub(super) fn opened(&self, ledger: &PeriodLedger, due_ms: Option<u64>, runs_max: usize) -> Opened {
         let mut opened = Opened {
             missed: self.overlooked(ledger).collect(),
             ..Opened::default()
@@ -266,8 +274,8 @@ impl<'t> Dates<'t> {
 
         let reached = (ledger.next..=self.period_at(due_ms)).filter(|index| self.is_period_of(ledger, *index));
         let unopened = reached.clone().filter(|index| ledger.mark(*index) == Mark::Unopened);
-        let room = most.min(PERIODS_UNFINISHED_MAX.saturating_sub(ledger.entries.len()));
-        let mut surplus = unopened.count().saturating_sub(room);
+        let room = runs_max.min(PERIODS_UNFINISHED_MAX.saturating_sub(ledger.entries.len()));
+        let mut left_to_miss = unopened.count().saturating_sub(room);
 
         let mut previous_end_ms = ledger.end_ms;
         for index in reached {
@@ -284,8 +292,8 @@ impl<'t> Dates<'t> {
                 continue;
             }
 
-            if surplus > 0 {
-                surplus -= 1;
+            if left_to_miss > 0 {
+                left_to_miss -= 1;
                 opened.missed.push(index);
             } else {
                 opened.entries.push(entry);

@@ -106,7 +106,8 @@ impl<V: View> Batch<'_, V> {
         match state.ledger.as_mut().or(state.retired_ledger.as_mut()) {
             Some(existing) if !existing.is_unused() || existing.unit != imported.unit => return Ok(false),
             Some(existing) => {
-                fill(existing, *imported);
+                take_over_periods(existing, *imported);
+                // Ask the leader to work out which periods the import affects.
                 existing.upkeep.get_or_insert_default().review_ms = Some(at_ms);
             }
             // The ledger stays retired until the id gets a task with `period`.
@@ -116,6 +117,7 @@ impl<V: View> Batch<'_, V> {
             }
         }
 
+        // The ledger is stored in the deleted task's record, so that must not expire too soon.
         if state.life == Life::Deleted {
             state.expire_ms = state.expire_ms.max(Some(at_ms + LEDGER_KEPT_MS));
         }
@@ -135,12 +137,16 @@ fn calendar_of(definition: &Definition) -> Option<(String, String)> {
     Some((calendar.name.clone(), timezone.to_owned()))
 }
 
-/// Gives a task with `period` its ledger: the one that it already has, a retired one, or the definition's initial one.
-/// Returns the previous ledger if that must be discarded because it has another unit.
+/// Gives a task with `period` its ledger (the record of which periods are done). That is the one in use, or else one
+/// that was retired by a delete or by the removal of `period`, or else the definition's initial one. Returns the
+/// previous ledger if that must be discarded because it has another unit.
+///
+/// `restore_epoch` identifies the group's latest restore, which a new ledger need not handle. `may_upgrade` says
+/// whether every replica can store the ledger's `upkeep`.
 fn activate_ledger(
     state: &mut TaskState,
     definition: &mut Definition,
-    epoch: u32,
+    restore_epoch: u32,
     may_upgrade: bool,
     at_ms: u64,
 ) -> Option<Box<PeriodLedger>> {
@@ -154,9 +160,9 @@ fn activate_ledger(
 
     // The initial ledger never replaces recorded periods.
     if let Some(mut initial) = rule.initial.0.take() {
-        initial.epoch = epoch;
+        initial.epoch = restore_epoch;
         match &mut ledger {
-            Some(old) if old.is_upgraded() && old.is_unused() => fill(old, *initial),
+            Some(old) if old.is_upgraded() && old.is_unused() => take_over_periods(old, *initial),
             Some(_) => {}
             None => ledger = Some(initial),
         }
@@ -172,6 +178,7 @@ fn activate_ledger(
         let upkeep = ledger.upkeep.get_or_insert_default();
         upkeep.calendar = calendar;
 
+        // The leader clears `end` once it has reported the periods that the schedule's end cuts off.
         let is_end_handled = was_in_use && state.is_schedule_over() && upkeep.end.is_none();
         if !is_end_handled {
             upkeep.end = Some(end_of(&definition.bounds));
@@ -184,6 +191,7 @@ fn activate_ledger(
             upkeep.revision = state.revision;
         }
 
+        // Ask the leader to work out which periods may have run while this ledger was not recording them.
         if was_retired || ledger.is_imported {
             upkeep.review_ms = Some(at_ms);
         }
@@ -219,23 +227,23 @@ fn end_of(bounds: &Bounds) -> (u64, u32) {
     (bounds.end_ms.unwrap_or(0), bounds.runs_max)
 }
 
-/// Replaces the periods of `unused` with those of `other`. `unused` keeps its task's settings, and any pending need to
-/// put periods in doubt after a restore or an import.
-fn fill(unused: &mut PeriodLedger, other: PeriodLedger) {
-    let old = std::mem::replace(unused, other);
+/// Replaces the periods of `ledger`, which must have recorded none yet, with those of `source`. `ledger` keeps its
+/// task's settings, and any pending need to put periods in doubt after a restore or an import.
+fn take_over_periods(ledger: &mut PeriodLedger, source: PeriodLedger) {
+    let old = std::mem::replace(ledger, source);
 
     let mut upkeep = old.upkeep.unwrap_or_default();
-    if let Some(imported) = unused.upkeep.take() {
+    if let Some(imported) = ledger.upkeep.take() {
         upkeep.former_holidays = imported.former_holidays;
         for series in imported.plain_runs_ms {
             upkeep.add_plain_runs(series);
         }
     }
-    unused.upkeep = Some(upkeep);
+    ledger.upkeep = Some(upkeep);
 
-    unused.in_order = old.in_order;
-    unused.reserved_ms = old.reserved_ms;
-    unused.epoch = old.epoch;
-    unused.version = old.version.wrapping_add(1);
-    unused.is_imported |= old.is_imported;
+    ledger.in_order = old.in_order;
+    ledger.reserved_ms = old.reserved_ms;
+    ledger.epoch = old.epoch;
+    ledger.version = old.version.wrapping_add(1);
+    ledger.is_imported |= old.is_imported;
 }

@@ -4,7 +4,7 @@ use crate::apply::View;
 use crate::auxiliary::AuxRow;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{PeriodLedger, Ranges, RestoredLedgers};
-use crate::features::periods::review::{full_review, of_continuation};
+use crate::features::periods::review::{apply_continuation, full_review};
 use crate::op::period::{Change, Opened, PeriodOp, Review, Tick};
 use crate::op::{Op, Stamp};
 use crate::spent::unspent;
@@ -47,8 +47,10 @@ pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms:
     } else if let Some(review) = full_review(&dates, ledger, state, now_ms) {
         Change::Review(review)
     } else {
-        // Even an operation that opens nothing makes the ledger stop waiting for a job that is past its deadline.
+        // Without a due time, this finds only the past days off that have become workdays, as missed periods.
         let opened = dates.opened(ledger, None, 0);
+
+        // Even an operation that opens nothing makes the ledger stop waiting for a job that is past its deadline.
         let is_job_wait_over = ledger.doubt.is_some_and(|(_, until_ms)| until_ms <= now_ms);
         if opened.missed.is_empty() && !is_job_wait_over {
             return None;
@@ -65,6 +67,9 @@ pub(super) fn maintenance_op(task: &Task, ledger: &PeriodLedger, at_ms: u64, cha
 }
 
 /// The next change for a restored or imported ledger, whose due periods the old cluster may have run.
+///
+/// Those periods are put *in doubt*: they run only if a client names them. For example, if Monday's backup is restored
+/// on Wednesday, that applies to the periods that came due in between.
 fn change_after_restore(
     dates: &Dates<'_>,
     ledger: &PeriodLedger,
@@ -79,22 +84,25 @@ fn change_after_restore(
 
     // If a run that a client moved to an earlier time has come due, also mark the periods up to its original due
     // time as in doubt, because that run processes the period of the original time.
-    if state.next_due_ms <= Some(doubt_until_ms) {
+    if state.next_due_ms.is_none_or(|next_ms| next_ms <= doubt_until_ms) {
         doubt_until_ms = doubt_until_ms.max(state.moved_from_ms);
     }
     let due_ms = dates.last_owed(ledger, doubt_until_ms.max(ledger.ahead_ms));
 
     // Apply a raised `period.first` beforehand, because the periods that it skips must not be put in doubt.
-    let continuation = of_continuation(dates, &mut ledger.clone(), now_ms);
+    let continuation = apply_continuation(dates, &mut ledger.clone(), now_ms);
     if continuation != Review::default() {
         return Change::Review(continuation);
     }
 
-    Change::Doubt(dates.opened(ledger, due_ms, usize::MAX))
+    let unlimited_catch_up = usize::MAX;
+    Change::Doubt(dates.opened(ledger, due_ms, unlimited_catch_up))
 }
 
-/// Returns the next ledger operation to propose: pending maintenance from [`review`], or else one that creates runs for
-/// the periods whose due times have come. `None` if there is nothing to do.
+/// Returns the next operation on the task's ledger (its record of which periods are done), or `None` if there is
+/// nothing to do. Pending maintenance from [`review`] comes first.
+///
+/// A due time sends no request itself. It *opens* every period up to its own, and each of those then gets a run.
 pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     if let Some(maintenance) = review(task, state, restored, now_ms) {
         return Some(maintenance);
@@ -116,13 +124,16 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
     };
 
     let due_ms = stored_run.fire.due_ms;
-    let opened = dates.opened(ledger, dates.last_due(due_ms), dates.rule.catch_up.into());
-    let change = opening(ledger, opened, Tick { due_ms, advance: None });
+    let due_periods = dates.opened(ledger, dates.last_due(due_ms), dates.rule.catch_up.into());
+
+    // The schedule is already past a stored run's due time, so use that time up without advancing the schedule.
+    let consumed = Tick { due_ms, advance: None };
+    let change = encode_change(ledger, due_periods, consumed);
     Some(maintenance_op(task, ledger, now_ms, change))
 }
 
-/// Returns the operation that consumes all due times up to `now_ms` and opens their periods. `None` if the next due
-/// time has not come.
+/// Returns the operation that moves the schedule past all due times up to `now_ms`, and adds their periods to the
+/// ledger so that they get runs. `None` if the next due time has not come.
 fn open_next_due(
     task: &Task,
     dates: &Dates<'_>,
@@ -132,31 +143,33 @@ fn open_next_due(
 ) -> Option<Op<'static>> {
     let due_ms = state.next_due_ms?;
     let timetable = dates.timetable.as_ref()?;
-    if state.next_start_ms() > Some(now_ms) {
+    if state.next_start_ms().is_some_and(|start_ms| start_ms > now_ms) {
         return None;
     }
 
     // If a client moved this run to an earlier time, its original due time still decides which periods to open.
     let scheduled_ms = due_ms.max(state.moved_from_ms);
     let passed = timetable.missed(scheduled_ms, (now_ms - state.delay_ms).max(scheduled_ms));
-    let opened = dates.opened(ledger, dates.last_due(passed.latest_ms), dates.rule.catch_up.into());
+    let due_periods = dates.opened(ledger, dates.last_due(passed.latest_ms), dates.rule.catch_up.into());
 
-    let runs_begun = state.begun + u64::from(!opened.entries.is_empty());
+    let runs_begun = state.begun + u64::from(!due_periods.entries.is_empty());
     let following_ms = timetable.following(passed.latest_ms, runs_begun);
     let next_due_ms = unspent(timetable, state, following_ms);
-    let tick = Tick {
+    let consumed = Tick {
         due_ms,
+        // `skipped` counts the passed due times before the latest one.
         advance: Some((passed.skipped + 1, next_due_ms)),
     };
 
     // Stamp the operation with the due time rather than the current time, so that a late first run is reported as late.
     let latest_due_ms = if passed.skipped == 0 { due_ms } else { passed.latest_ms };
-    let change = opening(ledger, opened, tick);
+    let change = encode_change(ledger, due_periods, consumed);
     Some(maintenance_op(task, ledger, latest_due_ms + state.delay_ms, change))
 }
 
-/// The change that opens periods, run-length encoded unless the ledger is still in the format of release 0.3.0.
-fn opening(ledger: &PeriodLedger, mut opened: Opened, tick: Tick) -> Change {
+/// Builds the change that adds the periods in `opened` to the ledger and uses up the due times in `tick`. The periods
+/// are run-length encoded unless the ledger is still in the format of release 0.3.0.
+fn encode_change(ledger: &PeriodLedger, mut opened: Opened, tick: Tick) -> Change {
     if !ledger.is_upgraded() {
         return Change::Open(opened, Some(tick));
     }

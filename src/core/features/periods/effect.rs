@@ -1,9 +1,9 @@
 //! Describes for the client how a write affects a task's periods, based on the task's state after the write.
 
-use crate::features::periods::dates::Dates;
+use crate::features::periods::dates::{Dates, PERIODS_SEARCHED};
 use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage};
 use crate::features::periods::notes::named;
-use crate::features::periods::review::of_continuation;
+use crate::features::periods::review::apply_continuation;
 use crate::task::{Life, Task, TaskState, TaskView};
 use xcron_schedule::steps;
 use xcron_types::json::Timestamp;
@@ -35,7 +35,8 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
     if let Some(dates) = Dates::of(task)
         && state.life != Life::Deleted
     {
-        of_continuation(&dates, &mut ledger, now_ms);
+        // Anticipate, on this copy of the ledger, the periods that the leader will skip or put in doubt.
+        apply_continuation(&dates, &mut ledger, now_ms);
         effect.next = next_to_open(&dates, &ledger);
         has_backlog = forecast_runs(&dates, &ledger, state, now_ms, &mut effect);
         effect.in_doubt = labels_in_doubt(&ledger);
@@ -44,9 +45,10 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
             effect.skipped = labels_skipped(&ledger);
             notes.extend(continuation_note(&ledger, &effect.next));
         }
-        notes.extend(first_conflict(&dates, &ledger, id));
-        notes.extend(last_period(task, dates, &ledger, &mut effect));
+        notes.extend(ignored_first_note(&dates, &ledger, id));
+        notes.extend(describe_last_period(task, dates, &ledger, &mut effect));
     } else {
+        // The task is deleted or has lost its `period`, so nothing will run its unfinished periods.
         let unclosed = ledger.unclosed().into_iter();
         effect.left_behind = unclosed.map(|index| ledger.unit.label(index)).collect();
         effect.next = ledger.unit.label(ledger.next);
@@ -65,7 +67,7 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
 
 /// The label of the first period that still needs a run.
 fn next_to_open(dates: &Dates<'_>, ledger: &PeriodLedger) -> String {
-    let mut candidates = ledger.next..ledger.marked().end + 366;
+    let mut candidates = ledger.next..ledger.marked().end + PERIODS_SEARCHED;
     let next = candidates.find(|index| dates.needs_opening(ledger, *index));
     ledger.unit.label(next.unwrap_or(ledger.next))
 }
@@ -79,6 +81,8 @@ fn forecast_runs(
     now_ms: u64,
     effect: &mut LedgerEffect,
 ) -> bool {
+    // The next run covers the periods up to its original due time if it was brought forward, or up to now if it is
+    // late.
     let next_due_ms = state
         .next_due_ms
         .and_then(|due_ms| dates.last_due(due_ms.max(state.moved_from_ms).max(now_ms)));
@@ -179,21 +183,21 @@ fn list_notes(effect: &LedgerEffect, id: &str, has_backlog: bool) -> Vec<String>
 }
 
 /// Returns a note if `period.first` has no effect because the ledger already began with a different period.
-fn first_conflict(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<String> {
-    let first = dates.rule.first?;
+fn ignored_first_note(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<String> {
+    let requested_first = dates.rule.first?;
     let is_owed = |index| !ledger.is_closed(index) && dates.is_period_of(ledger, index);
 
-    let remedy = if (first..ledger.first).any(|index| dates.exists(index)) {
+    let remedy = if (requested_first..ledger.first).any(|index| dates.exists(index)) {
         format!(
             "Earlier periods count as closed: run one with 'xcron task run {id} --period LABEL --again --note TEXT'"
         )
-    } else if (ledger.first..first).any(is_owed) {
+    } else if (ledger.first..requested_first).any(is_owed) {
         format!("Its periods are still owed: close one with 'xcron task resolve {id} --period LABEL --note TEXT'")
     } else {
         return None;
     };
 
-    let requested = ledger.unit.label(first);
+    let requested = ledger.unit.label(requested_first);
     let actual = ledger.unit.label(ledger.first);
     Some(format!(
         "`period.first` is {requested}, but the ledger has already begun with {actual}. {remedy}."
@@ -201,7 +205,12 @@ fn first_conflict(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<
 }
 
 /// If the schedule has an end, records its last period in `effect`, and returns a note on how to include one more.
-fn last_period(task: &Task, mut dates: Dates<'_>, ledger: &PeriodLedger, effect: &mut LedgerEffect) -> Option<String> {
+fn describe_last_period(
+    task: &Task,
+    mut dates: Dates<'_>,
+    ledger: &PeriodLedger,
+    effect: &mut LedgerEffect,
+) -> Option<String> {
     const TEN_YEARS_MS: u64 = 10 * 366 * 86_400_000;
 
     // Without `end_at`, a cron line with a year can still run out.
@@ -210,7 +219,7 @@ fn last_period(task: &Task, mut dates: Dates<'_>, ledger: &PeriodLedger, effect:
     let last_due_ms = steps::within(SCHEDULE_STEPS_MAX, || final_due_ms(&dates, end_ms))??;
 
     let last = dates.period_at(last_due_ms);
-    let next = (last + 1..last + 366).find(|index| dates.exists(*index))?;
+    let next = (last + 1..last + PERIODS_SEARCHED).find(|index| dates.exists(*index))?;
     let last_label = ledger.unit.label(last);
     let next_label = ledger.unit.label(next);
     effect.last = Some(last_label.clone());
@@ -222,16 +231,17 @@ fn last_period(task: &Task, mut dates: Dates<'_>, ledger: &PeriodLedger, effect:
             "The last period that will run is {last_label}. To include {next_label}, extend the schedule."
         ));
     };
+    // Suggest an end one second after the latest time at which that run can start.
     let later_end = Timestamp::from_millis(due_ms + bounds.jitter_ms + 1_000);
     effect.end_at_for_next = Some(later_end);
 
-    let limit = if bounds.runs_max == 0 {
+    let caveat = if bounds.runs_max == 0 {
         ""
     } else {
         ", unless `max_runs` ends the task earlier"
     };
     let mut note = format!(
-        "The last period that will run is {last_label}{limit}. To include {next_label}, set `end_at` to {later_end}."
+        "The last period that will run is {last_label}{caveat}. To include {next_label}, set `end_at` to {later_end}."
     );
     if dates.end_ms(next) <= end_ms {
         note.push_str(" Otherwise it becomes missed, because it lies before `end_at`.");

@@ -47,13 +47,14 @@ pub(crate) fn read(
         return Err(malformed(format!("`period` {conflict}")));
     }
 
+    // The offset is stored negated, as a lag. By default, a run processes the period before that of its due time.
     let offset = i64::from(period.offset.unwrap_or(-1));
     let Ok(lag @ ..=LAG_MAX) = u8::try_from(-offset) else {
         return Err(must_be("period.offset", format!("from -{LAG_MAX} to 0")));
     };
     let first = period
         .first
-        .map(|label| index(unit, "period.first", &label))
+        .map(|label| parse_label(unit, "period.first", &label))
         .transpose()?;
     let catch_up = integer_within("period.catch_up", period.catch_up, 1..=1_000)?;
 
@@ -64,7 +65,10 @@ pub(crate) fn read(
         None => Vec::new(),
     };
 
-    let ledger = given.ledger.map(|ledger| imported(unit, &ledger, now_ms)).transpose()?;
+    let ledger = given
+        .ledger
+        .map(|ledger| parse_export(unit, &ledger, now_ms))
+        .transpose()?;
 
     Ok(Some(Box::new(PeriodRule {
         unit,
@@ -110,7 +114,7 @@ pub fn parents(ids: Vec<String>) -> Result<Vec<String>, Invalid> {
     Ok(BTreeSet::from_iter(ids).into_iter().collect())
 }
 
-fn index(unit: Unit, field: &str, label: &str) -> Result<u32, Invalid> {
+fn parse_label(unit: Unit, field: &str, label: &str) -> Result<u32, Invalid> {
     unit.parse(label)
         .map_err(|error| malformed(format!("`{field}` {error}")))
 }
@@ -149,7 +153,7 @@ pub fn period_fields(definition: &Definition) -> PeriodFields {
 pub(crate) fn exported_ledger(task: &Task, state: &TaskState) -> Option<ExportedLedger> {
     let ledger = state.ledger.as_deref()?;
     let dates = Dates::of(task);
-    let mut export = exported(ledger, dates.as_ref().and_then(Dates::history));
+    let mut export = to_export(ledger, dates.as_ref().and_then(Dates::history));
 
     // A run that a client moved to an earlier time processes the period of its original due time.
     if let Some(due_ms) = state.next_due_ms
@@ -187,7 +191,7 @@ pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<Re
     });
 
     let (_, unit) = PeriodUnit::ALL[ledger.unit as usize];
-    let mut content = LedgerContent::new(unit, exported(ledger, history));
+    let mut content = LedgerContent::new(unit, to_export(ledger, history));
     content.ledger.ran_without_period = runs_without_period(ledger, state);
 
     Some(RetiredLedger::new(id, ledger.unclosed().len() as u64, content))
@@ -216,7 +220,7 @@ fn runs_without_period(ledger: &PeriodLedger, state: &TaskState) -> Vec<[Timesta
 /// Validates a ledger that is imported without a task definition, and converts it to its stored form.
 pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedger>, Invalid> {
     let unit = Unit::ALL[given.unit as usize];
-    let mut ledger = imported(unit, &given.ledger, now_ms)?;
+    let mut ledger = parse_export(unit, &given.ledger, now_ms)?;
     let upkeep = ledger.upkeep.get_or_insert_default();
 
     for [first, last] in &given.ledger.ran_without_period {
@@ -237,14 +241,15 @@ pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedge
 
     let mut sorted_dates = BTreeSet::new();
     for label in labels {
-        sorted_dates.insert(index(unit, field, label)?);
+        sorted_dates.insert(parse_label(unit, field, label)?);
     }
     upkeep.former_holidays = sorted_dates.into_iter().collect();
 
     Ok(Box::new(PackedLedger::of(&ledger)))
 }
 
-fn exported(ledger: &PeriodLedger, history: Option<History<'_>>) -> ExportedLedger {
+/// Converts a ledger to the export format, with one letter for the state of each period.
+fn to_export(ledger: &PeriodLedger, history: Option<History<'_>>) -> ExportedLedger {
     let mut export = ExportedLedger::default();
     export.first = ledger.unit.label(ledger.first);
     export.next = ledger.unit.label(ledger.next);
@@ -271,10 +276,10 @@ fn state_letter(ledger: &PeriodLedger, index: u32) -> char {
 }
 
 /// Validates an exported ledger, and converts it to its stored form. [`state_letter`] explains the letters.
-fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<PeriodLedger>, Invalid> {
-    let first = index(unit, "ledger.first", &given.first)?;
+fn parse_export(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<PeriodLedger>, Invalid> {
+    let first = parse_label(unit, "ledger.first", &given.first)?;
     let mut ledger = Box::new(PeriodLedger::new(unit, first));
-    ledger.next = index(unit, "ledger.next", &given.next)?;
+    ledger.next = parse_label(unit, "ledger.next", &given.next)?;
     ledger.end_ms = given.end.map_or(0, Timestamp::as_millis);
     ledger.is_imported = true;
 
@@ -302,6 +307,7 @@ fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<Perio
                 ledger.set(index, Mark::Missed);
                 ledger.missed_ms = now_ms;
             }
+            // An unfinished first run is round 0. An unfinished rerun gets a new round, and so a new `webhook-id`.
             'u' => insert_in_doubt(&mut ledger, index, 0, now_ms),
             'a' => insert_in_doubt(&mut ledger, index, new_round([0, 0, now_ms]), now_ms),
             _ => return Err(must_be("ledger.states", "made of s, r, m, u, a and -")),
@@ -312,6 +318,8 @@ fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<Perio
 }
 
 /// Whether `states` has a letter for each period that the ledger has reached, and stays within the limits.
+///
+/// In `states`, `-` is a period that has had no run, and `u` and `a` are unfinished periods.
 fn states_fit(ledger: &PeriodLedger, states: &str) -> bool {
     let Some(reached_count) = ledger.next.checked_sub(ledger.first) else {
         return false;
@@ -339,6 +347,7 @@ fn insert_in_doubt(ledger: &mut PeriodLedger, index: u32, round: u32, now_ms: u6
     ledger.insert(Entry {
         run,
         from: ledger.unit.first_day(index),
+        // An export has no start and end times, so they are computed when the period is run.
         span_ms: (0, 0),
         due_ms: now_ms,
         not_before_ms: 0,

@@ -48,21 +48,22 @@ impl History<'_> {
         let day_end_ms = self.clock.instant_ms((u64::from(index) + 1) * 86_400_000);
 
         let was_business_day = self.calendar.as_of(day_end_ms.max(began_ms)).has(day);
-        let was_holiday_before_import = imported(ledger).binary_search(&index).is_ok();
+        let was_holiday_before_import = imported_holidays(ledger).binary_search(&index).is_ok();
         was_business_day && !was_holiday_before_import
     }
 }
 
-fn imported(ledger: &PeriodLedger) -> &[u32] {
+fn imported_holidays(ledger: &PeriodLedger) -> &[u32] {
     ledger.upkeep.as_ref().map_or(&[], |upkeep| &upkeep.former_holidays)
 }
 
 /// Lists, for an export, the dates that need no run because they were holidays at the time, although the current
 /// calendar makes them business days. Omits dates before `ledger.next`, which the task has already moved past.
 pub(super) fn former_holidays(ledger: &PeriodLedger, history: Option<History<'_>>) -> Vec<String> {
-    let mut dates: BTreeSet<u32> = imported(ledger).iter().copied().collect();
+    let mut dates: BTreeSet<u32> = imported_holidays(ledger).iter().copied().collect();
 
     if let Some(history) = history {
+        // Only dates up to the calendar's last change can have passed under an earlier version.
         let last_change = ledger.unit.index(Day::at(history.calendar.since_ms));
         let earliest = last_change.saturating_sub(FORMER_HOLIDAYS_MAX).max(ledger.next);
         for index in earliest..=last_change {

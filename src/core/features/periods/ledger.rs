@@ -249,13 +249,14 @@ impl PeriodLedger {
     }
 
     pub(crate) fn mark(&self, index: u32) -> Mark {
-        let Some(place) = index.checked_sub(self.first) else {
+        let Some(offset) = index.checked_sub(self.first) else {
             return Mark::Opened;
         };
+        // Each byte holds the marks of four periods.
         let bits = self
             .marks
-            .get(place as usize / 4)
-            .map_or(0, |byte| byte >> (place % 4 * 2));
+            .get(offset as usize / 4)
+            .map_or(0, |byte| byte >> (offset % 4 * 2));
         [Mark::Unopened, Mark::Opened, Mark::Resolved, Mark::Missed][usize::from(bits & 3)]
     }
 

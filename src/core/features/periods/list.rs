@@ -24,6 +24,8 @@ pub fn list_periods(
     let ledger = state.ledger.as_deref().ok_or_else(no_period)?;
     let dates = Dates::of(task).ok_or_else(no_period)?;
 
+    // The ledger may lag behind the schedule. Also list the periods that are due but have no run yet, the past days off
+    // that have become workdays, and the periods that the schedule's end has cut off.
     let passed = dates.passed(ledger, state, now_ms);
     let mut unmarked_missed: Vec<u32> = dates.overlooked(ledger).collect();
     unmarked_missed.extend(dates.cut_off(ledger, state, now_ms));
@@ -127,6 +129,7 @@ impl Listing<'_> {
         }
 
         match self.ledger.mark(index) {
+            // A period that was given a run keeps its entry until it is done.
             Mark::Opened => Some(PeriodState::Succeeded),
             Mark::Resolved => Some(PeriodState::Resolved),
             Mark::Missed => Some(PeriodState::Missed),
@@ -147,7 +150,7 @@ impl Listing<'_> {
             PeriodState::Missed
         } else if entry.failure().is_some() {
             PeriodState::Failed
-        } else if wait(self.ledger, self.state, entry, self.now_ms).is_some() {
+        } else if wait_reason(self.ledger, self.state, entry, self.now_ms).is_some() {
             PeriodState::Waiting
         } else {
             PeriodState::Running
@@ -162,6 +165,7 @@ impl Listing<'_> {
             status.start = known_time(start_ms);
             status.end = known_time(end_ms);
             status.ended_at = known_time(details.at_ms);
+            // The id of a period's run depends on no due time, run number or revision.
             status.fire_id = Some(details.run.fire(0, 0).id(self.key, 0).to_string());
             status.note = details.note;
         }
@@ -191,7 +195,7 @@ impl Listing<'_> {
             status.in_doubt |= retrying.is_in_doubt();
         }
 
-        status.waits_for = wait(self.ledger, self.state, entry, self.now_ms);
+        status.waits_for = wait_reason(self.ledger, self.state, entry, self.now_ms);
         status
     }
 
@@ -227,7 +231,7 @@ pub fn waits(state: &TaskState, now_ms: u64) -> impl Iterator<Item = (String, Pe
         ledger
             .entries
             .values()
-            .filter_map(move |entry| Some((entry.run.label(), wait(ledger, state, entry, now_ms)?)))
+            .filter_map(move |entry| Some((entry.run.label(), wait_reason(ledger, state, entry, now_ms)?)))
     })
 }
 
@@ -244,13 +248,14 @@ pub fn started_by(state: &TaskState, request: u128) -> Option<FireKey> {
 }
 
 /// The reason why the period of `entry` has not started. `None` if it is running or has failed.
-fn wait(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: u64) -> Option<PeriodWait> {
+fn wait_reason(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: u64) -> Option<PeriodWait> {
     let has_started = |live: &LiveFire| live.attempts > 0 || (live.at_ms() <= now_ms && !state.must_stay(live));
     let live = state.live.iter().find(|live| live.fire == entry.fire());
     if entry.failure().is_some() || live.is_some_and(has_started) {
         return None;
     }
 
+    // The task is deleted or has lost its `period`, so the period waits for a new definition.
     if state.retired_ledger.is_some() {
         return Some(period_wait("definition", None));
     }
@@ -274,6 +279,7 @@ fn wait(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: u64) ->
         return Some(period_wait("job_in_doubt", Some(ledger.unit.label(index))));
     }
 
+    // "end" means that the period itself is not over yet, and "turn" that only other runs are ahead of it.
     let cause = if state.pause.is_some() && entry.run.by == StartedBy::Schedule {
         "pause"
     } else if entry.not_before_ms > now_ms {

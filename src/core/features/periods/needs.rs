@@ -31,7 +31,8 @@ pub struct Question {
 pub type ParentAnswers = BTreeMap<Question, Option<Unmet>>;
 
 impl Question {
-    /// Finds the parent's oldest period in the range that is not closed. `None` means that the child may start.
+    /// Finds the parent task's oldest period within the dates `from..to` that has neither succeeded nor been resolved.
+    /// `None` means that there is none, so the child task may start.
     pub fn answer(&self, parent: Option<(&Task, &TaskState)>) -> Option<Unmet> {
         // A parent that is missing or has no `period` blocks its children.
         let Some((task, state)) = parent else {
@@ -43,8 +44,9 @@ impl Question {
 
         let first = ledger.unit.index(self.from).max(ledger.first);
         let last = ledger.unit.index(Day(self.to.0 - 1));
-        let schedule_end = dates.owed_before(ledger, state).unwrap_or(u32::MAX);
+        let schedule_end = dates.first_period_after_end(ledger, state).unwrap_or(u32::MAX);
         let blocking = (first..=last).find(|index| match ledger.mark(*index) {
+            // A period without a run blocks the child only if the parent still has to run it.
             Mark::Unopened => *index < schedule_end && dates.owes(ledger, *index),
             _ => !ledger.is_closed(*index),
         })?;
@@ -79,7 +81,9 @@ pub struct Judged {
     pub alert_ms: Option<u64>,
 }
 
-/// Checks each waiting period of a child task against its parents' `answers`.
+/// Works out which waiting periods of a task are still blocked by its parents (the tasks in its `needs`). `answers` has
+/// the parents' responses so far. The result has the queries still to send, or else the operation that stores any
+/// changes.
 pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u64) -> Judged {
     let mut judged = Judged::default();
     let Some((ledger, rule)) = state.ledger.as_deref().zip(task.definition.period.as_deref()) else {
@@ -95,7 +99,7 @@ pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u6
     for entry in ledger.unmet() {
         let end = ledger.unit.first_day(entry.run.index + 1);
         let status = match judged.find_blocker(&parents, entry.from, end, answers) {
-            Some((parent, unmet)) => judged.wait_for(entry, parent, unmet, rule.alert_after_ms, now_ms),
+            Some((parent, unmet)) => judged.record_wait(entry, parent, unmet, rule.alert_after_ms, now_ms),
             None => Parents::Met,
         };
 
@@ -113,8 +117,11 @@ pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u6
 }
 
 impl Judged {
-    /// Of the parents that have not closed the dates `from..to`, returns the one whose period was due first. Also
-    /// records which questions are unanswered, and which block the dates.
+    /// Of the parent tasks that still have an unfinished period within the dates `from..to`, returns the one whose
+    /// period was due first, with that period.
+    ///
+    /// Each parent is queried with a [`Question`]. Queries without a response in `answers` are added to
+    /// `self.unanswered`, and those that found an unfinished period to `self.blocked_by`.
     fn find_blocker<'a>(
         &mut self,
         parents: &[(&'a str, TaskKey)],
@@ -130,11 +137,14 @@ impl Judged {
                 self.unanswered.insert(question);
                 continue;
             };
-            let Some(unmet) = answer else { continue };
+            let Some(unfinished_period) = answer else {
+                // This parent has finished all its periods for these dates.
+                continue;
+            };
 
             self.blocked_by.insert(question);
-            if blocker.is_none_or(|(_, earliest)| unmet.due_ms < earliest.due_ms) {
-                blocker = Some((name, unmet));
+            if blocker.is_none_or(|(_, earliest)| unfinished_period.due_ms < earliest.due_ms) {
+                blocker = Some((name, unfinished_period));
             }
         }
 
@@ -142,7 +152,7 @@ impl Judged {
     }
 
     /// Returns the status of a period that `parent` blocks, and records when that wait will become overdue.
-    fn wait_for(&mut self, entry: &Entry, parent: &str, unmet: &Unmet, alert_after_ms: u64, now_ms: u64) -> Parents {
+    fn record_wait(&mut self, entry: &Entry, parent: &str, unmet: &Unmet, alert_after_ms: u64, now_ms: u64) -> Parents {
         // An edit can give the parent's period a later due time, which must not make an overdue child look healthy.
         if let Stage::Waiting(stored) = &entry.stage
             && let Parents::Unmet {

@@ -79,6 +79,8 @@ pub fn of_backfill(task: &Definition) -> Option<String> {
 }
 
 /// Returns notes on how changing the calendar from `old` to `new` affects the task's past dates.
+///
+/// Dates with the same effect share one note.
 pub fn of_calendar(
     TaskView { task, state }: &TaskView,
     old: &BusinessDays,
@@ -105,6 +107,7 @@ pub fn of_calendar(
         && renders_date(&task.definition)
         && state.dues_past > 0
     {
+        // A task without `period` has no record of its dates, so warn of every recent one that changes.
         let recent = (today.0 - RECENT_DAYS..=today.0).map(Day);
         for day in recent.filter(|day| is_changed(*day)) {
             let effect = format!(

@@ -16,7 +16,7 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
     let due_times = DueTimes::new(dates.as_ref(), task.map_or(0, |task| task.created_ms));
 
     let mut owed = match &dates {
-        Some(dates) if !ledger.is_imported => unopened(dates, ledger, state, &due_times, now_ms),
+        Some(dates) if !ledger.is_imported => periods_without_run(dates, ledger, state, &due_times, now_ms),
         _ => Vec::new(),
     };
     add_opened(&mut owed, ledger, state, &due_times);
@@ -27,7 +27,7 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
         owed.push(Owed::new(missed.fire, due_ms, Cause::Failed(missed)));
     }
 
-    // A retired ledger starts nothing, which outweighs any other cause.
+    // If the task is deleted or has lost its `period`, nothing can start, which outweighs any other cause.
     if task.is_none() || state.ledger.is_none() {
         for item in &mut owed {
             item.cause = match item.cause {
@@ -93,7 +93,7 @@ fn add_opened(owed: &mut Vec<Owed>, ledger: &PeriodLedger, state: &TaskState, du
 }
 
 /// The periods that should have run by now, although no run has been created for them.
-fn unopened(
+fn periods_without_run(
     dates: &Dates<'_>,
     ledger: &PeriodLedger,
     state: &TaskState,
@@ -101,6 +101,7 @@ fn unopened(
     now_ms: u64,
 ) -> Vec<Owed> {
     let mut owed = Vec::new();
+    // Past days off that have since become workdays are missed, because the schedule will not return to them.
     for index in dates.overlooked(ledger) {
         let missed = unsent(ledger.first_round(index), Reason::Missed, now_ms);
         owed.push(Owed::new(missed.fire, dates.end_ms(index), late_workday(missed)));
@@ -128,6 +129,7 @@ fn unopened(
             .or(first_due_ms)
             .or_else(|| dates.due_of(index))
             .unwrap_or_else(|| dates.end_ms(index));
+        // A run that looks back at a period must wait until that period is over.
         let not_before_ms = if dates.rule.lag == 0 { 0 } else { dates.end_ms(index) };
 
         owed.push(Owed {
@@ -160,6 +162,7 @@ fn late_workday(missed: Outcome) -> Cause {
     })
 }
 
+/// Why the period of `entry` is unfinished, leaving aside other periods that may block it.
 fn cause_of(entry: &Entry, state: &TaskState) -> Cause {
     let live = state.live.iter().find(|live| live.fire == entry.fire());
     match (&entry.stage, live) {

@@ -31,6 +31,8 @@ struct RequestContext<'a> {
 
 /// Returns the operation for a client's request to run, retry, backfill or resolve periods. `None` if a backfill finds
 /// no period to run.
+///
+/// Attempts due up to `unrecorded_to_ms` may have been sent without being recorded, so their periods count as running.
 pub(crate) fn decide(
     intent: &Intent,
     task: &Task,
@@ -53,7 +55,7 @@ pub(crate) fn decide(
     }
 
     let change = match intent {
-        Intent::RunPeriod(request) => Change::Start(vec![context.run(request)?]),
+        Intent::RunPeriod(request) => Change::Start(vec![context.entry_for_request(request)?]),
         Intent::Redrive(id) => {
             let index = context.failed_period(key, id, retrying)?;
             Change::Start(vec![context.entry(index, StartedBy::Redrive)])
@@ -63,8 +65,10 @@ pub(crate) fn decide(
             Change::Start(periods.map(|index| context.entry(index, StartedBy::Backfill)).collect())
         }
         Intent::Resolve(id, note) => context.resolve(context.failed_period(key, id, retrying)?, note)?,
-        Intent::ResolvePeriod(label, note) => context.resolve(context.parse(label)?, note)?,
-        _ => Change::Start(vec![context.run(&RunPeriod::default())?]),
+        Intent::ResolvePeriod(label, note) => context.resolve(context.parse_label(label)?, note)?,
+        // A plain request to run the task names no period, and gets the oldest failed or missed one that is not in
+        // doubt.
+        _ => Change::Start(vec![context.entry_for_request(&RunPeriod::default())?]),
     };
 
     if let Change::Start(entries) = &change {
@@ -131,7 +135,7 @@ impl<'a> RequestContext<'a> {
     }
 
     /// Converts the label in a request to a period index. Refuses a day off, and a period too far ahead.
-    fn parse(&self, label: &str) -> Result<u32, Rejection> {
+    fn parse_label(&self, label: &str) -> Result<u32, Rejection> {
         let invalid = |error: String| Rejection::Invalid(malformed(format!("`period` {error}")));
         let index = self.ledger.unit.parse(label).map_err(invalid)?;
 
@@ -202,6 +206,7 @@ impl<'a> RequestContext<'a> {
             .collect()
     }
 
+    /// The failed and missed periods that begin within `span_ms`, except those in doubt or run ahead of the schedule.
     fn backfill(&self, span_ms: Range<u64>) -> impl Iterator<Item = u32> {
         self.runnable_failures().into_iter().filter(move |index| {
             (*index < self.ledger.next || self.ledger.mark(*index) == Mark::Missed)
@@ -240,18 +245,19 @@ impl<'a> RequestContext<'a> {
     }
 
     /// Builds the entry for a client's request to run one period, or says why that period cannot run.
-    fn run(&self, request: &RunPeriod) -> Result<Entry, Rejection> {
+    fn entry_for_request(&self, request: &RunPeriod) -> Result<Entry, Rejection> {
         let is_again = request.again == Some(true);
         let is_early = request.early == Some(true);
         let ignores_needs = request.ignore_needs == Some(true);
 
         let index = match &request.period {
-            Some(label) => self.parse(label)?,
+            Some(label) => self.parse_label(label)?,
             None => self.oldest_runnable_failure()?,
         };
         let label = self.ledger.unit.label(index);
         let refuse = |reason: &str| Err(Rejection::NothingToRun(format!("period {label} {reason}")));
 
+        // Only waiting, running and failed periods have a stage. Any other is done, missed or not started yet.
         let stage = self.ledger.entries.get(&index).map(|entry| &entry.stage);
         let started_by = match stage {
             Some(Stage::Failed(_)) => StartedBy::Redrive,

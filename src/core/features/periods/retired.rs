@@ -47,10 +47,12 @@ impl TaskState {
             return;
         };
 
+        // Only the leader knows which attempts it has sent without recording them, so set no limit on those.
+        let unrecorded_to_ms = u64::MAX;
         let in_doubt: Vec<FireKey> = self
             .live
             .iter()
-            .filter(|live| live.is_in_doubt() || self.may_be_in_flight(live, at_ms, u64::MAX))
+            .filter(|live| live.is_in_doubt() || self.may_be_in_flight(live, at_ms, unrecorded_to_ms))
             .map(|live| live.fire)
             .collect();
 
@@ -68,6 +70,7 @@ impl TaskState {
             }
         }
 
+        // Note the revision that retired the ledger, and drop the pending work that needs a schedule.
         let upkeep = ledger.upkeep.get_or_insert_default();
         upkeep.revision = self.revision;
         upkeep.starts_passed = false;
@@ -90,9 +93,17 @@ impl TaskState {
 }
 
 impl<V: View> Batch<'_, V> {
-    /// Updates the period ledger of a task that was already deleted or without `period` before `op`: records runs made
-    /// without `period`, and late successes. `first` is the index of the first outcome that `op` added.
-    pub(crate) fn follow_retired(&mut self, key: TaskKey, op: &Op<'_>, first: usize) -> Result<(), V::Error> {
+    /// Updates the period ledger of a task that was already deleted or without `period` before `op`. The outcomes that
+    /// `op` added to the task begin at the index `first_new_outcome`.
+    ///
+    /// Records late successes, and the due times of runs made without `period`. If `period` returns, those times show
+    /// which periods may be done already.
+    pub(crate) fn follow_retired(
+        &mut self,
+        key: TaskKey,
+        op: &Op<'_>,
+        first_new_outcome: usize,
+    ) -> Result<(), V::Error> {
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
@@ -100,12 +111,12 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
 
-        for outcome in state.outcomes.iter().skip(first) {
+        for outcome in state.outcomes.iter().skip(first_new_outcome) {
             // A cancelled run may have had its first request in flight.
             let may_have_run = outcome.attempts > 0 || (outcome.verdict == Verdict::Cancelled && outcome.is_undone());
-            let is_plain = !matches!(outcome.fire.trigger, Trigger::Period(_) | Trigger::Result);
+            let is_without_period = !matches!(outcome.fire.trigger, Trigger::Period(_) | Trigger::Result);
 
-            if may_have_run && is_plain {
+            if may_have_run && is_without_period {
                 let due_ms = outcome.fire.due_ms;
                 ledger.upkeep.get_or_insert_default().add_plain_runs((due_ms, due_ms));
             }
@@ -115,7 +126,8 @@ impl<V: View> Batch<'_, V> {
         if let Op::Attempted(settle, _) = op
             && settle.result == AttemptResult::Delivered
         {
-            self.record_retired(key, settle.of.fire, true, settle.at_ms)?;
+            let has_succeeded = true;
+            self.record_retired(key, settle.of.fire, has_succeeded, settle.at_ms)?;
         }
         Ok(())
     }

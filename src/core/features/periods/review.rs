@@ -10,13 +10,14 @@ use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
 /// Computes which periods are skipped or put in doubt when a task that was deleted or had lost its `period` takes its
 /// old period ledger back into use. Also applies these changes to `ledger`, so pass a copy.
-pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
+pub(super) fn apply_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
     let mut review = Review::default();
     let upkeep = match &ledger.upkeep {
         Some(upkeep) if upkeep.review_ms.is_some() => upkeep.clone(),
         _ => return review,
     };
 
+    // The periods before the new definition's `period.first` count as resolved.
     for index in upkeep.skipped {
         if dates.needs_opening(ledger, index) {
             ledger.set(index, Mark::Resolved);
@@ -24,6 +25,7 @@ pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_
         }
     }
 
+    // Runs that the task made without `period` may have done the work of the periods of their due times.
     for (first_ms, last_ms) in upkeep.plain_runs_ms {
         for index in dates.reached_by(first_ms, last_ms) {
             // Two series of runs can reach the same period.
@@ -33,7 +35,7 @@ pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_
             }
 
             let note = "The task ran without `period` when this was due, so check whether the work is done.";
-            match fail(dates, ledger, index, Reason::Unknown, note.to_owned(), now_ms) {
+            match mark_failed(dates, ledger, index, Reason::Unknown, note.to_owned(), now_ms) {
                 Some(entry) => review.in_doubt.push(entry),
                 None => review.opened.missed.push(index),
             }
@@ -55,12 +57,13 @@ pub(super) fn full_review(dates: &Dates<'_>, ledger: &PeriodLedger, state: &Task
 
     // Each step changes a copy of the ledger, so that later steps see its result.
     let mut ledger = ledger.clone();
-    let mut review = of_continuation(dates, &mut ledger, now_ms);
+    let mut review = apply_continuation(dates, &mut ledger, now_ms);
     review.has_ended = has_ended;
     for index in late_workdays {
         add_late_workday(&mut review, dates, &mut ledger, index, now_ms);
     }
 
+    // After a resume or a schedule change, the periods of past due times start at once.
     let due_ms = if upkeep.starts_passed {
         catch_up_due_ms(dates, &ledger, state, now_ms)
     } else {
@@ -86,7 +89,7 @@ fn add_late_workday(review: &mut Review, dates: &Dates<'_>, ledger: &mut PeriodL
 
     let label = ledger.unit.label(covering);
     let note = format!("Period {label} has already covered the hours of this date.");
-    match fail(dates, ledger, index, Reason::Missed, note, now_ms) {
+    match mark_failed(dates, ledger, index, Reason::Missed, note, now_ms) {
         Some(entry) => review.late_workdays.push(entry),
         None => review.opened.missed.push(index),
     }
@@ -109,7 +112,7 @@ fn catch_up_due_ms(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, 
 
 /// Marks a period as failed without an attempt, and returns its entry. If the ledger has no room for the entry, marks
 /// the period as missed and returns `None`.
-fn fail(
+fn mark_failed(
     dates: &Dates<'_>,
     ledger: &mut PeriodLedger,
     index: u32,

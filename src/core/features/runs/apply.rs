@@ -118,16 +118,16 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Removes the runs that the leader has chosen from a list, unless another removal was applied since it chose them.
-    fn remove_runs(&mut self, remove: &RemoveRuns) -> Result<Reply, V::Error> {
-        let usage = self.row::<RunUsage>(&RunUsage::key_of(&remove.namespace, self.view.home()))?;
-        let list = usage.map(|usage| usage.lists[remove.verdict as usize]);
-        let Some(mut list) = list.filter(|list| list.removals == remove.removals) else {
+    fn remove_runs(&mut self, removal: &RemoveRuns) -> Result<Reply, V::Error> {
+        let usage = self.row::<RunUsage>(&RunUsage::key_of(&removal.namespace, self.view.home()))?;
+        let list = usage.map(|usage| usage.lists[removal.verdict as usize]);
+        let Some(mut list) = list.filter(|list| list.removals == removal.removals) else {
             return Ok(Reply::Changed);
         };
 
-        let prefix = RunRow::prefix(&remove.namespace, remove.verdict);
+        let prefix = RunRow::prefix(&removal.namespace, removal.verdict);
         let is_of_list = |key: &&AuxKey| key.kind == RunRow::KIND && key.order.starts_with(&prefix);
-        for key in remove.keys.iter().filter(is_of_list) {
+        for key in removal.keys.iter().filter(is_of_list) {
             let Some(row) = self.row::<RunRow>(key)? else { continue };
             self.remove_row(key.clone())?;
 
@@ -138,30 +138,30 @@ impl<V: View> Batch<'_, V> {
 
         // The leader's scan may have missed recently added runs, so the lower bound must not pass them.
         let unseen_ms = list.oldest_added_ms.take().unwrap_or(u64::MAX);
-        list.oldest_ms = list.oldest_ms.max(remove.before_ms.min(unseen_ms));
+        list.oldest_ms = list.oldest_ms.max(removal.before_ms.min(unseen_ms));
         list.removals += 1;
 
-        self.edit_usage(&remove.namespace, |usage| usage.lists[remove.verdict as usize] = list)?;
+        self.edit_usage(&removal.namespace, |usage| usage.lists[removal.verdict as usize] = list)?;
         Ok(Reply::Done)
     }
 
     /// Removes the hourly counts of a namespace that the leader has chosen.
-    fn remove_counts(&mut self, remove: &RemoveCounts) -> Result<Reply, V::Error> {
+    fn remove_counts(&mut self, removal: &RemoveCounts) -> Result<Reply, V::Error> {
         // Write the batch's pending counts first, so that they cannot bring a removed row back.
         self.close_counts();
 
-        let prefix = namespace_prefix(&remove.namespace);
-        let mut removed = 0;
-        for key in &remove.keys {
+        let prefix = namespace_prefix(&removal.namespace);
+        let mut deleted_rows = 0;
+        for key in &removal.keys {
             let is_of_namespace = key.kind == HourCounts::KIND && key.order.starts_with(&prefix);
             if is_of_namespace && self.remove_row(key.clone())? {
-                removed += 1;
+                deleted_rows += 1;
             }
         }
 
-        self.edit_usage(&remove.namespace, |usage| {
-            usage.hours = usage.hours.saturating_sub(removed);
-            usage.first_hour = remove.first_hour;
+        self.edit_usage(&removal.namespace, |usage| {
+            usage.hours = usage.hours.saturating_sub(deleted_rows);
+            usage.first_hour = removal.first_hour;
         })?;
         Ok(Reply::Done)
     }

@@ -106,6 +106,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
+    /// Removes the stored responses and reports of the task's older attempts, except those that show the cause of an
+    /// open failure.
     fn evict_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let keeps_causes = self.row::<CausesKept>(&CausesKept::row(self.view.home()))?.is_some();
         let Some(state) = self.state_mut(key) else {
@@ -148,6 +150,7 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
+    /// Removes the stored responses and reports of `attempts`.
     pub(crate) fn drop_output(&mut self, attempts: &[(TaskKey, AttemptKey)]) -> Result<Reply, V::Error> {
         for &(key, attempt) in attempts {
             self.touch(key)?;

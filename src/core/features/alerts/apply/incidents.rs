@@ -10,6 +10,8 @@ use xcron_types::id::{FireId, TaskKey};
 
 impl<V: View> Batch<'_, V> {
     /// Moves a mailbox's pending events to its incident log, where the next review finds them.
+    ///
+    /// Returns false if the mailbox does not exist, or if its rule no longer sends to its channel.
     pub(super) fn take_events(&mut self, id: &MailboxId) -> Result<bool, V::Error> {
         let rules = self.alert_rules()?;
         if id.rule_in(&rules).is_none() {
@@ -28,7 +30,10 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Replaces the log and queues its notice together, unless the log has changed since the review read it.
+    /// Stores a mailbox's updated incident log, and queues the message that announces the update, if there is one.
+    ///
+    /// Returns false and changes nothing if the rule no longer sends to the channel, the log has changed since the
+    /// leader read it, or an earlier message is still unsent.
     pub(super) fn update_incidents(&mut self, update: &IncidentUpdate) -> Result<bool, V::Error> {
         let id = &update.mailbox;
         let rules = self.alert_rules()?;
@@ -44,16 +49,17 @@ impl<V: View> Batch<'_, V> {
 
         let mut log = update.log.clone();
         log.version += 1;
-        if let Some((text, open)) = &update.notice {
+        if let Some((text, open_incidents)) = &update.notice {
             mailbox.composed = mailbox.composed.wrapping_add(1);
             let mut message = AlertMessage {
+                // The id includes the time, because the counter alone would repeat after a restore.
                 id: FireId::new(TaskKey::of(&id.row().order), mailbox.composed, log.noticed_ms, None),
                 namespace: rule.namespace.clone(),
                 rule: rule.name.clone(),
                 created_ms: log.noticed_ms,
                 events: take(&mut log.untold_events),
             };
-            message.set_notice(text.clone(), *open);
+            message.set_notice(text.clone(), *open_incidents);
             mailbox.message = Some(message);
         }
 

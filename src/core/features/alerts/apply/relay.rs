@@ -49,8 +49,9 @@ impl<V: View> Batch<'_, V> {
         };
 
         let mut collected: Collected = self.row(&Collected::row(rule))?.unwrap_or_default();
-        let latest = collected.0.insert(from.source.shard().0, batch.number);
-        if latest.is_some_and(|latest| batch.number <= latest) {
+        let previous = collected.0.insert(from.source.shard().0, batch.number);
+        let is_duplicate = previous.is_some_and(|previous| batch.number <= previous);
+        if is_duplicate {
             return Ok(true);
         }
 
@@ -59,6 +60,7 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
+    /// Adds `events` to the rule's mailbox for each of its channels, where they wait for the next message.
     pub(super) fn post_events(&mut self, rule: &GroupRule, events: &EventDigest) -> Result<(), V::Error> {
         for channel in &rule.channels {
             let id = MailboxId {
@@ -74,6 +76,7 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
+    /// Removes the forwarded batch `number` from an outbox. Returns false if the outbox does not hold that batch.
     pub(super) fn acknowledge_events(&mut self, id: OutboxId, number: BatchNumber) -> Result<bool, V::Error> {
         let mut outbox: Outbox = self.row(&id.row())?.unwrap_or_default();
         if outbox.sealed.take_if(|batch| batch.number == number).is_none() {
@@ -87,6 +90,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
+    /// Combines a mailbox's pending events into its next message. Returns false if no message is due at `at_ms`, or if
+    /// the mailbox or its rule is gone.
     pub(super) fn compose_message(&mut self, id: &MailboxId, at_ms: u64) -> Result<bool, V::Error> {
         let rules = self.alert_rules()?;
         let row = id.row();
@@ -138,6 +143,8 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Removes a message that was not fully delivered from its mailbox. Returns false if the mailbox no longer has it.
+    ///
+    /// `message` is the id of the message that the leader saw in the mailbox, or `None` if it saw none.
     pub(super) fn close_message(
         &mut self,
         id: &MailboxId,
@@ -158,7 +165,8 @@ impl<V: View> Batch<'_, V> {
         mailbox.sent_ms = sent_ms.or(mailbox.sent_ms);
         self.add_to_history(id, &mailbox, sent_ms)?;
 
-        // A folded message passes only its counts to the next one, because the service may have rejected its texts.
+        // A folded message is merged into the next one. Only its counts are kept, because the service may have rejected
+        // its texts.
         let removed = mailbox.message.take();
         if let MessageEnd::Folded(_) = ending
             && let Some(mut folded) = removed

@@ -69,12 +69,14 @@ impl<V: View> Batch<'_, V> {
             SharedOp::Distribute(namespace) => self.distribute_inbox(namespace),
             SharedOp::TakeEvents(mailbox) => self.take_events(mailbox),
             SharedOp::UpdateIncidents(update) => self.update_incidents(update),
-            SharedOp::InspectCoarse { key, at_ms } => self.inspect(*key, *at_ms, |rule, state, created_ms| {
+            SharedOp::InspectCoarse { key, at_ms } => self.raise_time_based(*key, *at_ms, |rule, state, created_ms| {
                 rule.without_success(*key, state, *at_ms, created_ms)
             }),
         }
     }
 
+    /// Turns a shared outbox's new events into a numbered batch. Returns false if there is no such outbox, or if an
+    /// earlier batch is still unacknowledged.
     fn seal_shared(&mut self, row: &AuxKey) -> Result<bool, V::Error> {
         let Some(mut outbox) = self.row::<SharedOutbox>(row)? else {
             return Ok(false);
@@ -88,6 +90,7 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
+    /// Removes the forwarded batch `number` from a shared outbox. Returns false if the outbox does not hold that batch.
     fn acknowledge_shared(&mut self, row: &AuxKey, number: BatchNumber) -> Result<bool, V::Error> {
         let mut outbox: SharedOutbox = self.row(row)?.unwrap_or_default();
         let acknowledged = outbox.sealed.take_if(|(sealed, _)| *sealed == number);
@@ -136,7 +139,7 @@ impl<V: View> Batch<'_, V> {
     fn collect_shared(
         &mut self,
         namespace: &str,
-        source: u16,
+        source_shard: u16,
         number: BatchNumber,
         events: &Addressed,
     ) -> Result<bool, V::Error> {
@@ -144,17 +147,18 @@ impl<V: View> Batch<'_, V> {
         let row = EventInbox::row(namespace);
         let mut inbox: EventInbox = self.row(&row)?.unwrap_or_default();
 
-        let previous = inbox.collected.insert(source, number);
+        // Each group numbers its batches in rising order. `inbox` is a copy, so an early return stores nothing.
+        let previous = inbox.collected.insert(source_shard, number);
         let is_duplicate = previous.is_some_and(|previous| number <= previous);
         if events.0.is_empty() || is_duplicate {
             return Ok(true);
         }
 
-        for (audience, digest) in &events.0 {
-            if audience.iter().any(|rule| rules.get(*rule).is_none()) {
+        for (rule_ids, digest) in &events.0 {
+            if rule_ids.iter().any(|rule| rules.get(*rule).is_none()) {
                 return Ok(false);
             }
-            inbox.events.add(audience.clone(), digest.clone());
+            inbox.events.add(rule_ids.clone(), digest.clone());
         }
         if inbox.events.0.len() > ALERT_INBOX_AUDIENCES_MAX {
             return Ok(false);

@@ -44,6 +44,7 @@ pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNot
     }
 }
 
+/// Converts an event to its form in a webhook's JSON body. `dashboard` is the origin for the event's link.
 fn notified_event(event: &AlertEvent, namespace: &str, dashboard: Option<&str>) -> NotifiedEvent {
     let reason = event.run.and_then(|run| run.reason);
 

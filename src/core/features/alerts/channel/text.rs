@@ -172,11 +172,11 @@ impl MessageWriter<'_> {
     /// failures.
     fn word(&self, kind: EventKind) -> &'static str {
         let digest = &self.message.events;
-        let clear = digest
+        let without_failures = digest
             .samples
             .iter()
             .filter(|event| event.kind == kind && event.open_failures == 0);
-        if kind == EventKind::Recovered && (clear.count() as u64) < digest.total_of(kind) {
+        if kind == EventKind::Recovered && (without_failures.count() as u64) < digest.total_of(kind) {
             "with a successful run"
         } else {
             word(kind)
@@ -196,16 +196,16 @@ impl MessageWriter<'_> {
         let title = self.quoted(title, NAME_BYTES);
 
         let paragraphs: Vec<&str> = body.trim().split("\n\n").collect();
-        let (last, others) = paragraphs.split_last().expect("a split is never empty");
-        for shown in (0..=others.len()).rev() {
+        let (summary, droppable) = paragraphs.split_last().expect("a split is never empty");
+        for shown_count in (0..=droppable.len()).rev() {
             self.text.clone_from(&title);
-            for paragraph in &others[..shown] {
+            for paragraph in &droppable[..shown_count] {
                 self.paragraph(paragraph);
             }
-            if shown < others.len() {
-                self.paragraph(&format!("Not shown: {} more", others.len() - shown));
+            if shown_count < droppable.len() {
+                self.paragraph(&format!("Not shown: {} more", droppable.len() - shown_count));
             }
-            self.paragraph(last);
+            self.paragraph(summary);
             self.footer();
 
             if self.text.len() <= text_bytes_max(self.kind) {
@@ -222,6 +222,8 @@ impl MessageWriter<'_> {
         }
     }
 
+    /// Ends a notice with a dashboard link and the rule's name. A notice with one open incident and one sample event
+    /// links to that event's run or task, and any other to the namespace.
     fn footer(&mut self) {
         let AlertMessage { namespace, rule, .. } = self.message;
         let has_one_incident = matches!(self.message.notice(), Some((_, 1)));
@@ -394,10 +396,12 @@ impl MessageWriter<'_> {
             match c {
                 // A mail in plain text has neither mentions nor previews.
                 _ if self.kind == ChannelKind::Email => quoted.push(c),
+                // Look-alike characters keep the text readable, but form no mention.
                 '<' => quoted.push('‹'),
                 '>' => quoted.push('›'),
                 '@' => quoted.push('＠'),
                 '&' if self.kind == ChannelKind::Slack => quoted.push_str("&amp;"),
+                // Break up URLs, bare host names and Markdown links.
                 '/' if follows(":/") => quoted.push_str(" /"),
                 '.' if follows("www") => quoted.push_str("[.]"),
                 '(' if follows("]") => quoted.push_str(" ("),

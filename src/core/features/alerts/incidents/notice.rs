@@ -165,6 +165,8 @@ impl NoticeEntry {
         lines.join("\n")
     }
 
+    /// The first line of the incident's paragraph, such as `New: backup failed`. Ages are in whole minutes, and at
+    /// least one.
     fn status_line(&self, now_ms: u64) -> String {
         let age_minutes = now_ms.saturating_sub(self.began_ms) / 60_000;
         let age = duration(age_minutes.max(1) * 60_000);
@@ -195,7 +197,9 @@ impl NoticeEntry {
         }
     }
 
-    /// For runs, the oldest finding of each cause, because each cause needs another command.
+    /// Picks up to `PROBLEMS_SHOWN` findings for the incident's paragraph. Of findings about runs, it takes the first
+    /// of each cause, because each cause needs another command. Of other findings, it takes the first with each
+    /// message.
     fn shown_findings(&self) -> Vec<&HealthFinding> {
         let mut shown: Vec<&HealthFinding> = Vec::new();
         for finding in &self.observation.findings {
@@ -312,6 +316,7 @@ impl Notice {
             }
         };
 
+        // If the first incident is unchanged, also name one that has changed.
         let mut parts = vec![first.headline()];
         if first.state == EntryState::Open
             && let Some(news) = self.entries.iter().find(|entry| entry.state != EntryState::Open)
@@ -351,22 +356,23 @@ impl Notice {
             lines.push(format!("Since the last message: {}.", events.join(", ")));
         }
 
-        lines.extend(self.repair());
-        lines.extend(self.resumption());
+        lines.extend(self.bulk_retry_advice());
+        lines.extend(self.bulk_resume_advice());
         lines.join("\n")
     }
 
     /// The one command for all paused tasks, if several have overdue work. It asks before it acts, because other tasks
     /// may be paused on purpose.
-    fn resumption(&self) -> Option<String> {
+    fn bulk_resume_advice(&self) -> Option<String> {
         let findings = self.entries.iter().flat_map(|entry| &entry.observation.findings);
         let paused = findings.filter(|finding| finding.cause.as_deref() == Some("paused"));
         let resume = command(&self.namespace, "task resume", "", " --status paused");
         (paused.count() > 1).then(|| format!("To resume every paused task: {resume}"))
     }
 
-    /// The one command for all runs that a retry can help, if there are several.
-    fn repair(&self) -> Option<String> {
+    /// The line that suggests one command for all runs that a retry can help. `None` if there are fewer than two such
+    /// runs, or if no single command selects the rule's tasks.
+    fn bulk_retry_advice(&self) -> Option<String> {
         let findings = self.entries.iter().flat_map(|entry| &entry.observation.findings);
         let retryable: Vec<&HealthFinding> = findings
             .filter(|finding| matches!(finding.kind, FindingKind::Overdue | FindingKind::OpenFailures))

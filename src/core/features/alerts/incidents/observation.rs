@@ -222,6 +222,8 @@ pub struct Observations {
 }
 
 impl Observations {
+    /// Groups the health report's findings and the rule's new `events` by incident. Runs that finished late up to
+    /// `late_seen_ms` are left out, because an earlier review has seen them.
     pub(super) fn new(evidence: &Evidence<'_>, events: &EventDigest, late_seen_ms: u64) -> Self {
         let findings = evidence.findings;
         let mut observations = Self {
@@ -281,8 +283,8 @@ impl Observations {
         let may_alternate = state.is_recurring()
             && definition.period.is_none()
             && last_runs.any(|run| run.verdict == Verdict::Failed && now_ms < run.at_ms + RECENT_FAILURE_MS);
-        let meets_condition = state.alerted.by(rule).is_some_and(|marks| !marks.is_empty());
-        observation.is_unrecovered = may_alternate || meets_condition || state.open_failures() > 0;
+        let has_time_based_alert = state.alerted.by(rule).is_some_and(|marks| !marks.is_empty());
+        observation.is_unrecovered = may_alternate || has_time_based_alert || state.open_failures() > 0;
     }
 
     /// Records that a task could not be read.
@@ -351,12 +353,14 @@ impl Observations {
     /// Adds a finding about overdue or failed runs to its incident, if the rule matches their tasks.
     fn add_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
         if !evidence.matches_tasks_of(finding) {
+            // Remember the namespace's unmatched work, so that its incident is not announced as resolved.
             if evidence.is_own(finding) {
                 self.unmatched.insert(Subject::of_work(finding));
             }
             return;
         }
 
+        // Only a trouble opens an incident. Any other finding merely keeps an existing one open.
         let when = evidence.rule.when;
         let is_trouble = match finding.kind {
             FindingKind::Overdue if !when.reports_overdue() => return,
@@ -371,6 +375,8 @@ impl Observations {
         observation.findings.push(finding.clone());
     }
 
+    /// Adds a finding about runs that finished late, if it is newer than both `seen_until_ms` and the rule, and the
+    /// rule reports their tasks' overdue work.
     fn add_late_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, seen_until_ms: u64) {
         let finished_ms = finding.since.map_or(0, Timestamp::as_millis);
         let is_new = finished_ms > seen_until_ms.max(evidence.rule.created_ms);
@@ -397,6 +403,7 @@ impl Observations {
         }
     }
 
+    /// Adds a finding that is not about single runs. The first sentence of the first such finding labels the incident.
     fn add_problem(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
         let observation = self.entry(Subject::of_problem(finding));
         if observation.findings.is_empty() {
@@ -447,6 +454,7 @@ impl Observations {
 
     /// Adds an event to its incident. A recurring task has an incident of its own, and one-shots share their target's.
     fn add_sample(&mut self, evidence: &Evidence<'_>, event: &AlertEvent) {
+        // `is_prominent` is also set for one-shots with long jobs, which only the health report tells apart.
         let subject = if event.is_prominent && !evidence.shows_one_shot(&event.task) {
             Subject::Task(event.task.clone())
         } else {

@@ -27,6 +27,8 @@ struct Step {
 }
 
 impl Ranges {
+    /// Packs `entries`, which are in period order. An entry that no step derives from its predecessor begins a new
+    /// range.
     pub(crate) fn of<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> Self {
         let mut ranges = Self(Vec::new());
         let mut previous = None;
@@ -138,15 +140,15 @@ impl Entries {
         if let Some((first, steps)) = ranges.0.last_mut()
             && first.stage == Stage::Waiting(Parents::Met)
             && steps.iter().all(|(step, _)| step.extra_ms >= -DAY_MS)
-            && let Some((step, count)) = steps.first_mut()
+            && let Some((step, repeats)) = steps.first_mut()
         {
             // Also decode the range's second entry, so that its first period can start without decoding the rest of the
             // backlog.
-            *count -= 1;
+            *repeats -= 1;
             let steps_to_decode = vec![(*step, 1)];
 
             backlog = std::mem::replace(steps, steps_to_decode);
-            backlog.retain(|(_, count)| *count > 0);
+            backlog.retain(|(_, repeats)| *repeats > 0);
         }
 
         Self {
