@@ -20,24 +20,30 @@ use xcron_types::instant::rfc3339_ms;
 const TRIES_MAX: u32 = 20;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Saves all parts. They are a backup once the caller has written the manifest.
+/// Saves a snapshot of every Raft group as files (parts) in `location`, and returns the manifest that lists them. They
+/// become a backup only once the caller has written that manifest.
 pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<Manifest> {
     let began_at = rfc3339_ms(SystemClock::default().wall_ms());
     let status = client.cluster().await?;
     let groups = GroupCount::new(status.groups.len().try_into()?).context("the node knows no groups")?;
-    let (mut check, mut parts) = (BackupCheck::default(), Vec::new());
+
+    let mut check = BackupCheck::default();
+    let mut parts = Vec::new();
+    // The extra group is the directory, which holds the cluster's settings.
     let progress = start_progress(u64::from(groups.get()) + 1);
+
     for group in groups.with_directory() {
-        for tries in 1..=TRIES_MAX {
+        for attempt in 1..=TRIES_MAX {
+            // Each attempt gets a copy of the running totals, so that a failed one leaves no trace in them.
             match save_group(client, location, group, check.clone()).await {
-                Ok((checked, names)) => {
-                    check = checked;
-                    parts.extend(names);
+                Ok((updated_check, part_names)) => {
+                    check = updated_check;
+                    parts.extend(part_names);
                     break;
                 }
-                // `Usage`: the cursor is lost.
+                // `Usage` means that the node has lost our position in the snapshot, so the group starts over.
                 Err(error)
-                    if tries < TRIES_MAX
+                    if attempt < TRIES_MAX
                         && matches!(FailureKind::of(&error), FailureKind::Unavailable | FailureKind::Usage) =>
                 {
                     progress.notify(&format!("retrying group {}: {error}", group.0));
@@ -48,6 +54,7 @@ pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<
         }
         progress.advance();
     }
+
     let mut manifest = Manifest {
         format: FORMAT,
         cluster: status.cluster,
@@ -58,7 +65,8 @@ pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<
     };
     manifest.count(&check)?;
     manifest.details.key = location.key.as_ref().map(|key| key.id.clone());
-    // The nodes of 0.1.0 cannot tell.
+
+    // Record fingerprints of the cluster's signing secrets. Nodes of release 0.1.0 cannot provide them.
     if let Ok(signing) = client.get_secret(FINGERPRINT_NAME).await {
         manifest.details.secrets = fingerprints(&signing.secrets);
     }
@@ -79,16 +87,19 @@ pub async fn record(client: &Client) {
     ));
 }
 
-/// Returns the check with this group, and the names of its parts.
+/// Downloads one Raft group's snapshot part by part, and stores each part in `location`. `check` validates and counts
+/// the parts. Returns the updated `check`, and the names of the stored files.
 async fn save_group(
     client: &Client,
     location: &Location,
     group: GroupId,
     mut check: BackupCheck,
 ) -> anyhow::Result<(BackupCheck, Vec<String>)> {
-    let (mut next, mut names) = (Some(client.backup_group(group.0)), Vec::new());
+    let mut next_request = Some(client.backup_group(group.0));
+    let mut part_names = Vec::new();
     let is_throttled = |error: &xcron_client::Error| error.status() == Some(StatusCode::TOO_MANY_REQUESTS);
-    while let Some(request) = next {
+
+    while let Some(request) = next_request {
         let mut response = request.clone().send().await;
         for _ in 0..TRIES_MAX {
             if response.as_ref().is_err_and(is_throttled) {
@@ -96,10 +107,11 @@ async fn save_group(
                 response = request.clone().send().await;
             }
         }
+
         let part = response?;
         check.add(&BackupPart::decode(&part.value)?)?;
-        names.push(location.add(&part.value).await?);
-        next = part.next;
+        part_names.push(location.add(&part.value).await?);
+        next_request = part.next;
     }
-    Ok((check, names))
+    Ok((check, part_names))
 }

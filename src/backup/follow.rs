@@ -107,6 +107,9 @@ pub async fn expect(client: &Client, is_expected: bool) -> anyhow::Result<()> {
 
 /// Backs up the cluster continuously, and returns only on an error that retrying cannot fix. Killing the process at any
 /// time is safe.
+///
+/// `keep` is the number of full snapshots (bases) to retain, each with the log that follows it. `new_base` starts with
+/// a new snapshot instead of continuing the latest log.
 pub async fn run(
     client: Client,
     location: &str,
@@ -133,7 +136,8 @@ pub async fn run(
     loop {
         let next_poll = follower.clock.monotonic() + INTERVAL;
 
-        // Read the key file again, so that a key can be rotated without a restart.
+        // Read the key file again, so that a key can be rotated without a restart. The cluster id is empty until
+        // `admit` has accepted the cluster and the initial keys.
         let is_admitted = !follower.progress.cluster.is_empty();
         if is_admitted {
             let keys = if is_reloadable {
@@ -155,6 +159,7 @@ pub async fn run(
             Err(error) => notify(&format!("warning: cannot read the cluster; retrying: {error:#}")),
         }
 
+        // Sleep until the next poll. A failed snapshot ends the sleep early, so that it is reported at once.
         let delay = next_poll.saturating_sub(follower.clock.monotonic());
         let _ = timeout(delay, follower.wake.notified()).await;
     }
@@ -248,6 +253,8 @@ impl Follower {
             if let Some(series) = resumable {
                 self.resume(series).await?;
             }
+
+            // Remember the furthest log position that was ever saved, to notice if the cluster has gone backwards.
             self.progress.reach = history.iter().map(BackupSeries::reach).max().unwrap_or_default();
         }
 
@@ -264,6 +271,7 @@ impl Follower {
             return Ok(());
         }
 
+        // The cluster's replicated settings (the directory) record which clusters it was restored from.
         let bytes = self.client.backup_group(GroupId::DIRECTORY.0).await?;
         let directory = directory_in(&BackupPart::decode(&bytes)?)?;
         let ancestors = lineage_of(&directory, &batch.cluster, batch.began_ms, histories).ancestors;
@@ -288,7 +296,8 @@ impl Follower {
         if is_in_use { Ok(()) } else { Err(pem_refusal()) }
     }
 
-    /// Continues the log of an existing series if that is safe. Otherwise does nothing, so that a new base is taken.
+    /// Continues an existing series (a full snapshot and the log that follows it) if that is safe. Otherwise does
+    /// nothing, so that a new snapshot is taken.
     async fn resume(&mut self, series: &BackupSeries) -> anyhow::Result<()> {
         let location = &series.location;
 
@@ -299,6 +308,8 @@ impl Follower {
             return Ok(());
         }
 
+        // Log files are numbered from 1. The first names the release that began the series, and the next file must link
+        // to the checksum of the last.
         let Some(first) = location.intact_log_object(1).await? else {
             return Ok(());
         };
@@ -318,7 +329,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Appends a batch of log entries to the open series. Before that, closes broken series, and begins one if it is due.
+    /// Appends a batch of log entries to each open series (a full snapshot, or base, and the log that follows it).
+    /// Before that, closes broken series, and begins a new one if it is due.
     async fn save(&mut self, batch: LogRead) -> anyhow::Result<()> {
         if let Some(last) = &self.progress.last
             && !batch.continues(last)
@@ -348,6 +360,7 @@ impl Follower {
             }
         }
 
+        // While a new base is being written, both series get the batch: only the old one can be restored so far.
         if let Some(series) = &mut self.progress.restorable {
             series.append(&batch, &self.client, &mut self.problems).await?;
         }
@@ -363,7 +376,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Whether a new base snapshot should be started now.
+    /// Whether a new full snapshot (base) should be started now: there is none, or it is a day old, or the release or
+    /// the encryption key has changed. After a failed snapshot, the next one waits for `BASE_PAUSE`.
     fn needs_base(&self, batch: &LogRead) -> bool {
         // Start no base snapshot while old ones are being pruned, because the pruning could delete the new one too.
         if self.progress.forming.is_some() || self.progress.pruning.is_some() {
@@ -387,32 +401,36 @@ impl Follower {
         last.is_none_or(|last| self.clock.monotonic() >= last + interval)
     }
 
-    /// Creates a series whose log starts with the batch `from`, and writes its base in the background.
-    async fn begin_series(&mut self, from: &LogRead) -> anyhow::Result<()> {
-        let mut location = self.root.child(&(rotation::name_at(from.began_ms) + CONTINUOUS))?;
+    /// Creates the directory of a new series: a log that starts with `first_batch`, and a full snapshot (the base),
+    /// which is written in the background.
+    async fn begin_series(&mut self, first_batch: &LogRead) -> anyhow::Result<()> {
+        let mut location = self
+            .root
+            .child(&(rotation::name_at(first_batch.began_ms) + CONTINUOUS))?;
         location.key = self.keys.first().cloned();
 
         let (epoch, position) = self.progress.reach;
         let start = SeriesStart {
-            cluster: from.cluster.clone(),
+            cluster: first_batch.cluster.clone(),
             epoch,
             position,
-            began_ms: from.began_ms,
+            began_ms: first_batch.began_ms,
         };
         location.put_new(SERIES, &start.encode()?.into()).await?;
 
+        // A failure wakes the polling loop, so that it is reported at once.
         let saving = save_base(self.client.clone(), location.clone(), start.clone());
         let wake = self.wake.clone();
-        let base = spawn_local(async move { saving.await.inspect_err(|_| wake.notify_one()) });
+        let base_task = spawn_local(async move { saving.await.inspect_err(|_| wake.notify_one()) });
 
         let series = OpenSeries {
             location,
             start,
-            release: from.release,
+            release: first_batch.release,
             length: 0,
             link: ChainLink::default(),
         };
-        self.progress.forming = Some((series, base));
+        self.progress.forming = Some((series, base_task));
         Ok(())
     }
 
@@ -492,6 +510,8 @@ async fn save_base(client: Client, location: Location, start: SeriesStart) -> an
     const UNREADABLE: &str = "it cannot be read back";
 
     let mut manifest = create::save_parts(&client, &location).await?;
+
+    // An empty request fetches the cluster's id and its current time, which is when the snapshot ended.
     let end = read_log(&client, &BackupLogRequest::default()).await?;
     anyhow::ensure!(
         end.cluster == start.cluster,

@@ -42,6 +42,8 @@ struct Summary {
 }
 
 impl Summary {
+    /// Summarises one cluster's backups: when they begin and end, and which clusters it was restored from. `histories`
+    /// lists each cluster's backup series (a snapshot and its log), latest first.
     async fn read(cluster: &str, histories: &Histories) -> anyhow::Result<Self> {
         let history = &histories[cluster];
         let latest = &history[0];
@@ -72,6 +74,7 @@ impl Summary {
                 summary.lineage = lineage_of(&directory, cluster, series.start.began_ms, histories);
                 summary.is_held = directory.firing_held_ms.is_some();
             }
+            // The backup store itself has failed.
             Err(error) if error.is::<BackupError>() => return Err(error),
             // The base snapshot is damaged or cannot be decrypted, so it is unknown which cluster this one was
             // restored from. Its backups then supersede no other cluster's.
@@ -97,7 +100,7 @@ impl Summary {
             return false;
         }
 
-        // If the restore recorded where the backups of `other` ended, they must not have grown since.
+        // If the restore recorded where the backups of `other` ended (`seen`), they must still end there (`tips`).
         if seen.iter().any(|(cluster, ..)| *cluster == other.cluster) {
             return other.tips.iter().all(|tip| seen.contains(tip));
         }
@@ -165,7 +168,7 @@ pub(crate) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histo
 }
 
 /// Returns the clusters whose backups are not superseded by those of another cluster in `all`.
-fn remaining(all: &[Summary]) -> Vec<&Summary> {
+fn not_superseded(all: &[Summary]) -> Vec<&Summary> {
     all.iter()
         .filter(|own| !all.iter().any(|other| other.replaces(own)))
         .collect()
@@ -191,15 +194,18 @@ pub async fn choose(
         candidates.push(Summary::read(cluster, histories).await?);
     }
     candidates.sort_by_key(|summary| summary.lineage.ancestors.len());
-    let list: String = candidates.iter().map(Summary::line).collect();
+    let candidate_list: String = candidates.iter().map(Summary::line).collect();
 
     if let Some(wanted) = wanted {
-        check_wanted(wanted, &candidates, &list)?;
+        check_wanted(wanted, &candidates, &candidate_list)?;
         return Ok(wanted.clone());
     }
 
-    while let [latest] = remaining(&candidates)[..] {
+    // A restore creates a new cluster, whose backups supersede those of the old one. Walk back along that chain for as
+    // long as exactly one cluster is the latest.
+    while let [latest] = not_superseded(&candidates)[..] {
         let cluster = latest.cluster.clone();
+        // The cluster can be used if it already existed at `until_ms`, or has a snapshot that had ended by then.
         let covers_time = latest.lineage.since_ms <= until_ms
             || usable_bases(&histories[&cluster]).any(|(_, manifest)| manifest.details.ended_ms <= Some(until_ms));
         if covers_time || candidates.len() == 1 {
@@ -213,7 +219,7 @@ pub async fn choose(
     // The record of which cluster replaced which is encrypted, so a missing key may be the real cause.
     check_any_key(&candidates, histories, keys)?;
 
-    let text = format!("several clusters have written here, and none of them replaces all others:{list}");
+    let text = format!("several clusters have written here, and none of them replaces all others:{candidate_list}");
     let advice = "choose the cluster that served your users with --history ID, or with the Helm value restore.history";
     Err(BackupError::new(FailureKind::Conflict, text).next(advice).into())
 }
@@ -300,7 +306,7 @@ mod tests {
     #[test]
     fn two_restores_that_did_not_see_each_other_both_remain() {
         let [first, second] = ["b", "c"].map(|cluster| restored(cluster, &original(5).tips, 200, 200));
-        assert_eq!(remaining(&[original(5), first, second]).len(), 2);
+        assert_eq!(not_superseded(&[original(5), first, second]).len(), 2);
     }
 
     #[test]

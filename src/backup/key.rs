@@ -70,18 +70,18 @@ impl<'a> KeySource<'a> {
     /// Reads the keys for decrypting a backup. An unreadable key file is reported only when a key is actually needed.
     pub fn for_reading(&self) -> Keys {
         let keys = self.read();
-        let missing = match (&keys, self.path) {
+        let missing_key_error = match (&keys, self.path) {
             (Err(error), _) => BackupError::new(FailureKind::of(error), format!("{error:#}")),
-            (_, Some(path)) => BackupError::new(
+            (Ok(_), Some(path)) => BackupError::new(
                 FailureKind::Usage,
                 format!("{} does not contain the key of this backup", path.display()),
             ),
-            (_, None) => BackupError::new(FailureKind::Usage, "this backup is encrypted: pass --key-file"),
+            (Ok(_), None) => BackupError::new(FailureKind::Usage, "this backup is encrypted: pass --key-file"),
         };
 
         Keys {
             all: keys.unwrap_or_default(),
-            missing,
+            missing: missing_key_error,
         }
     }
 }
@@ -90,6 +90,7 @@ pub fn pem_refusal() -> anyhow::Error {
     usage(format!("--key-file: {PEM_REFUSAL}"))
 }
 
+/// Reads the backup encryption keys from a file that has one key on each line.
 fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
     let name = path.display();
     let (text, _) = read_key_file(path).with_context(|| format!("cannot read {name}"))?;

@@ -42,7 +42,7 @@ pub struct Location {
     prefix: Path,
     /// The second [prefix](s3::prefixes) of a path in S3, if it has no backup itself. Backups of release 0.1.0 may lie inside it.
     /// Credentials need not cover it, so a denied access there is no error.
-    encoded: Option<Path>,
+    legacy_prefix: Option<Path>,
 }
 
 /// A bucket or a directory, with the ways of writing that it has turned out to need.
@@ -71,6 +71,8 @@ impl Location {
         }
     }
 
+    /// Creates an unencrypted location at the root of `store`. `text` is the location as the user wrote it. `bucket` is
+    /// the name and the source of credentials of an S3 bucket, or `None` for a local directory.
     fn new(text: &str, store: Arc<dyn ObjectStore>, bucket: Option<(String, Credentials)>) -> Self {
         let backend = Backend {
             store,
@@ -83,23 +85,28 @@ impl Location {
             key: None,
             backend: Arc::new(backend),
             prefix: Path::default(),
-            encoded: None,
+            legacy_prefix: None,
         }
     }
 
-    async fn in_bucket(text: &str, rest: &str) -> anyhow::Result<Self> {
+    /// Opens the location `text`, which is `s3://` followed by `bucket_and_path`, with the settings in the `AWS_*`
+    /// environment variables.
+    async fn in_bucket(text: &str, bucket_and_path: &str) -> anyhow::Result<Self> {
         s3::install_tls_provider();
-        let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (bucket_name, path) = bucket_and_path.split_once('/').unwrap_or((bucket_and_path, ""));
         let variables = Variables::new(std::env::vars_os())?;
-        let bucket = (name.to_owned(), variables.credentials());
-        let mut location = Self::new(text, Arc::new(variables.open(name)?), Some(bucket));
+        let bucket = (bucket_name.to_owned(), variables.credentials());
+        let mut location = Self::new(text, Arc::new(variables.open(bucket_name)?), Some(bucket));
+
+        // Release 0.1.0 percent-encoded some characters, so a path can have a second key prefix. Use that one only if
+        // it has a backup and the normal one has none.
         let mut prefixes = s3::prefixes(path)?.into_iter();
         location.prefix = prefixes.next().expect("a path has a prefix");
-        if let Some(encoded) = prefixes.next() {
-            if location.shows_manifest(&encoded).await? && !location.shows_manifest(&location.prefix).await? {
-                location.prefix = encoded;
+        if let Some(legacy_prefix) = prefixes.next() {
+            if location.shows_manifest(&legacy_prefix).await? && !location.shows_manifest(&location.prefix).await? {
+                location.prefix = legacy_prefix;
             } else {
-                location.encoded = Some(encoded);
+                location.legacy_prefix = Some(legacy_prefix);
             }
         }
         Ok(location)
@@ -128,7 +135,7 @@ impl Location {
         Ok(Self {
             text: inside(&self.text, name),
             prefix: Path::parse(format!("{}/{name}", self.prefix))?,
-            encoded: None,
+            legacy_prefix: None,
             ..self.clone()
         })
     }
@@ -195,45 +202,57 @@ impl Location {
 
     /// Writes a file, and switches to checksums if the bucket asks for them.
     async fn put(&self, name: &str, file: &Bytes, mode: PutMode) -> object_store::Result<()> {
-        let put = async || {
+        let try_put = async || {
             self.store()
                 .put_opts(&name.into(), file.clone().into(), mode.clone().into())
                 .await
                 .map(drop)
         };
-        let result = put().await;
+
+        let result = try_put().await;
         if result.as_ref().is_err_and(s3::wants_checksum)
-            && let Some((name, _)) = &self.backend.bucket
-            && let Ok(bucket) = Variables::new(std::env::vars_os()).and_then(|all| all.with_checksums().open(name))
+            && let Some((bucket_name, _)) = &self.backend.bucket
+            && let Ok(bucket) =
+                Variables::new(std::env::vars_os()).and_then(|variables| variables.with_checksums().open(bucket_name))
         {
+            // From now on, `store()` returns this client.
             self.backend.with_checksums.get_or_init(|| Arc::new(bucket));
-            return put().await;
+            return try_put().await;
         }
         result
     }
 
-    /// Never replaces a file. It can be repeated with the same bytes.
+    /// Creates a file, and fails if one with other content exists. Repeating the call with the same bytes succeeds.
+    ///
+    /// Uses a conditional write ("create if absent"). If the store does not support that, falls back on a plain write,
+    /// and remembers to do so next time.
     pub(crate) async fn put_new(&self, name: &str, file: &Bytes) -> anyhow::Result<()> {
-        // Some stores ignore the condition of the write.
-        if self.has(name, file).await? {
+        // Look first, because some stores ignore the condition and would overwrite the file.
+        if self.is_already_stored(name, file).await? {
             return Ok(());
         }
-        let (mut is_plain, mut tries) = (self.backend.lacks_conditions.load(Ordering::Relaxed), 0);
+
+        let mut is_plain = self.backend.lacks_conditions.load(Ordering::Relaxed);
+        let mut tries = 0;
         loop {
             let mode = if is_plain { PutMode::Overwrite } else { PutMode::Create };
             let Err(error) = self.put(name, file, mode).await else {
                 self.backend.lacks_conditions.store(is_plain, Ordering::Relaxed);
                 return Ok(());
             };
-            // A write that has failed may have been done, and a repeated one is then refused because of itself.
-            if self.has(name, file).await? {
+
+            // The file may have been written despite the error, for example if only the response was lost.
+            if self.is_already_stored(name, file).await? {
                 return Ok(());
             }
+
             tries += 1;
             match error {
+                // The file is not there, so another write of it is still under way.
                 object_store::Error::AlreadyExists { .. } if tries < TRIES_MAX => tokio::time::sleep(PAUSE).await,
                 object_store::Error::NotImplemented { .. } if !is_plain => is_plain = true,
-                // File systems refuse a hard link in many ways, and so do stores a condition that they do not know.
+                // Missing support can also show as a generic error. In a local directory, where a conditional write is
+                // a hard link, that needs no warning.
                 object_store::Error::Generic { .. } if !is_plain && self.backend.bucket.is_none() => is_plain = true,
                 object_store::Error::Generic { .. } if !is_plain => {
                     notify(&format!(
@@ -247,27 +266,29 @@ impl Location {
         }
     }
 
-    /// Whether this file is there. Another one is an error.
-    async fn has(&self, name: &str, file: &Bytes) -> anyhow::Result<bool> {
+    /// Whether the file `name` exists with exactly these bytes. Other content is an error.
+    async fn is_already_stored(&self, name: &str, file: &Bytes) -> anyhow::Result<bool> {
         let unknown = "the backup may be incomplete; check it with 'xcron backup verify'";
         match self.read(name).await.context(unknown)? {
-            Some(there) if there != file => {
+            Some(stored) if stored != file => {
                 let text = format!("{}: another backup was written there concurrently", self.text);
                 Err(BackupError::new(FailureKind::Failed, text)
                     .next("use a separate location for each backup")
                     .into())
             }
-            there => Ok(there.is_some()),
+            stored => Ok(stored.is_some()),
         }
     }
 
+    /// Reads the backup's manifest. If there is none, the error suggests the newest backup in a subdirectory, if any.
     pub async fn manifest(&self) -> anyhow::Result<Manifest> {
         let Some(file) = self.read(MANIFEST).await? else {
             // `backup create --keep` puts each backup into a directory that is named by its time.
-            let inside = self.children().await.unwrap_or_default().into_iter();
-            let newest = inside
+            let subdirectories = self.children().await.unwrap_or_default().into_iter();
+            let newest = subdirectories
                 .filter(|name| name.starts_with(|first: char| first.is_ascii_digit()))
                 .max();
+
             let mut backup_error = no_backup(&self.text);
             backup_error.next = newest.map(|name| {
                 format!(
@@ -349,34 +370,36 @@ impl Location {
             names.retain(|name| !std::path::Path::new(&inside(&self.text, name)).is_file());
             return Ok(names);
         }
+
         let listed = self.store().list_with_delimiter(None).await;
         let mut children = listed.map_err(|error| self.failed(&error))?.common_prefixes;
-        if let Some(encoded) = &self.encoded {
-            match self
-                .store_at(encoded)
-                .list_with_delimiter(None)
-                .await
-                .map_err(|error| self.failed(&error))
-            {
+
+        // Release 0.1.0 wrote under another key prefix. The credentials need not cover it, so ignore a denial.
+        if let Some(legacy_prefix) = &self.legacy_prefix {
+            let legacy_listing = self.store_at(legacy_prefix).list_with_delimiter(None).await;
+            match legacy_listing.map_err(|error| self.failed(&error)) {
                 Err(error) if FailureKind::of(&error) == FailureKind::StoreDenied => {}
                 listed => children.extend(listed?.common_prefixes),
             }
         }
+
         let names = children.iter().filter_map(|path| path.filename().map(str::to_owned));
         Ok(names.collect())
     }
 
-    /// Removes the files of a backup, and no others. The manifest goes first, so that what an interruption leaves is no backup.
+    /// Deletes the files of a backup, and no others.
     pub(crate) async fn remove(&self) -> anyhow::Result<()> {
         remove_from(&self.store()).await.map_err(|error| self.failed(&error))?;
-        if let Some(encoded) = &self.encoded
-            && let Err(object_store::Error::NotFound { .. }) = self.store_at(encoded).head(&MANIFEST.into()).await
+
+        // Release 0.1.0 wrote under another key prefix. Files there without a manifest are an unfinished backup.
+        if let Some(legacy_prefix) = &self.legacy_prefix
+            && let Err(object_store::Error::NotFound { .. }) = self.store_at(legacy_prefix).head(&MANIFEST.into()).await
         {
-            // The parts of an unfinished backup.
-            let _ = remove_from(&self.store_at(encoded)).await;
+            let _ = remove_from(&self.store_at(legacy_prefix)).await;
         }
+
+        // On a local disk, remove the directories too. That fails, as it should, if they hold somebody else's files.
         if self.backend.bucket.is_none() {
-            // A directory with somebody else's files stays.
             let _ = std::fs::remove_dir(format!("{}/parts", self.text));
             let _ = std::fs::remove_dir(format!("{}/log", self.text));
             let _ = std::fs::remove_dir(&self.text);
@@ -416,23 +439,31 @@ pub fn log_name(number: u64) -> String {
     format!("log/{number:08}")
 }
 
+/// Deletes a backup's manifest, snapshot parts, numbered log files and `series.json`.
 async fn remove_from(store: &impl ObjectStore) -> object_store::Result<()> {
     let mut files = store.list_with_delimiter(Some(&"parts".into())).await?.objects;
-    let log = store.list_with_delimiter(Some(&"log".into())).await?.objects;
+    let log_files = store.list_with_delimiter(Some(&"log".into())).await?.objects;
     files.extend(
-        log.into_iter()
+        log_files
+            .into_iter()
             .filter(|file| file.location.filename().is_some_and(|name| name.parse::<u64>().is_ok())),
     );
-    let delete = async |path| match store.delete(&path).await {
+
+    let delete_if_present = async |path| match store.delete(&path).await {
         Err(object_store::Error::NotFound { .. }) => Ok(()),
         other => other,
     };
-    delete(MANIFEST.into()).await?;
-    let mut deleted = stream::iter(files)
-        .map(|file| delete(file.location))
+
+    // Delete the manifest first, so that an interruption leaves nothing that looks like a complete backup.
+    delete_if_present(MANIFEST.into()).await?;
+    let mut deletions = stream::iter(files)
+        .map(|file| delete_if_present(file.location))
         .buffer_unordered(REQUESTS_AT_ONCE);
-    while deleted.next().await.transpose()?.is_some() {}
-    delete(SERIES.into()).await
+    while let Some(result) = deletions.next().await {
+        result?;
+    }
+
+    delete_if_present(SERIES.into()).await
 }
 
 pub(crate) fn inside(location: &str, name: &str) -> String {

@@ -149,6 +149,8 @@ impl fmt::Display for Manifest {
             digest,
             ..
         } = self;
+
+        // Prefer the content digest, which older manifests lack.
         let digest = self.details.content.as_ref().unwrap_or(digest);
         write!(
             f,

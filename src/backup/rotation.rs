@@ -40,15 +40,16 @@ pub async fn list(location: &str) -> anyhow::Result<Vec<(u64, String)>> {
     Ok(backups)
 }
 
-/// Deletes old backups of `cluster` until `keep` remain, always including the one that began at `own_ms`. Returns a
+/// Deletes old backups of `cluster` until `keep` remain, always including the one that began at `current_ms`. Returns a
 /// line of output for each deleted backup.
-pub async fn prune(location: &str, own_ms: u64, cluster: &str, keep: NonZeroUsize) -> anyhow::Result<String> {
-    // The backup of `own_ms` is the first of those that are kept.
+pub async fn prune(location: &str, current_ms: u64, cluster: &str, keep: NonZeroUsize) -> anyhow::Result<String> {
+    // The backup of `current_ms` is the first of those that are kept.
     let mut kept = 1;
     let mut report = String::new();
 
+    // The list is newest first, so the oldest backups exceed the limit.
     for (at_ms, path) in list(location).await? {
-        if at_ms == own_ms {
+        if at_ms == current_ms {
             continue;
         }
 
@@ -65,8 +66,8 @@ pub async fn prune(location: &str, own_ms: u64, cluster: &str, keep: NonZeroUsiz
                 ));
                 false
             }
-            // A backup without a manifest is unfinished.
-            Err(error) if FailureKind::of(&error) == FailureKind::NotFound => at_ms + ABANDONED_MS < own_ms,
+            // A backup without a manifest is unfinished. A recent one may still be being written.
+            Err(error) if FailureKind::of(&error) == FailureKind::NotFound => at_ms + ABANDONED_MS < current_ms,
             Err(error) => {
                 notify(&format!("warning: {path} is kept, and not counted: {error:#}"));
                 false

@@ -39,6 +39,7 @@ pub(crate) enum Credentials {
 }
 
 impl Variables {
+    /// Collects and validates the `AWS_*` variables that the S3 client understands, and ignores all others.
     pub(crate) fn new(environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Self, BackupError> {
         let mut variables = Vec::new();
         for (name, value) in environment {
@@ -168,6 +169,7 @@ fn variable_error(variable: &str, reason: &str) -> BackupError {
     BackupError::new(FailureKind::Failed, format!("{variable} cannot be used: {reason}"))
 }
 
+/// Validates the value of one `AWS_*` setting. Only a certificate may have several lines.
 fn check(key: Key, value: &str) -> Result<(), &'static str> {
     const URL: &str = "must be a URL such as https://host:9000";
     if key != Key::Client(ClientConfigKey::ProxyCaCertificate) && value.contains(char::is_control) {
@@ -246,8 +248,8 @@ pub(crate) fn wants_checksum(error: &object_store::Error) -> bool {
 /// Returns a description of an S3 error, and advice on what to check.
 pub(crate) fn explain(error: &object_store::Error, bucket: &str, credentials: Credentials) -> (String, String) {
     if lacks_bucket(error) {
-        let next = "check its name and AWS_ENDPOINT, or create the bucket";
-        return (format!("there is no bucket {bucket}"), next.to_owned());
+        let advice = "check its name and AWS_ENDPOINT, or create the bucket";
+        return (format!("there is no bucket {bucket}"), advice.to_owned());
     }
 
     let source = match credentials {
@@ -256,7 +258,7 @@ pub(crate) fn explain(error: &object_store::Error, bucket: &str, credentials: Cr
         Credentials::Container | Credentials::PodIdentity => "the role of the container",
         Credentials::Instance => "the role of this machine (AWS_ACCESS_KEY_ID is not set, and ~/.aws is not read)",
     };
-    let next = if matches!(error, object_store::Error::PermissionDenied { .. }) {
+    let advice = if matches!(error, object_store::Error::PermissionDenied { .. }) {
         format!(
             "check {source}, AWS_REGION, and the permissions on {bucket}: s3:GetObject, s3:ListBucket, s3:PutObject to \
              create a backup, and s3:DeleteObject for --keep"
@@ -267,9 +269,10 @@ pub(crate) fn explain(error: &object_store::Error, bucket: &str, credentials: Cr
         )
     };
 
-    (describe(error), next)
+    (describe(error), advice)
 }
 
+/// Formats an S3 error for the user, with its cause but without the raw XML response.
 fn describe(error: &object_store::Error) -> String {
     let text = error.to_string();
 

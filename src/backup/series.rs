@@ -107,6 +107,11 @@ impl BackupSeries {
         time_in_name(&self.location).is_some()
     }
 
+    /// Whether a file of this series says which cluster wrote it. Otherwise `start.cluster` is empty or a guess.
+    fn names_its_cluster(&self) -> bool {
+        self.evidence > Evidence::Name
+    }
+
     /// Fills in `start.position` and `start.epoch` (how often the log positions have gone backwards) if this backup's
     /// own files do not record them. Both are estimated from `previous`, the same cluster's preceding backup.
     fn estimate_start(&mut self, previous: &Self) {
@@ -148,7 +153,8 @@ async fn unlock_log(
     Ok(None)
 }
 
-/// Reads where a series began, from the most reliable of its files that is intact.
+/// Reads the cluster, time and log position at which a backup series began, from the most reliable of its files that is
+/// intact. The `Evidence` says which source that was.
 async fn read_start(location: &Location, manifest: Option<&Manifest>) -> anyhow::Result<(SeriesStart, Evidence)> {
     if let Some(file) = location.read(SERIES).await?
         && let Some(start) = SeriesStart::decode(&file)
@@ -170,6 +176,7 @@ async fn read_start(location: &Location, manifest: Option<&Manifest>) -> anyhow:
         return Ok((start, Evidence::Manifest));
     }
 
+    // Only the directory name is left. A name without a time sorts after all others.
     start.began_ms = time_in_name(location).unwrap_or(u64::MAX);
     Ok((start, Evidence::Name))
 }
@@ -195,7 +202,7 @@ pub async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Result<Histo
 
         // Skip a single (non-continuous) backup whose directory happens to be named like a series.
         let is_single = matches!(&series.manifest, Some(manifest) if manifest.details.ended_ms.is_none());
-        let has_content = series.evidence > Evidence::Name || series.finished_ms.is_some() || series.length > 0;
+        let has_content = series.names_its_cluster() || series.finished_ms.is_some() || series.length > 0;
         if has_content && !is_single {
             all_series.push(series);
         }
@@ -212,14 +219,14 @@ pub async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Result<Histo
 /// before it, or else to the first cluster that is known.
 fn group_by_cluster(mut all_series: Vec<BackupSeries>) -> Histories {
     all_series.sort_by_key(|series| series.start.began_ms);
-    let mut owner = match all_series.iter().find(|series| series.evidence > Evidence::Name) {
+    let mut owner = match all_series.iter().find(|series| series.names_its_cluster()) {
         Some(series) => series.start.cluster.clone(),
         None => "unknown".to_owned(),
     };
 
     let mut histories = Histories::new();
     for mut series in all_series {
-        if series.evidence > Evidence::Name {
+        if series.names_its_cluster() {
             owner.clone_from(&series.start.cluster);
         } else {
             series.start.cluster.clone_from(&owner);
@@ -234,21 +241,25 @@ fn group_by_cluster(mut all_series: Vec<BackupSeries>) -> Histories {
     histories
 }
 
+/// Sorts one cluster's backup series, latest first. Log positions count before start times, because clocks can be
+/// wrong. The epoch rises whenever the positions have gone backwards.
 fn put_latest_first(history: &mut [BackupSeries]) {
     history.sort_by_key(|BackupSeries { start, .. }| Reverse((start.epoch, start.position, start.began_ms)));
 
-    let Some(newest) = history.iter().position(|series| series.finished_ms.is_some()) else {
+    let Some(newest_finished) = history.iter().position(|series| series.finished_ms.is_some()) else {
         return;
     };
-    if history[newest].end.is_none() {
+    // If its last log file cannot be decoded, it is unknown how far this series extends.
+    if history[newest_finished].end.is_none() {
         return;
     }
 
     // Prefer an older series (a snapshot and its log) if its log extends further than the newest one's. That happens if
     // a second `xcron backup follow` process started a series and stopped, while the first kept appending to its own.
-    for older in newest + 1..history.len() {
-        if history[older].manifest.is_some() && history[older].reach() > history[newest].reach() {
-            history[newest..=older].rotate_right(1);
+    for older in newest_finished + 1..history.len() {
+        if history[older].manifest.is_some() && history[older].reach() > history[newest_finished].reach() {
+            // Move the older series in front, and keep the order of the others.
+            history[newest_finished..=older].rotate_right(1);
         }
     }
 }
@@ -267,6 +278,7 @@ pub(crate) async fn prune(
         return Ok(());
     };
 
+    // The count starts with the series `own`. The others come latest first.
     let mut kept = 1;
     for series in history {
         if series.start == *own || !series.is_managed() {
@@ -284,7 +296,7 @@ pub(crate) async fn prune(
             false
         } else {
             // The base is unfinished. Delete it only if it is abandoned, and cannot be that of another cluster.
-            let is_own = series.evidence > Evidence::Name || histories.len() == 1;
+            let is_own = series.names_its_cluster() || histories.len() == 1;
             is_own && series.start.began_ms.abs_diff(own.began_ms) > ABANDONED_MS
         };
 

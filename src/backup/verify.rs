@@ -9,11 +9,11 @@ use xcron_core::backup::{BackupCheck, BackupPart, Inventory};
 
 const UNUSABLE: &str = "the backup cannot be used";
 
-/// Verifies each part of the snapshot and passes it to `take`. Returns the task counts and the digest.
+/// Verifies each part of the snapshot and passes it to `on_part`. Returns the task counts and the digest.
 pub async fn read_parts(
     location: &Location,
     manifest: &Manifest,
-    mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
+    mut on_part: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
 ) -> anyhow::Result<Inventory> {
     let mut check = BackupCheck::default();
     let progress = start_progress(manifest.parts.len() as u64);
@@ -29,7 +29,7 @@ pub async fn read_parts(
             "{UNUSABLE}: manifest.json has a different number of groups"
         );
 
-        take(part).await?;
+        on_part(part).await?;
         progress.advance();
     }
 

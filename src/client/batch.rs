@@ -22,10 +22,10 @@ pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
     runs: Vec<T>,
     timeout_header: Option<&str>,
     concurrency: usize,
-    start: impl Fn(T) -> F,
+    start_handler: impl Fn(T) -> F,
 ) -> Vec<bool> {
     let request_timeout = timeout_header.and_then(parse_seconds);
-    let limit = request_timeout.unwrap_or(TIMEOUT_MAX).min(TIMEOUT_MAX);
+    let time_limit = request_timeout.unwrap_or(TIMEOUT_MAX).min(TIMEOUT_MAX);
     let arrived_at = now();
 
     let mut successes = vec![false; runs.len()];
@@ -38,24 +38,25 @@ pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
         let elapsed = started_at - arrived_at;
 
         // Expect the next run to take as long as the slowest one so far.
-        let would_finish_in_time = elapsed + slowest < limit.mul_f64(WORK_SHARE);
+        let would_finish_in_time = elapsed + slowest < time_limit.mul_f64(WORK_SHARE);
         if running.len() < concurrency
             && would_finish_in_time
             && let Some((index, run)) = waiting.next()
         {
-            running.push(start(run).map(move |status| (index, started_at, status)));
+            running.push(start_handler(run).map(move |status| (index, started_at, status)));
             continue;
         }
 
         // Enforce the deadline only inside a Tokio runtime: Tokio's timer needs one, and the application may use
         // another executor.
         let finished = if request_timeout.is_some() && Handle::try_current().is_ok() {
-            let time_left = limit.mul_f64(RESPONSE_SHARE).saturating_sub(elapsed);
+            let time_left = time_limit.mul_f64(RESPONSE_SHARE).saturating_sub(elapsed);
             timeout(time_left, running.next()).await.unwrap_or_default()
         } else {
             running.next().await
         };
 
+        // `None` means that no handler is running, or that the response is due. Unfinished runs count as failed.
         let Some((index, started_at, status)) = finished else {
             return successes;
         };

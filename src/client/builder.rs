@@ -199,6 +199,7 @@ impl Builder {
         Ok(Http::new(tls, connect_timeout)?)
     }
 
+    /// Builds TLS settings that trust the system's root certificates, and those in `ca_file`.
     fn default_tls(&self) -> Result<ClientConfig, BoxError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
@@ -215,6 +216,7 @@ impl Builder {
             None => Vec::new(),
         };
         let verifier = Arc::new(Verifier::new_with_extra_roots(roots, provider)?);
+        // rustls calls every custom verifier dangerous. This one verifies certificates as the platform does.
         let config = config.dangerous().with_custom_certificate_verifier(verifier);
         Ok(config.with_no_client_auth())
     }

@@ -135,26 +135,28 @@ impl Reporter {
         job: &JobHeaders,
         start: impl FnOnce(Claim) -> F,
     ) -> Result<Option<ReportResponse>> {
+        // The token in a report URL starts with the run's id, followed by a dot.
         let token = job.report_path.trim_start_matches(REPORTS_PATH);
-        let id = token.split('.').next().unwrap_or_default();
-        if id.starts_with(TEST_ID_PREFIX) {
+        let run_id = token.split('.').next().unwrap_or_default();
+        if run_id.starts_with(TEST_ID_PREFIX) {
             return Ok(None);
         }
 
-        let running = locked(&self.executions).get(id).and_then(Weak::upgrade);
+        // If xcron repeats the callback of a job that is already running here, do not start the work a second time.
+        let running = locked(&self.executions).get(run_id).and_then(Weak::upgrade);
         if let Some(execution) = running {
             self.claim_again(job, &execution).await?;
             return Ok(None);
         }
 
         // The first heartbeat is the claim. Subscribe before it, so that `close` waits for this job.
-        let mut phase = self.phase.subscribe();
+        let mut shutdown_phase = self.phase.subscribe();
         let execution = Arc::new(Execution::new(job));
         let ClaimResponse { cancel, fence, .. } = self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
         if cancel {
             return Ok(None);
         }
-        self.register(id, &execution);
+        self.register(run_id, &execution);
 
         let (cancelled, is_cancelled) = watch::channel(false);
         let log = Arc::new(Mutex::new(JobLog::default()));
@@ -162,30 +164,31 @@ impl Reporter {
             period: None,
             fence,
             is_cancelled,
-            run_id: id.to_owned(),
+            run_id: run_id.to_owned(),
             log: log.clone(),
         });
 
+        // A shutdown first asks the work to stop, and later gives up waiting for it. The result is then in doubt.
         let shut_down = async {
-            drop(phase.wait_for(|phase| *phase >= Shutdown::Cancelling).await);
+            drop(shutdown_phase.wait_for(|phase| *phase >= Shutdown::Cancelling).await);
             cancelled.send_replace(true);
-            drop(phase.wait_for(|phase| *phase == Shutdown::Abandoning).await);
+            drop(shutdown_phase.wait_for(|phase| *phase == Shutdown::Abandoning).await);
         };
-        let (finished, is_abandoned) = tokio::select! {
+        let (work_report, is_abandoned) = tokio::select! {
             biased;
             () = shut_down => (None, true),
-            finished = until_cancelled(work, &cancelled) => (finished, false),
+            work_report = until_cancelled(work, &cancelled) => (work_report, false),
             never = self.send_heartbeats(job, &execution, &cancelled) => match never {},
             never = Box::pin(self.send_log(&execution, &log)) => match never {},
         };
 
-        let was_cancelled = finished.is_none();
+        let was_cancelled = work_report.is_none();
         let reason = if self.is_closing() {
             "the receiver shut down while the job was running"
         } else {
             "stopped at xcron's request"
         };
-        let mut report = execution.report(finished.unwrap_or_else(|| failure(reason)));
+        let mut report = execution.report(work_report.unwrap_or_else(|| failure(reason)));
         report.output = report.output.map(|ending| locked(&log).followed_by(&ending));
         if is_abandoned {
             report.in_doubt = Some(true);
@@ -222,6 +225,8 @@ impl Reporter {
         Ok(())
     }
 
+    /// Tells xcron periodically that the job is still running, until the future is dropped. Sets `cancelled` when a
+    /// response asks the job to stop.
     async fn send_heartbeats(
         &self,
         job: &JobHeaders,

@@ -45,14 +45,16 @@ impl OutputSender {
         round.await;
     }
 
+    /// Makes one attempt to send a job's live output to a node. Remembers the update if the node has stored it, so that
+    /// unchanged output need not be sent in every round.
     async fn send(&mut self, reporter: &Reporter, report_path: &str, update: OutputUpdate) {
         self.kept = None;
         self.skipped_rounds = 0;
 
-        let origin = self.origin.unwrap_or_else(|| reporter.current_origin());
+        let node_index = self.origin.unwrap_or_else(|| reporter.current_origin());
         let token = report_path.trim_start_matches(REPORTS_PATH);
-        let request = reporter.client(origin).send_job_output(token, &update);
-        let status = match timeout(ROUND, request).await {
+        let request = reporter.client(node_index).send_job_output(token, &update);
+        let error_status = match timeout(ROUND, request).await {
             Ok(Ok(receipt)) => {
                 if receipt.kept {
                     self.kept = Some(update);
@@ -60,12 +62,13 @@ impl OutputSender {
                 return;
             }
             Ok(Err(error)) => error.status(),
-            Err(_) => None,
+            Err(_timed_out) => None,
         };
 
         // The update has failed, so the next one goes to another node.
-        self.origin = Some(origin + 1);
-        if status.is_some_and(|status| status.is_client_error()) {
+        self.origin = Some(node_index + 1);
+        if error_status.is_some_and(|status| status.is_client_error()) {
+            // The node may be of a release without live output, so trying again soon is pointless.
             sleep(REFUSED_PAUSE).await;
         }
     }

@@ -166,23 +166,34 @@ impl Receiver {
         };
 
         let namespace = header(headers, webhook::NAMESPACE).unwrap_or_default();
-        let start = move |run: ReceivedRun| {
+
+        // Calls the handler, unless `admit` turns the run away, for example as a duplicate. The reservation marks the
+        // run as in progress meanwhile. Either way, the returned future yields an HTTP status for the run.
+        let handle_once = move |run: ReceivedRun| {
             let started = self.admit(namespace, &run).map(|reservation| StartedRun {
                 reservation,
                 work: handle(run),
             });
-            finish(started)
+            await_status(started)
         };
 
+        // For a single run, that status is the whole response.
         if !headers.contains_key(webhook::BATCH)
             && let Some(run) = runs.pop()
         {
-            let handling = start(run);
+            let handling = handle_once(run);
             return response(handling.await, "");
         }
 
+        // A batch always gets 200, with a body that lists the runs whose own status was not 200.
         let ids: Vec<_> = runs.iter().map(|run| run.id.clone()).collect();
-        let successes = batch::run(runs, header(headers, webhook::TIMEOUT), self.batch_concurrency, start).await;
+        let successes = batch::run(
+            runs,
+            header(headers, webhook::TIMEOUT),
+            self.batch_concurrency,
+            handle_once,
+        )
+        .await;
 
         let mut failed = Vec::new();
         for (id, has_succeeded) in ids.iter().zip(successes) {
@@ -254,6 +265,8 @@ impl Receiver {
         )
     }
 
+    /// Verifies a callback's signature, if the receiver has secrets, and parses its runs: one, or several for a batch.
+    /// The error is the status and text to respond with.
     fn verified_runs(
         &self,
         headers: &HeaderMap,
@@ -310,12 +323,13 @@ impl Receiver {
             RunState::Done => return Err(StatusCode::OK),
         }
 
-        let highest = memory.generations.entry(&format!("{namespace}/{}", run.task));
-        if run.generation < *highest {
+        // The generation rises with each new leader, so a lower one than this task has seen comes from a former leader.
+        let highest_generation = memory.generations.entry(&format!("{namespace}/{}", run.task));
+        if run.generation < *highest_generation {
             return Err(StatusCode::CONFLICT);
         }
 
-        *highest = run.generation;
+        *highest_generation = run.generation;
         *state = RunState::InProgress;
         Ok(Reservation {
             receiver: self,
@@ -331,8 +345,9 @@ struct StartedRun<'r, F> {
     work: F,
 }
 
-/// Awaits the handler of a run, if it was started, and returns the run's status.
-async fn finish<E, F>(started: Result<StartedRun<'_, F>, StatusCode>) -> StatusCode
+/// Awaits a run's handler, and returns the HTTP status for its result. If the handler was not started, `started`
+/// already holds the status.
+async fn await_status<E, F>(started: Result<StartedRun<'_, F>, StatusCode>) -> StatusCode
 where
     F: Future<Output = Result<(), E>>,
 {
@@ -344,6 +359,7 @@ where
     // Catch panics, so that the results of the batch's other runs are still reported.
     let is_done = matches!(AssertUnwindSafe(work).catch_unwind().await, Ok(Ok(())));
     if let Some(mut reservation) = reservation {
+        // Dropping the reservation records the result, so that only a failed run is handled again.
         reservation.is_done = is_done;
     }
     status_of(is_done)

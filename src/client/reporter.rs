@@ -166,8 +166,8 @@ impl Reporter {
         Ok(ReportResponse { cancel, late })
     }
 
-    /// Like [`Self::send`], for a report with `claimant` and `in_doubt`. If a node does not support these fields yet,
-    /// the report is resent without them.
+    /// Like [`Self::send`], for a report with `claimant` and `in_doubt`. Tries each node once, starting with the one
+    /// that last accepted a report. If a node does not support these fields yet, the report is resent without them.
     pub async fn send_claimed(&self, report_path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
         let first = self.current_origin();
         let mut failure = None;

@@ -64,6 +64,8 @@ impl<T> Clone for Request<T> {
 }
 
 impl<T: DeserializeOwned> Request<T> {
+    /// Starts a request whose response is JSON. Only a GET is considered safe to repeat by default. An invalid `path`
+    /// is reported when the request is sent.
     pub(crate) fn new(sender: Arc<Sender>, method: Method, path: &str) -> Self {
         let is_read = method == Method::GET;
         let message = Message {
@@ -195,6 +197,7 @@ impl<T> Request<T> {
             source: Some(error),
         })?;
 
+        // If the response links to a further page, prepare the same request for that page.
         let next = next_path(&head.headers).map(|path| {
             let mut draft = draft;
             // The link already contains every query parameter, including the namespace.

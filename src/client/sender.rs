@@ -203,6 +203,8 @@ impl Sender {
         Some(backoff / 2 + random_share / 2)
     }
 
+    /// Sends `message` to `url` once. `read` consumes the body of a successful response, and any other status becomes
+    /// an error. The timeout covers both the request and `read`.
     async fn attempt<B, F>(
         &self,
         url: &str,
@@ -266,6 +268,7 @@ impl Sender {
 }
 
 impl Failure {
+    /// Classifies the error of one attempt, for deciding whether to retry and whether to switch to another node.
     fn of(error: &Error) -> Self {
         match error {
             Error::NotSent { .. } => Self {

@@ -158,21 +158,23 @@ impl Tasks<'_> {
         self.batch_lines(items).await
     }
 
+    /// Sends `items` as a batch with one JSON value per line, and streams one result for each item.
     pub(crate) async fn batch_lines<R: DeserializeOwned + Send + 'static>(
         self,
         items: impl IntoIterator<Item: Serialize>,
     ) -> Result<Stream<R>> {
         let mut body = Vec::new();
-        let mut count = 0;
+        let mut item_count = 0;
         for item in items {
             serde_json::to_writer(&mut body, &item)
                 .map_err(|error| Error::Invalid(format!("invalid item: {error}")))?;
             body.push(b'\n');
-            count += 1;
+            item_count += 1;
         }
 
+        // The empty batch only supplies the route and its options. Its body is replaced.
         let request = self.batch(&[]).json(body).header(CONTENT_TYPE, "application/x-ndjson");
-        Ok(request.open().await?.values(count))
+        Ok(request.open().await?.values(item_count))
     }
 }
 

@@ -26,43 +26,43 @@ struct Tokens<'a> {
     secrets: Vec<String>,
 }
 
-pub(crate) async fn tokens(v: Arc<Visit>) -> PageResult {
+pub(crate) async fn tokens(visit: Arc<Visit>) -> PageResult {
     let page = Tokens {
-        v: &v,
-        list: v.api.list_tokens().await?.tokens,
+        v: &visit,
+        list: visit.api.list_tokens().await?.tokens,
         created: None,
         secrets: Vec::new(),
     };
-    Ok(v.show(v.t("Tokens"), &page))
+    Ok(visit.show(visit.t("Tokens"), &page))
 }
 
 /// Handles the three forms of the tokens page: revoking a token, showing a signing secret, and creating a token.
-pub(crate) async fn change_token(v: Arc<Visit>) -> PageResult {
-    if let Some(name) = v.fields.given("revoke") {
-        v.api.revoke_token(name).await?;
-        return Ok(v.go("/tokens?done=edit"));
+pub(crate) async fn change_token(visit: Arc<Visit>) -> PageResult {
+    if let Some(name) = visit.fields.given("revoke") {
+        visit.api.revoke_token(name).await?;
+        return Ok(visit.go("/tokens?done=edit"));
     }
 
     let mut created = None;
     let mut secrets = Vec::new();
-    if let Some(name) = v.fields.given("sign_with") {
-        secrets = v.scoped(v.api.get_secret(name)).await?.secrets;
+    if let Some(name) = visit.fields.given("sign_with") {
+        secrets = visit.scoped(visit.api.get_secret(name)).await?.secrets;
     } else {
         // The token's namespace is in the form field `only`, because `namespace` already selects the page's namespace.
-        let mut pairs = v.fields.among(&["name", "scope", "expires_in"]);
-        pairs.extend(v.fields.given("only").map(|only| ("namespace", only)));
+        let mut pairs = visit.fields.among(&["name", "scope", "expires_in"]);
+        pairs.extend(visit.fields.given("only").map(|only| ("namespace", only)));
         let token = fields::parse(&pairs)?;
-        created = Some(v.api.create_token(&token).await?.token);
+        created = Some(visit.api.create_token(&token).await?.token);
     }
 
     let page = Tokens {
-        v: &v,
+        v: &visit,
         // Ignore a failure to list the tokens, because this page is the only chance to show the new token's secret.
-        list: v.api.list_tokens().await.unwrap_or_default().tokens,
+        list: visit.api.list_tokens().await.unwrap_or_default().tokens,
         created,
         secrets,
     };
-    Ok(v.show(v.t("Tokens"), &page))
+    Ok(visit.show(visit.t("Tokens"), &page))
 }
 
 #[derive(Template)]
@@ -91,23 +91,30 @@ fn edit_path(namespace: &str, quota: &Quota) -> String {
     path.trim_end_matches('&').to_owned()
 }
 
-pub(crate) async fn namespaces(v: Arc<Visit>) -> PageResult {
-    let list = v.api.list_namespaces().await?.namespaces;
-    let (title, default) = if v.sees_cluster() {
-        (v.t("Namespaces"), Some(v.api.get_default_quota().await?.quota))
+pub(crate) async fn namespaces(visit: Arc<Visit>) -> PageResult {
+    let list = visit.api.list_namespaces().await?.namespaces;
+    let (title, default) = if visit.sees_cluster() {
+        (visit.t("Namespaces"), Some(visit.api.get_default_quota().await?.quota))
     } else {
-        (v.t("Quota"), None)
+        (visit.t("Quota"), None)
     };
-    Ok(v.show(title, &Namespaces { v: &v, list, default }))
+    Ok(visit.show(
+        title,
+        &Namespaces {
+            v: &visit,
+            list,
+            default,
+        },
+    ))
 }
 
-pub(crate) async fn set_quota(v: Arc<Visit>) -> PageResult {
-    let quota = v.fields.parse()?;
-    match v.fields.get("name") {
-        "*" => v.api.put_default_quota(&quota).raw().await?,
-        name => v.api.put_namespace(name, &quota).raw().await?,
+pub(crate) async fn set_quota(visit: Arc<Visit>) -> PageResult {
+    let quota = visit.fields.parse()?;
+    match visit.fields.get("name") {
+        "*" => visit.api.put_default_quota(&quota).raw().await?,
+        name => visit.api.put_namespace(name, &quota).raw().await?,
     };
-    Ok(v.go("/namespaces?done=edit"))
+    Ok(visit.go("/namespaces?done=edit"))
 }
 
 #[derive(Template)]
@@ -117,11 +124,11 @@ struct Audit<'a> {
     entries: Vec<AuditEntry>,
 }
 
-pub(crate) async fn audit(v: Arc<Visit>) -> PageResult {
-    let mut entries = v.api.audit().await?.entries;
-    entries.retain(|entry| mentions(entry, v.fields.get("search")));
+pub(crate) async fn audit(visit: Arc<Visit>) -> PageResult {
+    let mut entries = visit.api.audit().await?.entries;
+    entries.retain(|entry| mentions(entry, visit.fields.get("search")));
     entries.truncate(AUDIT_ROWS_MAX);
-    Ok(v.show(v.t("Audit log"), &Audit { v: &v, entries }))
+    Ok(visit.show(visit.t("Audit log"), &Audit { v: &visit, entries }))
 }
 
 fn mentions(entry: &AuditEntry, text: &str) -> bool {

@@ -31,37 +31,37 @@ struct Alerts<'a> {
     tested: Option<ChannelTest>,
 }
 
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    show(&v, None).await
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    show(&visit, None).await
 }
 
 /// Renders the alerts page. `tested` is the result of a test message that was just sent.
-async fn show(v: &Visit, tested: Option<ChannelTest>) -> PageResult {
+async fn show(visit: &Visit, tested: Option<ChannelTest>) -> PageResult {
     let (channels, rules) = try_join(
-        v.scoped(v.api.list_channels()).into_future(),
-        v.scoped(v.api.list_alert_rules()).into_future(),
+        visit.scoped(visit.api.list_channels()).into_future(),
+        visit.scoped(visit.api.list_alert_rules()).into_future(),
     )
     .await?;
-    let messages = latest_messages(v, &rules.alerts).await;
+    let messages = latest_messages(visit, &rules.alerts).await;
 
     let page = Alerts {
-        v,
+        v: visit,
         channels: channels.channels,
         rules: rules.alerts,
         messages,
         tested,
     };
-    Ok(v.show(v.t("Alerts"), &page))
+    Ok(visit.show(visit.t("Alerts"), &page))
 }
 
 /// Fetches the latest messages of the selected rule, or of the first few rules. Returns `None` if any request fails.
-async fn latest_messages(v: &Visit, rules: &[AlertRule]) -> Option<Vec<ListedMessage>> {
-    let selected_name = v.fields.given("rule");
+async fn latest_messages(visit: &Visit, rules: &[AlertRule]) -> Option<Vec<ListedMessage>> {
+    let selected_name = visit.fields.given("rule");
     let requests: Vec<_> = rules
         .iter()
         .filter(|rule| selected_name.is_none_or(|name| name == rule.name))
         .take(RULES_READ)
-        .map(|rule| v.scoped(v.api.list_alert_messages(&rule.name)).into_future())
+        .map(|rule| visit.scoped(visit.api.list_alert_messages(&rule.name)).into_future())
         .collect();
 
     let mut messages = Vec::new();
@@ -74,19 +74,19 @@ async fn latest_messages(v: &Visit, rules: &[AlertRule]) -> Option<Vec<ListedMes
     Some(messages)
 }
 
-pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
-    if let Some(name) = v.fields.given("test") {
-        let result = v.scoped(v.api.test_channel(name)).await?;
-        return show(&v, Some(result)).await;
+pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
+    if let Some(name) = visit.fields.given("test") {
+        let result = visit.scoped(visit.api.test_channel(name)).await?;
+        return show(&visit, Some(result)).await;
     }
 
-    let name = v.fields.get("name");
-    match v.fields.get("do") {
-        "delete-channel" => v.scoped(v.api.delete_channel(name)).await?,
-        "delete-rule" => v.scoped(v.api.delete_alert(name)).await?,
-        _ => return Err(v.unknown_action()),
+    let name = visit.fields.get("name");
+    match visit.fields.get("do") {
+        "delete-channel" => visit.scoped(visit.api.delete_channel(name)).await?,
+        "delete-rule" => visit.scoped(visit.api.delete_alert(name)).await?,
+        _ => return Err(visit.unknown_action()),
     };
-    Ok(v.go("/alerts?done=remove"))
+    Ok(visit.go("/alerts?done=remove"))
 }
 
 impl Alerts<'_> {
@@ -105,52 +105,52 @@ impl Alerts<'_> {
 
     /// Describes each condition under which the rule alerts.
     fn conditions(&self, rule: &AlertRule) -> Vec<Phrase<'static>> {
-        let v = self.v;
+        let visit = self.v;
         let when = rule.definition.when.unwrap_or_default();
         let mut conditions = Vec::new();
 
         if let Some(failed) = when.failed {
             conditions.push(match failed.after.map_or(1, |after| after.0) {
-                1 => v.t("A run fails"),
-                count => v.t("{} runs fail in a row").with(count),
+                1 => visit.t("A run fails"),
+                count => visit.t("{} runs fail in a row").with(count),
             });
         }
         // By default, a rule that reports failures also reports overdue work.
         if when.overdue.unwrap_or(when.failed.is_some()) {
-            conditions.push(v.t("Work is overdue"));
+            conditions.push(visit.t("Work is overdue"));
         }
         if when.lost {
-            conditions.push(v.t("A run is lost"));
+            conditions.push(visit.t("A run is lost"));
         }
         if when.skipped {
-            conditions.push(v.t("A run is skipped"));
+            conditions.push(visit.t("A run is skipped"));
         }
 
         if let Some(limit) = when.late {
-            conditions.push(v.t("A run is {} late").with(limit));
+            conditions.push(visit.t("A run is {} late").with(limit));
         }
         if let Some(limit) = when.running_longer_than {
-            conditions.push(v.t("A run takes longer than {}").with(limit));
+            conditions.push(visit.t("A run takes longer than {}").with(limit));
         }
         if let Some(limit) = when.no_success_for {
-            conditions.push(v.t("No success for {}").with(limit));
+            conditions.push(visit.t("No success for {}").with(limit));
         }
         conditions
     }
 
     /// The badge for one kind of alert event, with the count if there are several, as in "Failed × 3".
     fn event(&self, kind: &str, count: impl Arg<u64>) -> Badge {
-        let v = self.v;
+        let visit = self.v;
         let (tone, text) = match kind {
-            "failed" => ("bad", v.t("Failed")),
-            "overdue" | "still_overdue" => ("bad", v.t("Overdue")),
-            "lost" => ("bad", v.t("Lost")),
-            "skipped" => ("off", v.t("Skipped")),
-            "late" => ("warn", v.t("Late")),
-            "running_longer_than" => ("warn", v.t("Running too long")),
-            "no_success_for" => ("bad", v.t("No success")),
-            "recovered" => ("good", v.t("Recovered")),
-            "calendar_expires" => ("warn", v.t("Calendar expires")),
+            "failed" => ("bad", visit.t("Failed")),
+            "overdue" | "still_overdue" => ("bad", visit.t("Overdue")),
+            "lost" => ("bad", visit.t("Lost")),
+            "skipped" => ("off", visit.t("Skipped")),
+            "late" => ("warn", visit.t("Late")),
+            "running_longer_than" => ("warn", visit.t("Running too long")),
+            "no_success_for" => ("bad", visit.t("No success")),
+            "recovered" => ("good", visit.t("Recovered")),
+            "calendar_expires" => ("warn", visit.t("Calendar expires")),
             other => return Badge::new("idle", other),
         };
 

@@ -18,8 +18,8 @@ const ROWS_MAX: usize = 5;
 
 /// Builds the overview's rows from a health report. `runs` are recent runs in the visitor's namespace, from which the
 /// receivers' responses are quoted.
-pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<Finding> {
-    // The key sorts recurring tasks first.
+pub(crate) fn of_report(visit: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<Finding> {
+    // Group similar findings. Recurring tasks come first, because `false` sorts before `true`.
     let mut groups = BTreeMap::<_, Vec<&HealthFinding>>::new();
     for finding in &report.findings {
         if !repeats_open_failure(report, finding) {
@@ -30,6 +30,7 @@ pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<F
         }
     }
 
+    // Each group gets a limited number of rows. Its last row also counts the runs of the findings that got none.
     let mut rows = Vec::new();
     for findings in groups.into_values() {
         let row_count = findings.len().min(rows_max(findings[0]));
@@ -38,8 +39,8 @@ pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<F
 
         for (index, finding) in shown.iter().enumerate() {
             let is_last = index + 1 == row_count;
-            let further = if is_last { summarised_runs } else { 0 };
-            rows.push(row(v, finding, further, runs));
+            let other_runs = if is_last { summarised_runs } else { 0 };
+            rows.push(row(visit, finding, other_runs, runs));
         }
     }
     rows
@@ -84,17 +85,18 @@ fn shared_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Opt
     Some([&oldest.cause, &oldest.reason])
 }
 
-/// Builds the overview row for a finding. `further` is the number of other tasks' runs that the row also summarises.
-fn row(v: &Visit, finding: &HealthFinding, further: u64, runs: &[Run]) -> Finding {
-    let foreign = finding.namespace.as_deref().filter(|name| *name != v.namespace());
-    let text = description(v, finding, further);
-    let (advice, remedy) = suggested_action(v, finding, further, foreign);
+/// Builds the overview row for a finding. `other_runs` is the number of other tasks' runs that the row also summarises.
+/// If one of the recent `runs` has the same task and reason, the row quotes the receiver's response.
+fn row(visit: &Visit, finding: &HealthFinding, other_runs: u64, runs: &[Run]) -> Finding {
+    let other_namespace = finding.namespace.as_deref().filter(|name| *name != visit.namespace());
+    let text = description(visit, finding, other_runs);
+    let (advice, remedy) = suggested_action(visit, finding, other_runs, other_namespace);
     let mut row = Finding::new(severity(finding), text, advice, remedy);
 
     // The recent runs, and the buttons of a task, exist only for the visitor's own namespace.
     let mut quote = None;
-    if let Some(namespace) = foreign {
-        row.what = v.t("Namespace {}: {}").with(namespace).with(&row.what).into();
+    if let Some(namespace) = other_namespace {
+        row.what = visit.t("Namespace {}: {}").with(namespace).with(&row.what).into();
     } else if let Some(task) = &finding.task {
         let run = runs
             .iter()
@@ -112,6 +114,7 @@ fn row(v: &Visit, finding: &HealthFinding, further: u64, runs: &[Run]) -> Findin
     row
 }
 
+/// Chooses how prominently the overview shows a finding. A broken alert channel is at least an error.
 fn severity(finding: &HealthFinding) -> Severity {
     // A faulty node looks the same here as on the cluster's page.
     if let Some(problem) = &finding.problem
@@ -129,33 +132,36 @@ fn severity(finding: &HealthFinding) -> Severity {
 }
 
 /// Words a finding in the visitor's language and time zone.
-fn description(v: &Visit, finding: &HealthFinding, further: u64) -> String {
+fn description(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> String {
     let name = finding.name.as_deref().unwrap_or_default();
 
     match finding.kind {
-        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => about_work(v, finding, further),
+        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
+            about_work(visit, finding, other_runs)
+        }
         FindingKind::ExpiredFailures => {
-            let text = v.t("Failed runs whose tasks have expired unresolved: {}");
+            let text = visit.t("Failed runs whose tasks have expired unresolved: {}");
             text.with(grouped(finding.count)).into()
         }
-        FindingKind::Channel if !name.is_empty() => v.t("Alerts are not reaching channel {}.").with(name).into(),
-        FindingKind::Calendar => about_calendar(v, finding, name),
+        FindingKind::Channel if !name.is_empty() => visit.t("Alerts are not reaching channel {}.").with(name).into(),
+        FindingKind::Calendar => about_calendar(visit, finding, name),
         FindingKind::Flow if finding.cause.as_deref() == Some("paused") => {
-            v.t("{} is paused: its callbacks are queued.").with(name).into()
+            visit.t("{} is paused: its callbacks are queued.").with(name).into()
         }
-        FindingKind::Flow => v.t("{} is not responding to callbacks.").with(name).into(),
-        FindingKind::NoAlertRule => about_rules(v, finding),
-        _ => v.times.in_text(&finding.text(v.locale.0)),
+        FindingKind::Flow => visit.t("{} is not responding to callbacks.").with(name).into(),
+        FindingKind::NoAlertRule => about_rules(visit, finding),
+        _ => visit.times.in_text(&finding.text(visit.locale.0)),
     }
 }
 
-/// Returns the label of a finding's suggested action, and that action. `foreign` is the finding's namespace if it
-/// differs from the visitor's.
+/// Returns the label of a finding's suggested action, and that action: a page to open or a command to run. `other_runs`
+/// counts the runs of other tasks that share the row. `other_namespace` is the finding's namespace if it differs from
+/// the visitor's.
 fn suggested_action(
-    v: &Visit,
+    visit: &Visit,
     finding: &HealthFinding,
-    further: u64,
-    foreign: Option<&str>,
+    other_runs: u64,
+    other_namespace: Option<&str>,
 ) -> (Phrase<'static>, Remedy) {
     let name = finding.name.as_deref().unwrap_or_default();
     let task = finding.task.as_deref().unwrap_or_default();
@@ -164,84 +170,90 @@ fn suggested_action(
 
     let (label, path) = match finding.kind {
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
-            // A retired ledger has no page.
+            // "retired" means that the task was deleted or has lost its `period`, so no page shows its periods.
             if cause == Some("retired") {
-                return (v.t("To list its periods:"), command());
+                return (visit.t("To list its periods:"), command());
             }
-            link_for_work(v, finding, further)
+            link_for_work(visit, finding, other_runs)
         }
-        FindingKind::ExpiredFailures => return (v.t("Once the work is done, run:"), command()),
-        FindingKind::Channel if !name.is_empty() => (v.t("Check the channel"), "/alerts".to_owned()),
-        FindingKind::Calendar => (v.t("Add holidays"), format!("/calendars/{}", encoded(name))),
-        FindingKind::Flow if cause == Some("paused") => (v.t("Resume it"), format!("/flows?search={}", encoded(name))),
-        FindingKind::Flow => (v.t("View the target"), format!("/flows?search={}", encoded(name))),
+        FindingKind::ExpiredFailures => return (visit.t("Once the work is done, run:"), command()),
+        FindingKind::Channel if !name.is_empty() => (visit.t("Check the channel"), "/alerts".to_owned()),
+        FindingKind::Calendar => (visit.t("Add holidays"), format!("/calendars/{}", encoded(name))),
+        FindingKind::Flow if cause == Some("paused") => {
+            (visit.t("Resume it"), format!("/flows?search={}", encoded(name)))
+        }
+        FindingKind::Flow => (visit.t("View the target"), format!("/flows?search={}", encoded(name))),
         FindingKind::Task | FindingKind::FinishedLate if !task.is_empty() => {
-            (v.t("See why"), format!("/tasks/{}", encoded(task)))
+            (visit.t("See why"), format!("/tasks/{}", encoded(task)))
         }
-        FindingKind::NoAlertRule => (v.t("Set one up"), "/alerts".to_owned()),
-        _ => return (v.t("Refresh"), Remedy::Page(v.to("/"))),
+        FindingKind::NoAlertRule => (visit.t("Set one up"), "/alerts".to_owned()),
+        _ => return (visit.t("Refresh"), Remedy::Page(visit.to("/"))),
     };
 
-    let link = match foreign {
+    let link = match other_namespace {
         Some(namespace) if path.contains('?') => format!("{path}&namespace={namespace}"),
         Some(namespace) => format!("{path}?namespace={namespace}"),
-        None => v.to(path),
+        None => visit.to(path),
     };
     (label, Remedy::Page(link))
 }
 
-/// Returns the label and the path of the most specific page that covers all unfinished runs of a row.
-fn link_for_work(v: &Visit, finding: &HealthFinding, further: u64) -> (Phrase<'static>, String) {
-    if further > 0 {
+/// Returns the label and the path of the most specific page that covers all unfinished runs of a row. `other_runs`
+/// counts those that belong to other tasks than the one in `finding`.
+fn link_for_work(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> (Phrase<'static>, String) {
+    if other_runs > 0 {
         if finding.kind == FindingKind::OpenFailures {
-            return (v.t("Review and retry"), "/failed".to_owned());
+            return (visit.t("Review and retry"), "/failed".to_owned());
         }
-        if finding.cause.as_deref() == Some("retrying") && v.may(Scope::Write) {
-            return (v.t("Retry all…"), "/retry".to_owned());
+        if finding.cause.as_deref() == Some("retrying") && visit.may(Scope::Write) {
+            return (visit.t("Retry all…"), "/retry".to_owned());
         }
     }
 
     let task_page = format!("/tasks/{}", encoded(finding.task.as_deref().unwrap_or_default()));
     let is_single_run = finding.reason.is_some() && finding.periods.is_empty() && finding.count == 1;
     match &finding.fire_id {
-        Some(run) if is_single_run => (v.t("See why"), format!("{task_page}/runs/{run}")),
-        Some(_) => (v.t("See why"), task_page),
-        None => (v.t("View all"), "/runs".to_owned()),
+        Some(run) if is_single_run => (visit.t("See why"), format!("{task_page}/runs/{run}")),
+        Some(_) => (visit.t("See why"), task_page),
+        None => (visit.t("View all"), "/runs".to_owned()),
     }
 }
 
-fn about_rules(v: &Visit, finding: &HealthFinding) -> String {
+fn about_rules(visit: &Visit, finding: &HealthFinding) -> String {
     let text = match finding.cause.as_deref() {
-        Some("cluster") => v.t("No alert rule covers the cluster, so nobody is told about a dead node or a full disk."),
-        Some(_) => v.t("No alert rule reports some overdue work, so nobody is told."),
-        None => v.t("There is no alert rule, so nobody is told about failed or overdue work."),
+        Some("cluster") => {
+            visit.t("No alert rule covers the cluster, so nobody is told about a dead node or a full disk.")
+        }
+        Some(_) => visit.t("No alert rule reports some overdue work, so nobody is told."),
+        None => visit.t("There is no alert rule, so nobody is told about failed or overdue work."),
     };
     text.into()
 }
 
 /// Says why the finding's work is unfinished.
-fn cause_text(v: &Visit, finding: &HealthFinding) -> String {
+fn cause_text(visit: &Visit, finding: &HealthFinding) -> String {
     match finding.cause.as_deref().unwrap_or_default() {
-        "redriving" => v.t("The retry has not succeeded yet").into(),
-        "queued" => v.t("Waiting behind other runs").into(),
-        "running" => v.t("Running").into(),
-        "flow_paused" => v.t("Flow paused").into(),
-        "held" | "frozen" => v.t("All runs are on hold").into(),
-        "not_started" => v.t("The due time passed without a run").into(),
-        "earlier_period" => v.t("Waiting for an earlier period").into(),
-        "retired" => v.t("The task was deleted, or no longer has periods").into(),
-        "parent" => v.reason("waiting_for_parent"),
-        other => v.reason(finding.reason.as_deref().unwrap_or(other)),
+        "redriving" => visit.t("The retry has not succeeded yet").into(),
+        "queued" => visit.t("Waiting behind other runs").into(),
+        "running" => visit.t("Running").into(),
+        "flow_paused" => visit.t("Flow paused").into(),
+        "held" | "frozen" => visit.t("All runs are on hold").into(),
+        "not_started" => visit.t("The due time passed without a run").into(),
+        "earlier_period" => visit.t("Waiting for an earlier period").into(),
+        "retired" => visit.t("The task was deleted, or no longer has periods").into(),
+        "parent" => visit.reason("waiting_for_parent"),
+        other => visit.reason(finding.reason.as_deref().unwrap_or(other)),
     }
 }
 
-/// Describes a task's overdue, failed or retrying runs, and counts the `further` runs of other tasks.
-fn about_work(v: &Visit, finding: &HealthFinding, further: u64) -> String {
+/// Describes a task's overdue, failed or retrying runs in the visitor's language. `other_runs` counts the runs of other
+/// tasks that share the row.
+fn about_work(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> String {
     let task = finding.name.as_ref().or(finding.task.as_ref());
     let (Some(task), Some(since)) = (task, finding.since) else {
         return finding.message.clone();
     };
-    let due = v.times.absolute(since);
+    let due = visit.times.absolute(since);
 
     let has_periods = !finding.periods.is_empty();
     let mut periods = finding.periods.join(", ");
@@ -251,27 +263,31 @@ fn about_work(v: &Visit, finding: &HealthFinding, further: u64) -> String {
 
     // The last placeholder of each sentence is for the cause.
     let sentence = match finding.kind {
-        FindingKind::Retrying => v.t("A run of {} is being retried: {}").with(task),
-        FindingKind::Overdue if has_periods => v
+        FindingKind::Retrying => visit.t("A run of {} is being retried: {}").with(task),
+        FindingKind::Overdue if has_periods => visit
             .t("{} is overdue for {}, due {}: {}")
             .with(task)
             .with(periods)
             .with(due),
-        FindingKind::Overdue => v.t("{} is overdue, due {}: {}").with(task).with(due),
-        _ if has_periods => v.t("{} has open periods, {}: {}").with(task).with(periods),
-        _ if finding.count == 1 => v.t("A run of {} failed: {}").with(task),
-        _ => v.t("{} runs of {} failed: {}").with(grouped(finding.count)).with(task),
+        FindingKind::Overdue => visit.t("{} is overdue, due {}: {}").with(task).with(due),
+        // The remaining kind is `OpenFailures`.
+        _ if has_periods => visit.t("{} has open periods, {}: {}").with(task).with(periods),
+        _ if finding.count == 1 => visit.t("A run of {} failed: {}").with(task),
+        _ => visit
+            .t("{} runs of {} failed: {}")
+            .with(grouped(finding.count))
+            .with(task),
     };
-    let sentence = sentence.with(cause_text(v, finding));
-    if further == 0 {
+    let sentence = sentence.with(cause_text(visit, finding));
+    if other_runs == 0 {
         return sentence.into();
     }
 
-    let summary = v.t("{} (and {} more of other tasks)");
-    summary.with(sentence).with(grouped(further)).into()
+    let summary = visit.t("{} (and {} more of other tasks)");
+    summary.with(sentence).with(grouped(other_runs)).into()
 }
 
-fn about_calendar(v: &Visit, finding: &HealthFinding, name: &str) -> String {
+fn about_calendar(visit: &Visit, finding: &HealthFinding, name: &str) -> String {
     let last_day = finding
         .since
         .and_then(|at| at.to_string().get(..10)?.parse::<Date>().ok());
@@ -279,6 +295,6 @@ fn about_calendar(v: &Visit, finding: &HealthFinding, name: &str) -> String {
         return finding.message.clone();
     };
 
-    let text = v.t("Calendar {} has no holidays after {}: only its weekend counts then.");
-    text.with(name).with(v.times.date(last_day)).into()
+    let text = visit.t("Calendar {} has no holidays after {}: only its weekend counts then.");
+    text.with(name).with(visit.times.date(last_day)).into()
 }

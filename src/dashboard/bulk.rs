@@ -31,42 +31,44 @@ struct Progress<'a> {
 }
 
 /// Handles `POST /tasks`: shows the preview of a bulk action, or starts the action once it is confirmed.
-pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let action = v.fields.get("action").parse().map_err(|_| v.unknown_action())?;
-    let mut bulk = BulkRequest::new(tasks::filter(&v.fields.among(FILTERS))?, action);
+pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
+    let action = visit.fields.get("action").parse().map_err(|_| visit.unknown_action())?;
+    let mut bulk = BulkRequest::new(tasks::filter(&visit.fields.among(FILTERS))?, action);
     if bulk.filter.order.take() == Some(ListOrder::Due) {
         // A list ordered by due time omits tasks without a next run, so the bulk action must omit them too.
         bulk.filter.due_after.get_or_insert(Timestamp::from_millis(0));
     }
     if action == BulkAction::Pause {
-        bulk.note = v.fields.given("note").map(str::to_owned);
+        bulk.note = visit.fields.given("note").map(str::to_owned);
     }
 
+    // The preview's form sends back a token. For an irreversible action, the visitor must also type the number of
+    // tasks.
     let is_irreversible = matches!(action, BulkAction::Delete | BulkAction::Run);
-    if let Some(confirm) = v.fields.given("confirm") {
-        let has_typed_count = v.fields.is("typed", v.fields.get("count"));
+    if let Some(confirmation_token) = visit.fields.given("confirm") {
+        let has_typed_count = visit.fields.is("typed", visit.fields.get("count"));
         if !is_irreversible || has_typed_count {
-            bulk.confirm = Some(confirm.to_owned());
-            let operation = v.scoped(v.api.bulk(&bulk)).await?;
-            return Ok(v.go(format!("/operations/{}", operation.id)));
+            bulk.confirm = Some(confirmation_token.to_owned());
+            let operation = visit.scoped(visit.api.bulk(&bulk)).await?;
+            return Ok(visit.go(format!("/operations/{}", operation.id)));
         }
-        v.fail(PageError::bad_request(v.t("Type the number of tasks to confirm.")));
+        visit.fail(PageError::bad_request(visit.t("Type the number of tasks to confirm.")));
     }
 
     let page = Confirm {
-        v: &v,
-        dry_run: v.scoped(v.api.bulk_preview(&bulk)).await?,
+        v: &visit,
+        dry_run: visit.scoped(visit.api.bulk_preview(&bulk)).await?,
         is_irreversible,
     };
-    Ok(v.show(v.t("Confirm the bulk action"), &page))
+    Ok(visit.show(visit.t("Confirm the bulk action"), &page))
 }
 
-pub(crate) async fn progress(v: Arc<Visit>) -> PageResult {
-    let operation = v.scoped(v.api.get_operation(&v.id)).await?;
-    Ok(v.show(v.t("Bulk operation"), &Progress { v: &v, operation }))
+pub(crate) async fn progress(visit: Arc<Visit>) -> PageResult {
+    let operation = visit.scoped(visit.api.get_operation(&visit.id)).await?;
+    Ok(visit.show(visit.t("Bulk operation"), &Progress { v: &visit, operation }))
 }
 
-pub(crate) async fn cancel(v: Arc<Visit>) -> PageResult {
-    v.scoped(v.api.cancel_operation(&v.id)).await?;
-    Ok(v.go(format!("/operations/{}", encoded(&v.id))))
+pub(crate) async fn cancel(visit: Arc<Visit>) -> PageResult {
+    visit.scoped(visit.api.cancel_operation(&visit.id)).await?;
+    Ok(visit.go(format!("/operations/{}", encoded(&visit.id))))
 }

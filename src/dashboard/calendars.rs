@@ -41,72 +41,75 @@ struct CalendarPage<'a> {
     effect: Option<CalendarEffect>,
 }
 
-fn path(v: &Visit, name: &str, rest: &str) -> String {
-    v.to(format!("/calendars/{}{rest}", encoded(name)))
+fn path(visit: &Visit, name: &str, rest: &str) -> String {
+    visit.to(format!("/calendars/{}{rest}", encoded(name)))
 }
 
-fn validity(v: &Visit, calendar: &Calendar) -> Badge {
+fn validity(visit: &Visit, calendar: &Calendar) -> Badge {
     let has_warning = calendar.warning.is_some();
     match calendar.definition.valid_until {
-        None => Badge::new(if has_warning { "warn" } else { "idle" }, v.t("No end date")),
-        Some(day) if day.0 < v.times.today() => Badge::new("bad", v.t("Expired on {}").with(v.times.date(day.0))),
+        None => Badge::new(if has_warning { "warn" } else { "idle" }, visit.t("No end date")),
+        Some(day) if day.0 < visit.times.today() => {
+            Badge::new("bad", visit.t("Expired on {}").with(visit.times.date(day.0)))
+        }
         Some(day) => {
             let tone = if has_warning { "warn" } else { "good" };
-            Badge::new(tone, v.t("Valid until {}").with(v.times.date(day.0)))
+            Badge::new(tone, visit.t("Valid until {}").with(visit.times.date(day.0)))
         }
     }
 }
 
-fn next_holiday(v: &Visit, calendar: &Calendar) -> Option<Date> {
+fn next_holiday(visit: &Visit, calendar: &Calendar) -> Option<Date> {
     let holidays = calendar.definition.holidays.iter().map(|day| day.0);
-    holidays.filter(|day| *day >= v.times.today()).min()
+    holidays.filter(|day| *day >= visit.times.today()).min()
 }
 
-pub(crate) async fn list(v: Arc<Visit>) -> PageResult {
-    let list = v.scoped(v.api.list_calendars()).await?.calendars;
-    Ok(v.show(v.t("Calendars"), &Calendars { v: &v, list }))
+pub(crate) async fn list(visit: Arc<Visit>) -> PageResult {
+    let list = visit.scoped(visit.api.list_calendars()).await?.calendars;
+    Ok(visit.show(visit.t("Calendars"), &Calendars { v: &visit, list }))
 }
 
 /// Deletes a calendar, or creates an empty one and opens its page.
-pub(crate) async fn change(v: Arc<Visit>) -> PageResult {
-    let name = v.fields.get("name");
-    if v.fields.is("do", "delete-calendar") {
-        v.scoped(v.api.delete_calendar(name)).await?;
-        return Ok(v.go("/calendars?done=remove"));
+pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
+    let name = visit.fields.get("name");
+    if visit.fields.is("do", "delete-calendar") {
+        visit.scoped(visit.api.delete_calendar(name)).await?;
+        return Ok(visit.go("/calendars?done=remove"));
     }
 
-    let existing = v.scoped(v.api.list_calendars()).await?.calendars;
+    let existing = visit.scoped(visit.api.list_calendars()).await?.calendars;
     if existing.iter().any(|calendar| calendar.name == name) {
         return Err(PageError::new(
             StatusCode::CONFLICT,
-            v.t("The name {} is already taken.").with(name),
+            visit.t("The name {} is already taken.").with(name),
         ));
     }
 
-    v.scoped(v.api.put_calendar(name, &CalendarDefinition::default()))
+    visit
+        .scoped(visit.api.put_calendar(name, &CalendarDefinition::default()))
         .await?;
-    Ok(crate::frame::redirect(&path(&v, name, "")))
+    Ok(crate::frame::redirect(&path(&visit, name, "")))
 }
 
 impl<'a> CalendarPage<'a> {
     /// Loads the calendar, and applies a submitted form to a draft of it.
-    async fn read(v: &'a Visit) -> Result<Self, PageError> {
-        let stored = v.scoped(v.api.get_calendar(&v.id)).await?;
-        let year = v.fields.get("year").parse().unwrap_or(v.times.today().year());
+    async fn read(visit: &'a Visit) -> Result<Self, PageError> {
+        let stored = visit.scoped(visit.api.get_calendar(&visit.id)).await?;
+        let year = visit.fields.get("year").parse().unwrap_or(visit.times.today().year());
         let year = year.clamp(YEARS.0, YEARS.1);
 
         let mut draft = stored.definition.clone();
-        if v.is_post {
-            draft.weekend = Some(v.fields.all("weekend").map(str::to_owned).collect());
-            draft.valid_until = read_date(v.fields.get("valid_until")).ok().map(json::Date);
+        if visit.is_post {
+            draft.weekend = Some(visit.fields.all("weekend").map(str::to_owned).collect());
+            draft.valid_until = read_date(visit.fields.get("valid_until")).ok().map(json::Date);
 
-            let days_off: Vec<&str> = v.fields.all("off").collect();
+            let days_off: Vec<&str> = visit.fields.all("off").collect();
             let is_off = |day: Date| days_off.contains(&day.to_string().as_str());
-            toggle(&mut draft, &stored.definition, year, is_off);
+            apply_days_off(&mut draft, &stored.definition, year, is_off);
         }
 
         Ok(Self {
-            v,
+            v: visit,
             stored,
             draft,
             year,
@@ -151,7 +154,12 @@ fn days_of(year: i16) -> impl Iterator<Item = Date> {
 
 /// Updates `draft` for each day of `year` on which the form (`is_off`) differs from the stored calendar. All other
 /// dates are left unchanged.
-fn toggle(draft: &mut CalendarDefinition, stored: &CalendarDefinition, year: i16, is_off: impl Fn(Date) -> bool) {
+fn apply_days_off(
+    draft: &mut CalendarDefinition,
+    stored: &CalendarDefinition,
+    year: i16,
+    is_off: impl Fn(Date) -> bool,
+) {
     for day in days_of(year).filter(|day| is_off(*day) != is_day_off(stored, day)) {
         draft.holidays.retain(|other| other.0 != day);
         draft.workdays.retain(|other| other.0 != day);
@@ -163,34 +171,39 @@ fn toggle(draft: &mut CalendarDefinition, stored: &CalendarDefinition, year: i16
     }
 }
 
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    Ok(CalendarPage::read(&v).await?.show())
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    Ok(CalendarPage::read(&visit).await?.show())
 }
 
 /// Saves the draft if the visitor has reviewed exactly this change. Otherwise shows its effect for review.
-pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let mut page = CalendarPage::read(&v).await?;
-    if let Some(Err(error)) = v.fields.given("valid_until").map(read_date) {
+pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
+    let mut page = CalendarPage::read(&visit).await?;
+    if let Some(Err(error)) = visit.fields.given("valid_until").map(read_date) {
         return Err(PageError::bad_request(format!("`valid_until` {error}")));
     }
-    if !v.fields.is("version", &page.version()) {
-        let detail = v.t("Somebody else has saved this calendar in the meantime.");
+    if !visit.fields.is("version", &page.version()) {
+        let detail = visit.t("Somebody else has saved this calendar in the meantime.");
         return Err(PageError::new(StatusCode::PRECONDITION_FAILED, detail));
     }
 
-    let is_reviewed = v.fields.is("compared", &page.checksum());
-    if v.fields.is("do", "save") && is_reviewed {
-        let saved = v.scoped(v.api.put_calendar(&v.id, &page.draft)).await?;
+    // The field `compared` holds the checksum of the draft whose effect the visitor was last shown.
+    let is_reviewed = visit.fields.is("compared", &page.checksum());
+    if visit.fields.is("do", "save") && is_reviewed {
+        let saved = visit.scoped(visit.api.put_calendar(&visit.id, &page.draft)).await?;
+        // Select the success message. "partly" means that some Raft groups have not confirmed the change yet.
         let notice = if saved.unconfirmed_groups.is_empty() {
             "edit"
         } else {
             "partly"
         };
-        let year_page = path(&v, &v.id, &format!("?year={}", page.year));
-        return Ok(v.done(notice, &year_page));
+        let year_page = path(&visit, &visit.id, &format!("?year={}", page.year));
+        return Ok(visit.done(notice, &year_page));
     }
 
-    page.effect = v.scoped(v.api.preview_calendar(&v.id, &page.draft)).await?.effect;
+    page.effect = visit
+        .scoped(visit.api.preview_calendar(&visit.id, &page.draft))
+        .await?
+        .effect;
     Ok(page.show())
 }
 
@@ -215,7 +228,7 @@ mod tests {
             ..CalendarDefinition::default()
         };
         let mut draft = stored.clone();
-        toggle(&mut draft, &stored, 2027, |day| {
+        apply_days_off(&mut draft, &stored, 2027, |day| {
             is_day_off(&stored, day) != [monday, friday, sunday].contains(&day)
         });
         assert_eq!(draft.holidays, listed(&[other_year, saturday, friday]));

@@ -44,26 +44,26 @@ impl Bar {
 
 impl Chart {
     /// Creates a chart and its axes. The bars must be in time order, and cover intervals of equal length.
-    pub(crate) fn new(v: &Visit, bars: Vec<Bar>) -> Self {
+    pub(crate) fn new(visit: &Visit, bars: Vec<Bar>) -> Self {
         let highest = bars.iter().map(Bar::total).max().unwrap_or(0);
         Self {
             top: round_up(highest),
-            ticks: time_ticks(v, &bars),
+            ticks: time_ticks(visit, &bars),
             bars,
         }
     }
 
     /// Charts the finished runs by result. Each bar links to the list of its runs.
-    pub(crate) fn of_stats(v: &Visit, stats: &Stats) -> Self {
+    pub(crate) fn of_stats(visit: &Visit, stats: &Stats) -> Self {
         let step_ms = stats.step.as_millis();
 
         let mut bars = Vec::with_capacity(stats.buckets.len());
         for StatsBucket { at, counts } in &stats.buckets {
             // The first bucket may begin in the middle of a step, but every bucket ends with one.
             let until = Timestamp::from_millis((at.as_millis() / step_ms + 1) * step_ms);
-            let title = v
+            let title = visit
                 .t("{}: {} succeeded, {} failed, {} skipped")
-                .with(v.times.absolute(at))
+                .with(visit.times.absolute(at))
                 .with(grouped(counts.delivered))
                 .with(grouped(counts.failed))
                 .with(grouped(counts.skipped));
@@ -76,10 +76,10 @@ impl Chart {
                     ("bad", counts.failed),
                 ],
                 title: title.into(),
-                link: v.to(format!("/runs?since={at}&until={until}")),
+                link: visit.to(format!("/runs?since={at}&until={until}")),
             });
         }
-        Self::new(v, bars)
+        Self::new(visit, bars)
     }
 
     fn x(&self, number: impl Arg<usize>) -> String {
@@ -113,7 +113,7 @@ fn round_up(value: u64) -> u64 {
 }
 
 /// Labels each bar that begins a new interval of the viewer's clock, such as an hour or a day.
-fn time_ticks(v: &Visit, bars: &[Bar]) -> Vec<(usize, String)> {
+fn time_ticks(visit: &Visit, bars: &[Bar]) -> Vec<(usize, String)> {
     const DAY_MINUTES: u64 = 24 * 60;
     let [first, .., last] = bars else {
         return Vec::new();
@@ -129,14 +129,14 @@ fn time_ticks(v: &Visit, bars: &[Bar]) -> Vec<(usize, String)> {
     let mut ticks = Vec::new();
     let mut previous_interval = None;
     for (index, bar) in bars.iter().enumerate() {
-        let local = v.times.zoned(bar.at);
+        let local = visit.times.zoned(bar.at);
         let minute_of_day = i64::from(local.hour()) * 60 + i64::from(local.minute());
         let interval = (local.date(), minute_of_day.unsigned_abs() / interval_minutes);
 
         if previous_interval.is_some_and(|previous| previous != interval) {
             let label = match interval_minutes {
-                DAY_MINUTES => v.times.weekday(local.weekday()).into(),
-                _ => v.times.clock(bar.at),
+                DAY_MINUTES => visit.times.weekday(local.weekday()).into(),
+                _ => visit.times.clock(bar.at),
             };
             ticks.push((index, label));
         }

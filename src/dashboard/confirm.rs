@@ -47,14 +47,16 @@ struct ManualRun {
 }
 
 impl ManualRun {
-    async fn of(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
-        let open = failed::of_task(v, &task.id).await?.pop();
-        let waiting = failed::waiting_runs(v, &task.id).await?.pop();
-        let request = v.scoped(v.api.get_request(&task.id, None)).await.ok();
+    /// Collects what the visitor should know before running a task by hand: the request that would be sent, and whether
+    /// an earlier run is still running, is waiting for a retry or has failed.
+    async fn of(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
+        let latest_failure = failed::of_task(visit, &task.id).await?.pop();
+        let oldest_waiting = failed::waiting_runs(visit, &task.id).await?.pop();
+        let request = visit.scoped(visit.api.get_request(&task.id, None)).await.ok();
 
-        let times = v.times.of(&task.definition.schedule);
+        let times = visit.times.of(&task.definition.schedule);
         let label_and_link = |fire_id: Option<&str>, due_at: Timestamp| {
-            let link = v.run_page(&task.id, fire_id, due_at);
+            let link = visit.run_page(&task.id, fire_id, due_at);
             (times.absolute(due_at), link)
         };
 
@@ -62,141 +64,159 @@ impl ManualRun {
             is_beside_job: !task.running.is_empty(),
             method: task.definition.callback.method.unwrap_or_default(),
             request,
-            waiting: waiting.map(|run| label_and_link(Some(&run.fire_id), run.due_at)),
-            open: open.map(|run| label_and_link(run.fire_id.as_deref(), run.due_at)),
+            waiting: oldest_waiting.map(|run| label_and_link(Some(&run.fire_id), run.due_at)),
+            open: latest_failure.map(|run| label_and_link(run.fire_id.as_deref(), run.due_at)),
         })
     }
 }
 
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    v.who.as_ref().map_err(Clone::clone)?;
-    let (what, name) = v.fields.get("what").split_once(' ').ok_or_else(|| v.unknown_action())?;
-    let question = match about_setting(&v, what, name) {
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
+    let (what, name) = visit
+        .fields
+        .get("what")
+        .split_once(' ')
+        .ok_or_else(|| visit.unknown_action())?;
+    let question = match about_setting(&visit, what, name) {
         Some(question) => question,
-        None => about_task(&v, what, name).await?,
+        None => about_task(&visit, what, name).await?,
     };
-    Ok(v.show(&question.title, &question))
+    Ok(visit.show(&question.title, &question))
 }
 
-/// Builds the question for an action on a task. `object` is the task's id, optionally followed by a run or a period.
-async fn about_task<'a>(v: &'a Visit, action: &'a str, object: &'a str) -> Result<Question<'a>, PageError> {
-    let (id, fire_id) = object.split_once(' ').unwrap_or((object, ""));
-    let task = v.scoped(v.api.tasks().get(id)).await?;
+/// Builds the confirmation page for an action on a task. `subject` is the task's id, optionally followed by a space and
+/// a run id or a period, as in `settle 2027-03-02`.
+async fn about_task<'a>(visit: &'a Visit, action: &'a str, subject: &'a str) -> Result<Question<'a>, PageError> {
+    let (id, fire_id) = subject.split_once(' ').unwrap_or((subject, ""));
+    let task = visit.scoped(visit.api.tasks().get(id)).await?;
     let has_period = task.definition.period.is_some();
 
-    let (title, effect, button) = wording(v, action, &task)?;
+    let (title, effect, button) = wording(visit, action, &task)?;
     let effect = match action {
-        "run" if has_period => v.t("This runs the oldest period that has failed or was missed."),
-        "pause" | "skip-next" if has_period => v.t("No period is lost: a later due time catches up."),
+        "run" if has_period => visit.t("This runs the oldest period that has failed or was missed."),
+        "pause" | "skip-next" if has_period => visit.t("No period is lost: a later due time catches up."),
         _ => effect,
     };
 
-    let run = if action == "run" && !has_period {
-        Some(ManualRun::of(v, &task).await?)
+    let manual_run = if action == "run" && !has_period {
+        Some(ManualRun::of(visit, &task).await?)
     } else {
         None
     };
 
     // A deleted task has no page to return to, so its list is shown instead.
-    let returns_to_task = v.back().is_none_or(|back| back.starts_with("/tasks/"));
-    let then = if action == "delete" && returns_to_task {
-        Some(v.to(section_of(&task)))
+    let returns_to_task = visit.back().is_none_or(|back| back.starts_with("/tasks/"));
+    let next_page = if action == "delete" && returns_to_task {
+        Some(visit.to(section_of(&task)))
     } else {
-        v.back().map(str::to_owned)
+        visit.back().map(str::to_owned)
     };
 
     Ok(Question {
-        v,
+        v: visit,
         title: title.with(title_of(&task)),
         effect,
         button,
         is_destructive: matches!(action, "delete" | "cancel-run"),
-        action: v.task(id, ""),
-        run,
+        action: visit.task(id, ""),
+        run: manual_run,
         fields: vec![("do", action), ("fire_id", fire_id)],
-        then,
+        then: next_page,
     })
 }
 
-/// The texts for confirming an action on a task: the title, the description of its effect, and the button's label.
-fn wording<'a>(v: &'a Visit, action: &str, task: &TaskInfo) -> Result<(Phrase<'a>, Phrase<'a>, Phrase<'a>), PageError> {
+/// The translated texts for confirming an action on a task: the title, the description of its effect, and the button's
+/// label. The caller fills the title's last `{}` with the task's name.
+fn wording<'a>(
+    visit: &'a Visit,
+    action: &str,
+    task: &TaskInfo,
+) -> Result<(Phrase<'a>, Phrase<'a>, Phrase<'a>), PageError> {
     let schedule = &task.definition.schedule;
     let callback = &task.definition.callback;
 
     match action {
         "run" => {
-            let effect = v.t("This sends {} {} now. The schedule stays as it is.");
+            let effect = visit.t("This sends {} {} now. The schedule stays as it is.");
             let effect = effect.with(callback.method.unwrap_or_default()).with(&callback.url);
-            Ok((v.t("Run {} now?"), effect, v.t("Run now")))
+            Ok((visit.t("Run {} now?"), effect, visit.t("Run now")))
         }
         "skip-next" => {
             let effect = if schedule.is_recurring() {
-                v.t("The run due at {} will not happen. Later runs stay as they are.")
+                visit.t("The run due at {} will not happen. Later runs stay as they are.")
             } else {
-                v.t("The run due at {} will not happen, and the task finishes.")
+                visit.t("The run due at {} will not happen, and the task finishes.")
             };
-            let next_due = task.next_due_at.map(|at| v.times.of(schedule).absolute(at));
+            let next_due = task.next_due_at.map(|at| visit.times.of(schedule).absolute(at));
             let effect = effect.with(next_due.unwrap_or_default());
-            Ok((v.t("Skip the next run of {}?"), effect, v.t("Skip run")))
+            Ok((visit.t("Skip the next run of {}?"), effect, visit.t("Skip run")))
         }
         "pause" => {
             let effect = if schedule.is_recurring() {
-                v.t("Runs that are due during the pause are skipped.")
+                visit.t("Runs that are due during the pause are skipped.")
             } else {
-                v.t("The run waits until the pause ends.")
+                visit.t("The run waits until the pause ends.")
             };
-            Ok((v.t("Pause {}?"), effect, v.t("Pause")))
+            Ok((visit.t("Pause {}?"), effect, visit.t("Pause")))
         }
         "cancel-run" => {
-            let effect = v.t("There are no further attempts, and a running job is told to stop at its next heartbeat. The schedule stays as it is.");
-            Ok((v.t("Cancel this run of {}?"), effect, v.t("Cancel run")))
+            let effect = visit.t("There are no further attempts, and a running job is told to stop at its next heartbeat. The schedule stays as it is.");
+            Ok((visit.t("Cancel this run of {}?"), effect, visit.t("Cancel run")))
         }
         "resolve" => {
-            let effect = v.t("Nothing is sent, and the run cannot be retried afterwards.");
-            Ok((v.t("Resolve this failure of {}?"), effect, v.t("Resolve")))
+            let effect = visit.t("Nothing is sent, and the run cannot be retried afterwards.");
+            Ok((visit.t("Resolve this failure of {}?"), effect, visit.t("Resolve")))
         }
         "resolve-period" => {
-            let period = v.fields.get("what").rsplit(' ').next().unwrap_or_default();
-            let effect = v.t("Nothing is sent. The period counts as done, and tasks that wait for it go on.");
-            Ok((v.t("Resolve period {} of {}?").with(period), effect, v.t("Resolve")))
+            // The period's label is the last word of the field `what`.
+            let period = visit.fields.get("what").rsplit(' ').next().unwrap_or_default();
+            let effect = visit.t("Nothing is sent. The period counts as done, and tasks that wait for it go on.");
+            Ok((
+                visit.t("Resolve period {} of {}?").with(period),
+                effect,
+                visit.t("Resolve"),
+            ))
         }
         "delete" => {
-            let effect = v.t("The task stops running and its history is deleted. This cannot be undone.");
-            Ok((v.t("Delete {}?"), effect, v.t("Delete")))
+            let effect = visit.t("The task stops running and its history is deleted. This cannot be undone.");
+            Ok((visit.t("Delete {}?"), effect, visit.t("Delete")))
         }
-        _ => Err(v.unknown_action()),
+        _ => Err(visit.unknown_action()),
     }
 }
 
 /// Builds the question for an action on anything but a task. Returns `None` for other actions.
-fn about_setting<'a>(v: &'a Visit, action: &'a str, name: &'a str) -> Option<Question<'a>> {
+fn about_setting<'a>(visit: &'a Visit, action: &'a str, name: &'a str) -> Option<Question<'a>> {
     let (path, effect) = match action {
-        "drain" => ("/cluster", v.t("All replicas move off this node, and then it stops.")),
+        "drain" => (
+            "/cluster",
+            visit.t("All replicas move off this node, and then it stops."),
+        ),
         "revoke" => (
             "/tokens",
-            v.t("Programs that use it lose access at once. This cannot be undone."),
+            visit.t("Programs that use it lose access at once. This cannot be undone."),
         ),
-        "pause-flow" => ("/flows", v.t("Its callbacks are queued until you resume it.")),
+        "pause-flow" => ("/flows", visit.t("Its callbacks are queued until you resume it.")),
         "delete-channel" => (
             "/alerts",
-            v.t("The channel and its secrets are deleted. This cannot be undone."),
+            visit.t("The channel and its secrets are deleted. This cannot be undone."),
         ),
         "delete-rule" => (
             "/alerts",
-            v.t("The rule stops alerting, and its unsent messages are dropped."),
+            visit.t("The rule stops alerting, and its unsent messages are dropped."),
         ),
         "delete-calendar" => (
             "/calendars",
-            v.t("The calendar and its dates are deleted. This cannot be undone."),
+            visit.t("The calendar and its dates are deleted. This cannot be undone."),
         ),
         _ => return None,
     };
 
     let (title, button) = match action {
-        "drain" => (v.t("Drain node {}?").with(short(name)), v.t("Drain")),
-        "revoke" => (v.t("Revoke token {}?").with(name), v.t("Revoke")),
-        "pause-flow" => (v.t("Pause {}?").with(name), v.t("Pause")),
-        _ => (v.t("Delete {}?").with(name), v.t("Delete")),
+        "drain" => (visit.t("Drain node {}?").with(short(name)), visit.t("Drain")),
+        "revoke" => (visit.t("Revoke token {}?").with(name), visit.t("Revoke")),
+        "pause-flow" => (visit.t("Pause {}?").with(name), visit.t("Pause")),
+        _ => (visit.t("Delete {}?").with(name), visit.t("Delete")),
     };
 
     // The hidden inputs that the form handler at `path` expects.
@@ -208,12 +228,12 @@ fn about_setting<'a>(v: &'a Visit, action: &'a str, name: &'a str) -> Option<Que
     };
 
     Some(Question {
-        v,
+        v: visit,
         title,
         effect,
         button,
         is_destructive: action != "pause-flow",
-        action: v.to(path),
+        action: visit.to(path),
         fields,
         then: None,
         run: None,

@@ -46,67 +46,68 @@ pub(crate) struct Review {
 }
 
 /// Builds an empty task form. `edited` is the task being edited, if any; its calendar is always among the choices.
-pub(crate) async fn empty_form(v: &Visit, edited: Option<&TaskInfo>) -> Form {
-    let list = v.scoped(v.api.list_calendars()).await.unwrap_or_default();
+pub(crate) async fn empty_form(visit: &Visit, edited: Option<&TaskInfo>) -> Form {
+    let list = visit.scoped(visit.api.list_calendars()).await.unwrap_or_default();
     let task_calendar = edited.and_then(|task| task.definition.schedule.calendar.as_ref()?.name.as_deref());
 
     let mut names: Vec<&str> = list.calendars.iter().map(|calendar| calendar.name.as_str()).collect();
-    names.extend(task_calendar.into_iter().chain(v.fields.given("calendar")));
+    names.extend(task_calendar.into_iter().chain(visit.fields.given("calendar")));
     names.sort_unstable();
     names.dedup();
 
-    task_form::form(v, &names, edited.is_none())
+    task_form::form(visit, &names, edited.is_none())
 }
 
 /// Builds the task form from the submitted fields or the query string. `kind=cron&value=X` is shorthand for setting the
 /// field `cron` to X.
-async fn submitted_form(v: &Visit) -> Form {
-    let mut form = empty_form(v, None).await;
-    form.read(v);
+async fn submitted_form(visit: &Visit) -> Form {
+    let mut form = empty_form(visit, None).await;
+    form.read(visit);
 
-    let value = v.fields.get("value");
+    // `suggest` fills only empty fields. Without a `kind`, a `value` is read as a delay.
+    let value = visit.fields.get("value");
     form.suggest("kind", if value.is_empty() { "cron" } else { "after" });
     let kind = form.get("kind").to_owned();
     form.suggest(&kind, value);
 
     // Defaults apply only to a fresh form, so that the visitor can clear them.
-    if !v.is_post && form.get(&kind).is_empty() {
-        form.suggest("timezone", v.times.browser_name());
+    if !visit.is_post && form.get(&kind).is_empty() {
+        form.suggest("timezone", visit.times.browser_name());
     }
-    if !v.is_post && kind != "fixed_delay" && v.host.supports_persistent_retry() {
+    if !visit.is_post && kind != "fixed_delay" && visit.host.supports_persistent_retry() {
         form.suggest("retry", "persistent");
     }
     form
 }
 
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    v.who.as_ref().map_err(Clone::clone)?;
-    Ok(v.show(
-        v.t("New task"),
-        &FormPage::new(&v, submitted_form(&v).await, None).await,
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
+    Ok(visit.show(
+        visit.t("New task"),
+        &FormPage::new(&visit, submitted_form(&visit).await, None).await,
     ))
 }
 
 /// Handles the form's buttons: creates the task, or shows the form again with a preview or a test call's result.
-pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let form = submitted_form(&v).await;
-    let tested = match v.fields.get("do") {
+pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
+    let form = submitted_form(&visit).await;
+    let tested = match visit.fields.get("do") {
         "preview" => None,
-        "test" => Some(test(&v, &form, v.fields.given("id")).await?),
+        "test" => Some(test(&visit, &form, visit.fields.given("id")).await?),
         // The form comes back with a warning, whose button sends `create-anyway`.
         "create" if task_form::unfilled_placeholder(&form).is_some() => None,
         "create" | "create-anyway" => {
-            let json = form.json(&v, |_| true)?;
-            let request = v.api.tasks().create(&TaskSpec::default()).json(json);
-            let task = v.keyed(request).await?;
-            return Ok(redirect(&v.task(&task.id, "?done=create")));
+            let json = form.json(&visit, |_| true)?;
+            let request = visit.api.tasks().create(&TaskSpec::default()).json(json);
+            let task = visit.keyed(request).await?;
+            return Ok(redirect(&visit.task(&task.id, "?done=create")));
         }
-        _ => return Err(v.unknown_action()),
+        _ => return Err(visit.unknown_action()),
     };
 
-    let mut page = FormPage::new(&v, form, None).await;
+    let mut page = FormPage::new(&visit, form, None).await;
     page.tested = tested;
-    Ok(v.show(v.t("New task"), &page))
+    Ok(visit.show(visit.t("New task"), &page))
 }
 
 /// Sets `id` in a JSON request body.
@@ -114,7 +115,7 @@ fn with_id(json: &str, id: Option<&str>) -> String {
     xcron_types::json::merge::merge(json, &serde_json::json!({ "id": id }).to_string())
 }
 
-pub(crate) async fn test(v: &Visit, form: &Form, id: Option<&str>) -> Result<TestCallResult, PageError> {
+pub(crate) async fn test(visit: &Visit, form: &Form, id: Option<&str>) -> Result<TestCallResult, PageError> {
     // Send the schedule only if placeholders need it, because the visitor may not have entered one yet.
     let has_placeholders = !form.get("template").is_empty();
     let is_wanted = |path: &str| {
@@ -123,26 +124,30 @@ pub(crate) async fn test(v: &Visit, form: &Form, id: Option<&str>) -> Result<Tes
             || (has_placeholders && (path.starts_with("schedule.") || path.starts_with("period.")))
     };
 
-    let json = with_id(&form.json(v, is_wanted)?, id);
-    let request = v.api.tasks().test_callback(&TestCallRequest::default()).json(json);
-    Ok(v.scoped(request).await?)
+    let json = with_id(&form.json(visit, is_wanted)?, id);
+    let request = visit.api.tasks().test_callback(&TestCallRequest::default()).json(json);
+    Ok(visit.scoped(request).await?)
 }
 
-async fn preview(v: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, bool), PageError> {
-    let json = with_id(&form.json(v, |path| path.starts_with("schedule."))?, id);
-    let request = v.api.tasks().preview_schedule(&PreviewRequest::default()).json(json);
-    let preview = v.scoped(request).param("language", v.locale.tag()).await?;
+async fn preview(visit: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, bool), PageError> {
+    let json = with_id(&form.json(visit, |path| path.starts_with("schedule."))?, id);
+    let request = visit
+        .api
+        .tasks()
+        .preview_schedule(&PreviewRequest::default())
+        .json(json);
+    let preview = visit.scoped(request).param("language", visit.locale.tag()).await?;
 
     // Jitter moves a run out of a crowded second anyway.
     let is_crowded = match preview.next.first() {
-        Some(first) if form.get("jitter").is_empty() => is_crowded_second(v, first.at).await,
+        Some(first) if form.get("jitter").is_empty() => is_crowded_second(visit, first.at).await,
         _ => false,
     };
     Ok((preview, is_crowded))
 }
 
 /// Whether many tasks are known to be due in the same second as `at`.
-async fn is_crowded_second(v: &Visit, at: Timestamp) -> bool {
+async fn is_crowded_second(visit: &Visit, at: Timestamp) -> bool {
     let start_ms = at.as_millis() / 1_000 * 1_000;
     let same_second = Filter {
         due_after: Some(Timestamp::from_millis(start_ms)),
@@ -150,27 +155,29 @@ async fn is_crowded_second(v: &Visit, at: Timestamp) -> bool {
         ..Filter::default()
     };
 
-    let request = v.scoped(v.api.tasks().list().query(&same_second)).page_size(CROWD);
+    let request = visit
+        .scoped(visit.api.tasks().list().query(&same_second))
+        .page_size(CROWD);
     let tasks = list::tasks(request, None, CROWD).await;
     tasks.is_ok_and(|tasks| tasks.entries.len() >= CROWD)
 }
 
 impl<'a> FormPage<'a> {
     /// Builds the page around a form, and previews its schedule if one has been entered.
-    pub(crate) async fn new(v: &'a Visit, form: Form, stored: Option<&'a TaskInfo>) -> Self {
-        let id = stored.map(|task| task.id.as_str()).or(v.fields.given("id"));
+    pub(crate) async fn new(visit: &'a Visit, form: Form, stored: Option<&'a TaskInfo>) -> Self {
+        let id = stored.map(|task| task.id.as_str()).or(visit.fields.given("id"));
 
         // Each kind of schedule has a field of the same name.
         let kind = form.get("kind");
         let has_schedule = kind == "manual" || !form.get(kind).is_empty();
         let preview = if has_schedule {
-            Some(preview(v, &form, id).await)
+            Some(preview(visit, &form, id).await)
         } else {
             None
         };
 
         Self {
-            v,
+            v: visit,
             form,
             stored,
             preview,

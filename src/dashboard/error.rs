@@ -30,6 +30,7 @@ impl PageError {
 }
 
 impl From<Error> for PageError {
+    /// Converts a failed API call into the error that a page shows. It keeps the API's error status, or else uses 500.
     fn from(error: Error) -> Self {
         let status = error.status().filter(|status| !status.is_success());
         let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);

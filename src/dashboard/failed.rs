@@ -58,16 +58,17 @@ struct Failed<'a> {
 impl Failures {
     /// Fetches a page of open failures that are not being retried, and recent runs from which to quote responses.
     pub(crate) async fn read(
-        v: &Visit,
+        visit: &Visit,
         filter: &FailedFilter,
-        token: Option<&str>,
-        count: usize,
+        page_token: Option<&str>,
+        page_size: usize,
     ) -> Result<Self, PageError> {
-        let request = v.scoped(v.api.list_open_failures(filter)).page_size(count);
-        let mut list = list::read(request, token, 1).await?;
+        let request = visit.scoped(visit.api.list_open_failures(filter)).page_size(page_size);
+        // The API can return empty pages, so read on until there is at least one entry.
+        let mut list = list::read(request, page_token, 1).await?;
         list.entries.retain(|fire| !fire.outcome.redriving);
 
-        let mut latest = Vec::new();
+        let mut latest_runs = Vec::new();
         if !list.entries.is_empty() {
             let filter = RunFilter {
                 verdict: Some(Verdict::Failed),
@@ -76,32 +77,39 @@ impl Failures {
                 ..RunFilter::default()
             };
             // Ignore errors: the failures are still worth showing without response excerpts.
-            latest = v.scoped(v.api.list_runs(&filter)).await.unwrap_or_default().runs;
+            latest_runs = visit
+                .scoped(visit.api.list_runs(&filter))
+                .await
+                .unwrap_or_default()
+                .runs;
         }
-        Ok(Self { list, latest })
+        Ok(Self {
+            list,
+            latest: latest_runs,
+        })
     }
 
-    /// Fetches one page of `count` open failures that match the visitor's filters.
-    pub(crate) async fn matching(v: &Visit, count: usize) -> Result<Self, PageError> {
-        let range = TimeRange::of(v)?;
+    /// Fetches one page of `page_size` open failures that match the visitor's filters.
+    pub(crate) async fn matching(visit: &Visit, page_size: usize) -> Result<Self, PageError> {
+        let range = TimeRange::of(visit)?;
 
         // On `/runs`, the default time range applies, and the page token belongs to the list of runs.
-        let (since, token) = if v.section() == "/failed" {
-            (v.instant("since")?, v.fields.given("page_token"))
+        let (since, page_token) = if visit.section() == "/failed" {
+            (visit.instant("since")?, visit.fields.given("page_token"))
         } else {
             (Some(range.since), None)
         };
 
-        let parameters = v.fields.query(&["label", "target"]);
+        let parameters = visit.fields.query(&["label", "target"]);
         let mut filter: FailedFilter = query::parse(&parameters).map_err(PageError::bad_request)?;
         filter.since = since;
-        let mut failures = Self::read(v, &filter, token, count).await?;
+        let mut failures = Self::read(visit, &filter, page_token, page_size).await?;
 
         // `FailedFilter` has no fields for these two.
         if let Some(until) = range.until {
             failures.list.entries.retain(|fire| fire.outcome.at < until);
         }
-        if let Some(task) = v.fields.given("task") {
+        if let Some(task) = visit.fields.given("task") {
             failures.list.entries.retain(|fire| fire.task == task);
         }
         Ok(failures)
@@ -122,6 +130,7 @@ impl Failures {
     /// Groups the matching failures by target and reason. The group with the latest failure comes first.
     pub(crate) fn groups(&self, is_wanted: impl Fn(&FailedFire) -> bool) -> Vec<Group<'_>> {
         let mut by_cause: BTreeMap<(&str, &str), Vec<&FailedFire>> = BTreeMap::new();
+        // The list is oldest first, so going backwards puts the latest failure at the start of each group.
         for fire in self.list.entries.iter().rev().filter(|fire| is_wanted(fire)) {
             let key = (fire.target.as_deref().unwrap_or_default(), fire.outcome.reason.as_str());
             by_cause.entry(key).or_default().push(fire);
@@ -150,28 +159,33 @@ impl Group<'_> {
     }
 }
 
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    v.who.as_ref().map_err(Clone::clone)?;
-    let failures = Failures::matching(&v, READ_MAX)
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
+    let failures = Failures::matching(&visit, READ_MAX)
         .await
-        .map_err(|error| v.fail(error))
+        .map_err(|error| visit.fail(error))
         .ok();
-    Ok(v.show_in("/runs", v.t("Failed runs"), &Failed { v: &v, failures }))
+    Ok(visit.show_in("/runs", visit.t("Failed runs"), &Failed { v: &visit, failures }))
 }
 
 /// Retries the runs selected in the form fields `fire` and `group`. A group includes only the runs that had already
 /// failed when the page was rendered, at the time in `shown`.
-pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
-    let mut selected: Vec<_> = v.fields.all("fire").filter_map(|fire| fire.split_once(' ')).collect();
-    let failures = match v.fields.given("group") {
-        Some(_) => Failures::matching(&v, READ_MAX).await?,
+pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
+    // Each `fire` field holds a task id and a run id, separated by a space.
+    let mut selected: Vec<_> = visit
+        .fields
+        .all("fire")
+        .filter_map(|fire| fire.split_once(' '))
+        .collect();
+    let failures = match visit.fields.given("group") {
+        Some(_) => Failures::matching(&visit, READ_MAX).await?,
         None => Failures::default(),
     };
 
     // A run in doubt may have done its work, so it is never retried as part of a group.
-    let shown_at = v.instant("shown")?.unwrap_or_default();
+    let shown_at = visit.instant("shown")?.unwrap_or_default();
     for group in failures.groups(|fire| fire.outcome.at <= shown_at && !fire.outcome.in_doubt) {
-        if !v.fields.all("group").any(|key| key == group.key()) {
+        if !visit.fields.all("group").any(|key| key == group.key()) {
             continue;
         }
         for fire in group.fires {
@@ -184,21 +198,22 @@ pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
     selected.sort_unstable();
     selected.dedup();
     if selected.is_empty() {
-        return Err(PageError::bad_request(v.t("Select the runs to retry.")));
+        return Err(PageError::bad_request(visit.t("Select the runs to retry.")));
     }
 
-    let response = v.keyed(v.api.redrive(&request(&selected))).await?;
+    let response = visit.keyed(visit.api.redrive(&request(&selected))).await?;
 
-    let path = v.here_without(&["page_token"]);
+    // Return to the first page of the list, with the counts for its result message.
+    let path = visit.here_without(&["page_token"]);
     let path = with_parameter(&path, "sent", &response.redriven.to_string());
     let path = with_parameter(&path, "refused", &response.refused.len().to_string());
     Ok(redirect(&path))
 }
 
 /// The open failures of one task, oldest first.
-pub(crate) async fn of_task(v: &Visit, id: &str) -> Result<Vec<TrackedOutcome>, PageError> {
-    let page = v
-        .scoped(v.api.list_open_failures(&FailedFilter::default()))
+pub(crate) async fn of_task(visit: &Visit, id: &str) -> Result<Vec<TrackedOutcome>, PageError> {
+    let page = visit
+        .scoped(visit.api.list_open_failures(&FailedFilter::default()))
         .param("task", id)
         .await?;
     Ok(page.fires.into_iter().map(|fire| fire.outcome).collect())
@@ -215,8 +230,8 @@ pub(crate) fn has_scheduled_run(retrying: &[RetryingRun]) -> bool {
 }
 
 /// The runs of one task that are waiting for their next attempt, newest first.
-pub(crate) async fn waiting_runs(v: &Visit, id: &str) -> Result<Vec<FireInProgress>, PageError> {
-    let mut runs = v.scoped(v.api.list_fires(id)).page_size(1).await?.in_progress;
+pub(crate) async fn waiting_runs(visit: &Visit, id: &str) -> Result<Vec<FireInProgress>, PageError> {
+    let mut runs = visit.scoped(visit.api.list_fires(id)).page_size(1).await?.in_progress;
     runs.retain(is_waiting);
     Ok(runs)
 }

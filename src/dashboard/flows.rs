@@ -26,23 +26,23 @@ struct Flows<'a> {
 
 impl Flows<'_> {
     fn badge(&self, flow: &Flow) -> Badge {
-        let v = self.v;
+        let visit = self.v;
         if flow.paused.is_some() {
-            return Badge::new("paused", v.t("Paused"));
+            return Badge::new("paused", visit.t("Paused"));
         }
 
         match &flow.activity {
-            Some(activity) if activity.breaker.as_str() == "open" => Badge::new("bad", v.t("Not responding")),
-            Some(activity) if activity.failing => Badge::new("warn", v.t("Last callback failed")),
-            Some(activity) if activity.breaker.as_str() == "slowed" => Badge::new("warn", v.t("Throttled")),
-            _ => Badge::new("good", v.t("Healthy")),
+            Some(activity) if activity.breaker.as_str() == "open" => Badge::new("bad", visit.t("Not responding")),
+            Some(activity) if activity.failing => Badge::new("warn", visit.t("Last callback failed")),
+            Some(activity) if activity.breaker.as_str() == "slowed" => Badge::new("warn", visit.t("Throttled")),
+            _ => Badge::new("good", visit.t("Healthy")),
         }
     }
 }
 
 /// Fetches the flows with their current activity, sorted with paused and failing ones first.
-pub(crate) async fn list(v: &Visit) -> Result<Vec<MeasuredFlow>, PageError> {
-    let request = v.scoped(v.api.list_flows().decode_as::<MeasuredFlows>());
+pub(crate) async fn list(visit: &Visit) -> Result<Vec<MeasuredFlow>, PageError> {
+    let request = visit.scoped(visit.api.list_flows().decode_as::<MeasuredFlows>());
     let mut flows = request.param("activity", true).await?.flows;
 
     let is_failing = |flow: &MeasuredFlow| flow.activity.as_ref().is_some_and(|activity| activity.failing);
@@ -50,20 +50,20 @@ pub(crate) async fn list(v: &Visit) -> Result<Vec<MeasuredFlow>, PageError> {
     Ok(flows)
 }
 
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let mut found = list(&v).await?;
-    found.retain(|flow| flow.name.contains(v.fields.get("search")));
-    Ok(v.show(v.t("Targets"), &Flows { v: &v, found }))
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    let mut found = list(&visit).await?;
+    found.retain(|flow| flow.name.contains(visit.fields.get("search")));
+    Ok(visit.show(visit.t("Targets"), &Flows { v: &visit, found }))
 }
 
-pub(crate) async fn change(v: Arc<Visit>) -> PageResult {
-    let name = v.fields.get("name");
-    let request = match v.fields.get("do") {
-        "set" => v.api.put_flow(name, &v.fields.parse()?),
-        "pause" => v.api.pause_flow(name, &v.fields.parse()?),
-        "resume" => v.api.resume_flow(name),
-        _ => return Err(v.unknown_action()),
+pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
+    let name = visit.fields.get("name");
+    let request = match visit.fields.get("do") {
+        "set" => visit.api.put_flow(name, &visit.fields.parse()?),
+        "pause" => visit.api.pause_flow(name, &visit.fields.parse()?),
+        "resume" => visit.api.resume_flow(name),
+        _ => return Err(visit.unknown_action()),
     };
-    v.scoped(request).await?;
-    Ok(v.go("/flows?done=edit"))
+    visit.scoped(request).await?;
+    Ok(visit.go("/flows?done=edit"))
 }

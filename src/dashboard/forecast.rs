@@ -28,20 +28,22 @@ struct ForecastPage<'a> {
     chosen: Range<u64>,
 }
 
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let forecast = v.scoped(v.api.forecast()).param("cached", true).await?;
+/// Shows the runs that are due in the next 24 hours. The parameter `at` selects one bar of the chart; without it, the
+/// whole day is selected.
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    let forecast = visit.scoped(visit.api.forecast()).param("cached", true).await?;
     let from_ms = forecast.from.as_millis();
-    let chosen = match instant_ms(v.fields.get("at")) {
+    let chosen = match instant_ms(visit.fields.get("at")) {
         Some(at_ms) => at_ms..at_ms + BAR_MS,
         None => from_ms..from_ms + BARS * BAR_MS,
     };
 
     let page = ForecastPage {
-        v: &v,
+        v: &visit,
         forecast,
         chosen,
     };
-    Ok(v.show_in("/", v.t("Next 24 hours"), &page))
+    Ok(visit.show_in("/", visit.t("Next 24 hours"), &page))
 }
 
 /// Selects the run counts within `span_ms` from `minutes`, which has one count per minute of the forecast.
@@ -63,9 +65,10 @@ impl ForecastPage<'_> {
         Chart::new(self.v, bars.collect())
     }
 
-    /// Builds the bar for the quarter of an hour that begins at `start_ms`.
+    /// Builds the bar for the quarter of an hour that begins at `start_ms`. Its height is the number of runs in its
+    /// busiest minute, and the selected bar has another colour.
     fn bar(&self, start_ms: u64) -> Bar {
-        let v = self.v;
+        let visit = self.v;
         let at = Timestamp::from_millis(start_ms);
         let span_ms = start_ms..start_ms + BAR_MS;
 
@@ -74,12 +77,12 @@ impl ForecastPage<'_> {
         let total: u64 = runs_per_minute.sum();
 
         let tone = if self.chosen == span_ms { "warn" } else { "busy" };
-        let title = v.t("{}: {} runs in 15 minutes");
+        let title = visit.t("{}: {} runs in 15 minutes");
         Bar {
             at,
             parts: vec![(tone, peak)],
-            title: title.with(v.times.absolute(at)).with(grouped(total)).into(),
-            link: v.to(format!("/forecast?at={at}")),
+            title: title.with(visit.times.absolute(at)).with(grouped(total)).into(),
+            link: visit.to(format!("/forecast?at={at}")),
         }
     }
 

@@ -67,6 +67,8 @@ pub(crate) struct Section {
 pub(crate) struct Form(pub(crate) Vec<Section>);
 
 impl Field {
+    /// Creates an empty field. `name` identifies it in the HTML form, and `path` is the place of its value in the JSON
+    /// object, such as `callback.url`. With an empty `path`, the value is not sent to the API.
     pub(crate) fn new(name: &'static str, path: &'static str, kind: Kind, label: Phrase<'static>) -> Self {
         Self {
             name,
@@ -97,7 +99,8 @@ impl Field {
         }
     }
 
-    pub(crate) fn only(self, only: &'static str) -> Self {
+    /// Makes the field apply only while a `Switch` field has one of these space-separated values.
+    pub(crate) fn only_if_selected(self, only: &'static str) -> Self {
         Self { only, ..self }
     }
 
@@ -132,9 +135,11 @@ impl Field {
         let value: Value = serde_json::from_str(json).unwrap_or_default();
         let text = match (self.kind, &value) {
             (Kind::Json, _) => json.to_owned(),
+            // A selection can have an option for `false`. In other fields, such as a checkbox, `false` is empty.
             (Kind::Choice, Value::Bool(_)) => unquoted(&value),
             (_, Value::Null | Value::Bool(false)) => String::new(),
             (Kind::Pairs(separator), Value::Object(pairs)) => pairs_to_text(pairs, separator),
+            // Other fields show the members of this object, as for a custom retry policy.
             (_, Value::Object(_)) => CUSTOM.to_owned(),
             (_, Value::Array(items)) => items.iter().map(unquoted).collect::<Vec<_>>().join(", "),
             (Kind::Time, _) => match unquoted(&value).parse::<Timestamp>() {
@@ -157,7 +162,8 @@ impl Field {
 
     /// Converts the field's input to JSON text, or to `None` if it should be omitted. Most validation is left to the
     /// API.
-    fn json(&self, v: &Visit) -> Result<Option<String>, PageError> {
+    fn json(&self, visit: &Visit) -> Result<Option<String>, PageError> {
+        // An `Implied` field has no input, so it is sent although it is empty.
         let is_blank = self.value.is_empty() && self.kind != Kind::Implied;
         let is_set_by_other_fields = self.kind == Kind::Switch && self.value == CUSTOM;
         if is_blank || is_set_by_other_fields {
@@ -178,12 +184,12 @@ impl Field {
             Kind::Json => match self.value.parse::<RawJson>() {
                 Ok(json) => json.into_string(),
                 Err(error) => {
-                    let detail = v.t("“{}” must be valid JSON: {}").with(&self.label).with(error);
+                    let detail = visit.t("“{}” must be valid JSON: {}").with(&self.label).with(error);
                     return Err(PageError::bad_request(detail));
                 }
             },
             Kind::Choices | Kind::List => self.words().collect::<Value>().to_string(),
-            Kind::Pairs(separator) => pairs_to_json(v, &self.value, separator)?,
+            Kind::Pairs(separator) => pairs_to_json(visit, &self.value, separator)?,
             Kind::Text | Kind::LongText | Kind::Time | Kind::Choice | Kind::Switch => quoted(),
         };
         Ok(Some(json))
@@ -191,11 +197,11 @@ impl Field {
 }
 
 /// Converts lines such as `name=value` to a JSON object.
-fn pairs_to_json(v: &Visit, text: &str, separator: char) -> Result<String, PageError> {
+fn pairs_to_json(visit: &Visit, text: &str, separator: char) -> Result<String, PageError> {
     let mut members = Vec::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let Some((name, value)) = line.split_once(separator) else {
-            let detail = v.t("The line “{}” must have “{}” between the name and the value.");
+            let detail = visit.t("The line “{}” must have “{}” between the name and the value.");
             return Err(PageError::bad_request(detail.with(line).with(separator)));
         };
         members.push((name.trim().to_owned(), Value::from(value.trim()).to_string()));
@@ -280,15 +286,15 @@ impl Form {
     }
 
     /// Replaces all field values with the visitor's input, and attaches any validation error to its field.
-    pub(crate) fn read(&mut self, v: &Visit) {
+    pub(crate) fn read(&mut self, visit: &Visit) {
         for field in self.fields_mut() {
             field.value = match field.kind {
-                Kind::Choices => v.fields.all(field.name).collect::<Vec<_>>().join(", "),
-                _ => v.fields.get(field.name).to_owned(),
+                Kind::Choices => visit.fields.all(field.name).collect::<Vec<_>>().join(", "),
+                _ => visit.fields.get(field.name).to_owned(),
             };
 
             // The API's message names the field by its path, but the visitor knows it by its label.
-            let error = v.error().filter(|error| error.field.as_deref() == Some(field.path));
+            let error = visit.error().filter(|error| error.field.as_deref() == Some(field.path));
             let path = format!("`{}`", field.path);
             let label = format!("“{}”", field.label);
             field.error = error.map(|error| error.detail.replace(&path, &label));
@@ -296,13 +302,13 @@ impl Form {
     }
 
     /// Builds the JSON object from the fields whose `only` condition holds and whose path passes `is_wanted`.
-    pub(crate) fn json(&self, v: &Visit, is_wanted: impl Fn(&str) -> bool) -> Result<String, PageError> {
+    pub(crate) fn json(&self, visit: &Visit, is_wanted: impl Fn(&str) -> bool) -> Result<String, PageError> {
         let mut values = Vec::new();
         for field in self.fields() {
             if field.path.is_empty() || !is_wanted(field.path) || !self.applies(field) {
                 continue;
             }
-            if let Some(json) = field.json(v)? {
+            if let Some(json) = field.json(visit)? {
                 values.push((field.path, json));
             }
         }

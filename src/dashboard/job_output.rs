@@ -17,34 +17,35 @@ pub(crate) struct JobOutput {
 
 impl JobOutput {
     /// Reads the output of `attempt`, the last one of the page's run.
-    pub(crate) async fn read(v: &Visit, attempt: &Attempt, is_running: bool) -> Self {
+    pub(crate) async fn read(visit: &Visit, attempt: &Attempt, is_running: bool) -> Self {
+        // A late report arrived after the attempt had ended, so its output is the newer one.
         let mut newest_first = attempt.late_report.iter().chain(&attempt.report);
         let mut output = Self {
             text: newest_first.find_map(|report| report.output.clone()),
             ..Self::default()
         };
 
-        if !v.may(Scope::Write) {
+        if !visit.may(Scope::Write) {
             if is_running || attempt.report.is_some() {
-                output.notice = Some(v.t("A job's output requires the scope write."));
+                output.notice = Some(visit.t("A job's output requires the scope write."));
             }
         } else if is_running {
-            output.add_live_text(v, attempt).await;
+            output.add_live_text(visit, attempt).await;
         }
         output
     }
 
-    async fn add_live_text(&mut self, v: &Visit, attempt: &Attempt) {
-        let listed = v.scoped(v.api.get_live_output(&v.id)).await;
+    async fn add_live_text(&mut self, visit: &Visit, attempt: &Attempt) {
+        let listed = visit.scoped(visit.api.get_live_output(&visit.id)).await;
         let mut jobs = listed.into_iter().flat_map(|list| list.jobs);
 
-        match jobs.find(|job| job.fire_id == v.run && job.attempt == attempt.attempt) {
+        match jobs.find(|job| job.fire_id == visit.run && job.attempt == attempt.attempt) {
             Some(job) if job.output.is_some() => {
                 self.text = job.output;
                 self.received_at = job.received_at;
             }
-            Some(_) => self.notice = Some(v.t("No output has arrived yet.")),
-            None => self.notice = Some(v.t("The live output is unavailable at the moment.")),
+            Some(_) => self.notice = Some(visit.t("No output has arrived yet.")),
+            None => self.notice = Some(visit.t("The live output is unavailable at the moment.")),
         }
     }
 }

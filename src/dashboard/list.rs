@@ -56,13 +56,13 @@ impl<T> List<T> {
     }
 }
 
-/// Reads the page with this token, and more pages until there are `count` entries or a limit is reached.
+/// Reads the page with this token, and more pages until the list has `wanted_entries` or a limit is reached.
 pub(crate) async fn read<P: Page + Send + 'static>(
     request: Request<P>,
     token: Option<&str>,
-    count: usize,
+    wanted_entries: usize,
 ) -> Result<List<P::Item>, PageError> {
-    read_with(request, token, count, identity).await
+    read_with(request, token, wanted_entries, identity).await
 }
 
 /// Like [`read`] for tasks, but keeps only the URL of each callback. Lists do not show callback bodies, which would
@@ -70,20 +70,21 @@ pub(crate) async fn read<P: Page + Send + 'static>(
 pub(crate) async fn tasks(
     request: Request<TaskPage>,
     token: Option<&str>,
-    count: usize,
+    wanted_entries: usize,
 ) -> Result<List<TaskInfo>, PageError> {
     let url_only = |mut task: TaskInfo| {
         task.definition.callback = Callback::new(task.definition.callback.url);
         task
     };
-    read_with(request, token, count, url_only).await
+    read_with(request, token, wanted_entries, url_only).await
 }
 
-/// Like [`read`], but passes each entry through `shrink` as soon as its page arrives.
+/// Reads the API page with this token, and further pages until the list has `wanted_entries` or a limit is reached.
+/// Passes each entry through `shrink` as soon as its page arrives, to save memory.
 async fn read_with<P: Page + Send + 'static>(
     request: Request<P>,
     token: Option<&str>,
-    count: usize,
+    wanted_entries: usize,
     shrink: fn(P::Item) -> P::Item,
 ) -> Result<List<P::Item>, PageError> {
     let request_for = |token: Option<&str>| match token {
@@ -96,7 +97,7 @@ async fn read_with<P: Page + Send + 'static>(
     // Only the first page is essential. If the others take too long, the list ends early, with a token for the rest.
     let further_pages = async {
         for _ in 0..PAGES_MAX {
-            if list.next_page_token.is_none() || list.entries.len() >= count {
+            if list.next_page_token.is_none() || list.entries.len() >= wanted_entries {
                 break;
             }
             let next = request_for(list.next_page_token.as_deref()).await?;

@@ -42,7 +42,7 @@ pub(crate) struct Month {
     pub(crate) calendar: Option<Calendar>,
     days: BTreeMap<Date, Day>,
     /// The due time of the first run after this month, if there is one.
-    later: Option<Timestamp>,
+    next_run_after_month: Option<Timestamp>,
     /// The error, if any, that kept some of the month's runs from being loaded.
     pub(crate) error: Option<String>,
 }
@@ -93,59 +93,61 @@ pub(crate) fn is_day_off(calendar: &CalendarDefinition, date: impl Arg<Date>) ->
     calendar.holidays.contains(&date) || (is_weekend(calendar, date.0.weekday()) && !calendar.workdays.contains(&date))
 }
 
-fn date_parameter(v: &Visit, name: &str) -> Result<Option<Date>, PageError> {
-    let date = v.fields.given(name).map(read_date).transpose();
+fn date_parameter(visit: &Visit, name: &str) -> Result<Option<Date>, PageError> {
+    let date = visit.fields.given(name).map(read_date).transpose();
     date.map_err(|error| PageError::bad_request(format!("`{name}` {error}")))
 }
 
 impl Month {
     /// Loads the task's runs for the month selected by the parameter `day` or `month`, or else for the current month.
-    pub(crate) async fn read(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
-        let times = v.times.in_zone(zone_of(&task.definition.schedule));
-        let asked = date_parameter(v, "day")?;
-        let selected = asked.or(date_parameter(v, "month")?);
-        let first = selected.unwrap_or(times.today()).first_of_month();
+    pub(crate) async fn read(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
+        let times = visit.times.in_zone(zone_of(&task.definition.schedule));
+        let asked_day = date_parameter(visit, "day")?;
+        let selected = asked_day.or(date_parameter(visit, "month")?);
+        let first_day = selected.unwrap_or(times.today()).first_of_month();
 
         let mut month = Self {
             times,
-            first,
-            asked,
+            first: first_day,
+            asked: asked_day,
             calendar: None,
             days: BTreeMap::new(),
-            later: None,
+            next_run_after_month: None,
             error: None,
         };
 
         // After an error, the page still shows the runs that were loaded.
-        if let Err(error) = month.load(v, task).await {
+        if let Err(error) = month.load(visit, task).await {
             month.error = Some(error.detail);
         }
         Ok(month)
     }
 
-    async fn load(&mut self, v: &Visit, task: &TaskInfo) -> Result<(), PageError> {
+    async fn load(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         if let Some(rule) = &task.definition.schedule.calendar
             && let Some(name) = &rule.name
         {
-            self.calendar = Some(v.scoped(v.api.get_calendar(name)).await?);
+            self.calendar = Some(visit.scoped(visit.api.get_calendar(name)).await?);
         }
-        self.add_past(v, task).await?;
-        self.add_coming(v, task).await
+        self.add_past(visit, task).await?;
+        self.add_coming(visit, task).await
     }
 
     /// Counts the runs in the latest page of the task's history, by day and by verdict.
-    async fn add_past(&mut self, v: &Visit, task: &TaskInfo) -> Result<(), PageError> {
+    async fn add_past(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         if self.first > self.times.today() {
             return Ok(());
         }
 
-        let request = v.scoped(v.api.list_fires(&task.id)).page_size(HISTORY_RUNS);
+        let request = visit.scoped(visit.api.list_fires(&task.id)).page_size(HISTORY_RUNS);
+        // The API can return empty pages, so read on until there is at least one entry.
         let history = list::read(request, None, 1).await?;
 
         let mut counted_ids = Vec::new();
         let mut oldest_date = None;
         for outcome in history.entries.iter().map(|fire| &fire.outcome) {
             // Count each run once. The history is newest first, so a manual retry's result replaces the original one.
+            // `Trigger::Result` marks a notification about a run's result, which is not a run of the schedule.
             let is_counted = outcome.fire_id.is_some() && counted_ids.contains(&&outcome.fire_id);
             if is_counted || outcome.trigger == Trigger::Result {
                 continue;
@@ -155,6 +157,7 @@ impl Month {
             let date = self.times.zoned(outcome.due_at).date();
             oldest_date = Some(date);
 
+            // One outcome can stand for several due times (`dues`), as when a series of them was skipped.
             let past = &mut self.days.entry(date).or_default().past;
             match past.iter_mut().find(|runs| runs.verdict == outcome.verdict) {
                 Some(runs) => runs.count += outcome.dues,
@@ -162,11 +165,12 @@ impl Month {
                     verdict: outcome.verdict,
                     count: outcome.dues,
                     due_at: outcome.due_at,
-                    link: v.run_page(&task.id, outcome.fire_id.as_deref(), outcome.due_at),
+                    link: visit.run_page(&task.id, outcome.fire_id.as_deref(), outcome.due_at),
                 }),
             }
         }
 
+        // The page may have ended in the middle of its oldest day, whose counts are then lower bounds.
         if !history.is_complete()
             && let Some(date) = oldest_date
         {
@@ -177,12 +181,13 @@ impl Month {
 
     /// Adds the upcoming runs: the task's stored next run, which a user may have moved, and then the scheduled runs
     /// after it.
-    async fn add_coming(&mut self, v: &Visit, task: &TaskInfo) -> Result<(), PageError> {
+    async fn add_coming(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         let Some(next) = task.next_due_at else { return Ok(()) };
         let schedule = &task.definition.schedule;
         let month_end = self.times.start_of(self.shifted(1));
-        self.add(next, month_end);
+        self.add_coming_run(next, month_end);
 
+        // The extra run is `next`, which was just added. `runs_left` is `None` for a schedule without a limit.
         let runs_used = task.counts.delivered + task.counts.failed + 1;
         let mut runs_left = schedule
             .max_runs
@@ -195,23 +200,24 @@ impl Month {
         };
         let mut from = start.max(Timestamp::from_millis(next.as_millis() + 1));
 
+        // Fetch due times in batches, each starting just after the last known one, until one lies beyond the month.
         for _ in 0..PREVIEWS_MAX {
-            if self.later.is_some() || runs_left == Some(0) {
+            if self.next_run_after_month.is_some() || runs_left == Some(0) {
                 return Ok(());
             }
 
-            let count = runs_left.map_or(PREVIEW_RUNS, |runs_left| runs_left.min(PREVIEW_RUNS));
-            let runs = preview(v, task, from, count).await?;
+            let batch_size = runs_left.map_or(PREVIEW_RUNS, |runs_left| runs_left.min(PREVIEW_RUNS));
+            let runs = preview(visit, task, from, batch_size).await?;
             for at in &runs {
-                self.add(*at, month_end);
+                self.add_coming_run(*at, month_end);
             }
 
             let last = match runs.last() {
-                Some(last) if runs.len() as u64 == count => last,
+                Some(last) if runs.len() as u64 == batch_size => last,
                 // A short preview means that the schedule has ended.
                 _ => return Ok(()),
             };
-            runs_left = runs_left.map(|runs_left| runs_left - count);
+            runs_left = runs_left.map(|runs_left| runs_left - batch_size);
             from = Timestamp::from_millis(last.as_millis() + 1);
 
             // If one day fills a whole preview, skip the rest of that day.
@@ -223,13 +229,13 @@ impl Month {
         }
 
         Err(PageError::bad_request(
-            v.t("The task has too many runs to show them all."),
+            visit.t("The task has too many runs to show them all."),
         ))
     }
 
-    fn add(&mut self, at: Timestamp, end: Timestamp) {
+    fn add_coming_run(&mut self, at: Timestamp, end: Timestamp) {
         if at >= end {
-            self.later.get_or_insert(at);
+            self.next_run_after_month.get_or_insert(at);
         } else {
             let date = self.times.zoned(at).date();
             self.days.entry(date).or_default().coming.push(at);
@@ -256,7 +262,7 @@ impl Month {
 
     /// A colour class and a sentence that says whether the task runs on the date in `asked`. `None` if no date was
     /// asked about, or the runs could not be loaded.
-    pub(crate) fn answer(&self, v: &Visit) -> Option<(&'static str, String)> {
+    pub(crate) fn answer(&self, visit: &Visit) -> Option<(&'static str, String)> {
         if self.error.is_some() {
             return None;
         }
@@ -265,7 +271,7 @@ impl Month {
         let date_text = self.times.date(date);
 
         if let Some(at) = day.coming.first() {
-            let text = v
+            let text = visit
                 .t("Yes: it runs on {} at {} ({}).")
                 .with(date_text)
                 .with(self.times.clock(at))
@@ -274,43 +280,43 @@ impl Month {
         }
 
         if let Some(runs) = day.past.first() {
-            let verdict = v.verdict(runs.verdict).text;
-            let text = v.t("It had a run on {}: {}.").with(date_text).with(verdict);
+            let verdict = visit.verdict(runs.verdict).text;
+            let text = visit.t("It had a run on {}: {}.").with(date_text).with(verdict);
             return Some((tone(runs.verdict), text.into()));
         }
 
         let text = if date < self.times.today() {
-            v.t("The history has no run on {}.").with(date_text).into()
+            visit.t("The history has no run on {}.").with(date_text).into()
         } else {
-            self.explain_day_without_run(v, date)
+            self.explain_day_without_run(visit, date)
         };
         Some(("off", text))
     }
 
-    /// Says why the task does not run on a future date, and when it runs next.
-    fn explain_day_without_run(&self, v: &Visit, date: Date) -> String {
+    /// Says in the visitor's language why the task does not run on a future date, and when it runs next.
+    fn explain_day_without_run(&self, visit: &Visit, date: Date) -> String {
         let date_text = self.times.date(date);
         let reason = match &self.calendar {
-            Some(calendar) if self.is_holiday(date) => v
+            Some(calendar) if self.is_holiday(date) => visit
                 .t("No run on {}, a holiday in calendar {}.")
                 .with(date_text)
                 .with(&calendar.name),
-            Some(calendar) if self.is_off(date) => v
+            Some(calendar) if self.is_off(date) => visit
                 .t("No run on {}, a weekend day in calendar {}.")
                 .with(date_text)
                 .with(&calendar.name),
-            _ => v.t("No run on {}.").with(date_text),
+            _ => visit.t("No run on {}.").with(date_text),
         };
 
         let next_in_month = self.days.range(date..).find_map(|(_, day)| day.coming.first().copied());
-        let outlook = match next_in_month.or(self.later) {
-            Some(at) => v
+        let next_run_text = match next_in_month.or(self.next_run_after_month) {
+            Some(at) => visit
                 .t("The next one after that is on {}.")
                 .with(self.times.absolute(at))
                 .into(),
             None => String::new(),
         };
-        format!("{reason} {outlook}")
+        format!("{reason} {next_run_text}")
     }
 
     /// The calendar's `valid_until` date, if the displayed month extends beyond it.
@@ -321,7 +327,7 @@ impl Month {
 }
 
 /// Fetches up to `count` due times of the task's schedule, starting at `from`.
-async fn preview(v: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Result<Vec<Timestamp>, PageError> {
+async fn preview(visit: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Result<Vec<Timestamp>, PageError> {
     let schedule = &task.definition.schedule;
     let end = schedule.end_at.and_then(ScheduleTime::timestamp);
     let has_ended = end.is_some_and(|end| end <= from);
@@ -332,12 +338,13 @@ async fn preview(v: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Res
     let request = PreviewRequest::new(remaining_schedule(task, from))
         .with_count(Bounded(count))
         .with_id(&task.id);
-    match v.scoped(v.api.tasks().preview_schedule(&request)).await {
+    match visit.scoped(visit.api.tasks().preview_schedule(&request)).await {
         Ok(preview) => Ok(preview.next.into_iter().map(|run| run.at).collect()),
+        // The API rejects a schedule that has no further runs.
         Err(error)
             if error
                 .problem()
-                .is_some_and(|problem| v.host.is_end_of_schedule(problem)) =>
+                .is_some_and(|problem| visit.host.is_end_of_schedule(problem)) =>
         {
             Ok(Vec::new())
         }

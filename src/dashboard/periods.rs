@@ -36,18 +36,19 @@ pub(crate) struct PeriodRow {
 
 impl Periods {
     /// Loads the selected month: by default that of the most urgent unfinished period, or else that of yesterday.
-    pub(crate) async fn read(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
-        let unclosed = read_unclosed(v, &task.id).await?;
+    pub(crate) async fn read(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
+        let unclosed = read_unclosed(visit, &task.id).await?;
 
         let most_urgent = unclosed.first().map(|period| period.period.as_str());
-        let selected = v.fields.given("month").or(most_urgent).and_then(date_of_label);
-        let yesterday = v.times.today().saturating_sub(1.day());
+        let selected = visit.fields.given("month").or(most_urgent).and_then(date_of_label);
+        let yesterday = visit.times.today().saturating_sub(1.day());
         let month = selected.unwrap_or(yesterday).first_of_month();
 
+        // Show one row for this task, and one for each task that is connected to it by dependencies.
         let mut reads = Vec::new();
-        for member in pipeline(v, task).await? {
+        for member in pipeline(visit, task).await? {
             if let Some(period) = member.definition.period {
-                reads.push(PeriodRow::read(v, member.id, period.unit.into(), month));
+                reads.push(PeriodRow::read(visit, member.id, period.unit.into(), month));
             }
         }
         let rows = try_join_all(reads).await?;
@@ -77,10 +78,10 @@ impl Periods {
 }
 
 impl PeriodRow {
-    async fn read(v: &Visit, task: String, unit: PeriodUnit, month: Date) -> Result<Self, PageError> {
+    async fn read(visit: &Visit, task: String, unit: PeriodUnit, month: Date) -> Result<Self, PageError> {
         // Periods are listed newest first, and a date serves as the token of the page that begins there.
         let last_day = month.last_of_month().to_string();
-        let request = v.scoped(v.api.list_periods(&task, &PeriodQuery::default()));
+        let request = visit.scoped(visit.api.list_periods(&task, &PeriodQuery::default()));
         let list = request.page_size(31).page_token(&last_day).await?;
         Ok(Self { task, unit, list })
     }
@@ -105,8 +106,8 @@ impl PeriodRow {
 }
 
 /// Returns the task and those connected to it through `needs` in either direction, with parents before their children.
-async fn pipeline(v: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
-    let request = v.scoped(v.api.tasks().list()).param("with_period", true);
+async fn pipeline(visit: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
+    let request = visit.scoped(visit.api.tasks().list()).param("with_period", true);
     let mut others = request.page_size(TASKS_READ).await?.tasks;
     others.retain(|other| other.id != task.id);
 
@@ -147,7 +148,7 @@ fn parents_first(mut remaining: Vec<TaskInfo>) -> Vec<TaskInfo> {
 }
 
 /// Fetches a task's unfinished periods: failed and missed ones before the others, and oldest first within each.
-async fn read_unclosed(v: &Visit, task: &str) -> Result<Vec<PeriodStatus>, PageError> {
+async fn read_unclosed(visit: &Visit, task: &str) -> Result<Vec<PeriodStatus>, PageError> {
     let mut query = PeriodQuery::default();
     query.state = vec![
         PeriodState::Waiting,
@@ -155,8 +156,9 @@ async fn read_unclosed(v: &Visit, task: &str) -> Result<Vec<PeriodStatus>, PageE
         PeriodState::Failed,
         PeriodState::Missed,
     ];
-    let request = v.scoped(v.api.list_periods(task, &query)).page_size(1_000);
+    let request = visit.scoped(visit.api.list_periods(task, &query)).page_size(1_000);
 
+    // The API lists the newest period first. `is_open` means failed or missed, and the sort is stable.
     let mut periods = request.await?.periods;
     periods.reverse();
     periods.sort_by_key(|period| !period.is_open());

@@ -51,8 +51,8 @@ struct Tally {
 
 impl Tally {
     /// Reads the totals that the previous submission has put into the form.
-    fn carried_over(v: &Visit) -> Self {
-        let count = |name| u64::from(v.fields.number(name).unwrap_or(0));
+    fn carried_over(visit: &Visit) -> Self {
+        let count = |name| u64::from(visit.fields.number(name).unwrap_or(0));
         Self {
             waiting: count("waiting"),
             failed: count("failed"),
@@ -63,7 +63,7 @@ impl Tally {
             unconfirmed: count("unconfirmed"),
             unread: count("unread"),
             samples: Vec::new(),
-            next_page_token: v.fields.given("page_token").map(str::to_owned),
+            next_page_token: visit.fields.given("page_token").map(str::to_owned),
         }
     }
 
@@ -77,10 +77,10 @@ impl Tally {
     }
 
     /// Sends the request for the next few pages, and adds their runs.
-    async fn advance(&mut self, v: &Visit, mut request: RetryRunsRequest) -> Result<(), PageError> {
+    async fn advance(&mut self, visit: &Visit, mut request: RetryRunsRequest) -> Result<(), PageError> {
         for _ in 0..PAGES_MAX {
             request.page_token.clone_from(&self.next_page_token);
-            self.add(v.keyed(v.api.retry_runs(&request)).await?);
+            self.add(visit.keyed(visit.api.retry_runs(&request)).await?);
 
             // Each group that does not respond takes seconds, so report the first one at once.
             if self.next_page_token.is_none() || self.unread > 0 {
@@ -118,32 +118,33 @@ impl Tally {
     }
 }
 
-fn selection(v: &Visit) -> Result<RetryRunsRequest, PageError> {
-    let label = v.fields.given("label").map(str::parse).transpose();
+fn selection(visit: &Visit) -> Result<RetryRunsRequest, PageError> {
+    let label = visit.fields.given("label").map(str::parse).transpose();
 
     let mut request = RetryRunsRequest::default();
     request.label = label.map_err(|error| PageError::bad_request(format!("`label` {error}")))?;
-    request.target = v.fields.given("target").map(str::to_owned);
-    request.since = v.instant("since")?;
-    request.until = v.instant("until")?;
+    request.target = visit.fields.given("target").map(str::to_owned);
+    request.since = visit.instant("since")?;
+    request.until = visit.instant("until")?;
     Ok(request)
 }
 
 /// Shows which runs a retry with the visitor's filters would send.
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    v.who.as_ref().map_err(Clone::clone)?;
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
 
     let mut page = Preview {
-        v: &v,
+        v: &visit,
         tally: Tally::default(),
-        until: Timestamp::from_millis(v.host.now_ms() + 1),
+        // The end is exclusive, so add a millisecond to include the present moment.
+        until: Timestamp::from_millis(visit.host.now_ms() + 1),
     };
 
     // After an error the page still shows the filters, so that they can be corrected.
     if let Err(error) = page.dry_run().await {
-        v.fail(error);
+        visit.fail(error);
     }
-    Ok(v.show_in("/runs", v.t("Retry unfinished runs"), &page))
+    Ok(visit.show_in("/runs", visit.t("Retry unfinished runs"), &page))
 }
 
 impl Preview<'_> {
@@ -159,13 +160,17 @@ impl Preview<'_> {
     }
 }
 
-pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let request = selection(&v)?;
-    let mut tally = Tally::carried_over(&v);
+pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
+    let request = selection(&visit)?;
+    let mut tally = Tally::carried_over(&visit);
 
     // After an error the page keeps the totals and the position, so that the visitor can continue.
-    if let Err(error) = tally.advance(&v, request).await {
-        v.fail(error);
+    if let Err(error) = tally.advance(&visit, request).await {
+        visit.fail(error);
     }
-    Ok(v.show_in("/runs", v.t("Retry unfinished runs"), &Progress { v: &v, tally }))
+    Ok(visit.show_in(
+        "/runs",
+        visit.t("Retry unfinished runs"),
+        &Progress { v: &visit, tally },
+    ))
 }

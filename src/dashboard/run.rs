@@ -67,25 +67,26 @@ struct RunHistory {
     started_at: Option<Timestamp>,
 }
 
-fn is_requested_run(v: &Visit, fire_id: Option<&str>, due_at: Timestamp) -> bool {
+fn is_requested_run(visit: &Visit, fire_id: Option<&str>, due_at: Timestamp) -> bool {
     match fire_id {
-        Some(id) => id == v.run,
-        None => due_at.as_millis().to_string() == v.run,
+        Some(id) => id == visit.run,
+        None => due_at.as_millis().to_string() == visit.run,
     }
 }
 
 /// Collects what the task knows about the run in the page's URL.
-async fn find(v: &Visit) -> Result<RunHistory, PageError> {
-    let mut history = search_history(v).await?;
+async fn find(visit: &Visit) -> Result<RunHistory, PageError> {
+    let mut history = search_history(visit).await?;
 
     // Also search the open failures, which can be older than the retained history.
-    let mut failures = failed::of_task(v, &v.id).await?.into_iter();
-    if let Some(failure) = failures.find(|failure| failure.fire_id.as_ref() == Some(&v.run)) {
+    let mut failures = failed::of_task(visit, &visit.id).await?.into_iter();
+    if let Some(failure) = failures.find(|failure| failure.fire_id.as_ref() == Some(&visit.run)) {
+        // An entry that only counts failures too old to retry replaces the outcome. Any other only fills a gap.
         if failed::is_count(&failure) {
             history.outcome = Some(failure);
         } else if history.outcome.is_none() {
             if history.attempts.is_empty() {
-                history.attempts = attempts_of_open_failure(v).await;
+                history.attempts = attempts_of_open_failure(visit).await;
             }
             history.outcome = Some(failure);
         }
@@ -96,12 +97,13 @@ async fn find(v: &Visit) -> Result<RunHistory, PageError> {
     Ok(history)
 }
 
-/// Reads the task's history, newest first, through the run's manual retries and back to its original entry.
-async fn search_history(v: &Visit) -> Result<RunHistory, PageError> {
+/// Collects the attempts and the outcome of the run in the page's URL. Each manual retry (`Trigger::Redrive`) has its
+/// own entry under the same run id, so this reads the task's history, newest first, back to the original entry.
+async fn search_history(visit: &Visit) -> Result<RunHistory, PageError> {
     let mut history = RunHistory::default();
     let mut unsent_retries = Vec::new();
-    let mut request = v
-        .scoped(v.api.list_fires(&v.id))
+    let mut request = visit
+        .scoped(visit.api.list_fires(&visit.id))
         .decode_as::<FirePage<TrackedOutcome>>()
         .page_size(PAGE_SIZE);
 
@@ -109,11 +111,11 @@ async fn search_history(v: &Visit) -> Result<RunHistory, PageError> {
         let response = request.send().await?;
         let page = response.value;
 
-        if let Some(open) = page.in_progress.into_iter().find(|open| open.fire_id == v.run) {
-            let is_original = open.trigger != Trigger::Redrive;
-            history.attempts.clone_from(&open.log);
-            history.started_at = open.log.first().map(|attempt| attempt.started_at);
-            history.open = Some(open);
+        if let Some(in_progress) = page.in_progress.into_iter().find(|run| run.fire_id == visit.run) {
+            let is_original = in_progress.trigger != Trigger::Redrive;
+            history.attempts.clone_from(&in_progress.log);
+            history.started_at = in_progress.log.first().map(|attempt| attempt.started_at);
+            history.open = Some(in_progress);
             if is_original {
                 return Ok(history);
             }
@@ -125,7 +127,7 @@ async fn search_history(v: &Visit) -> Result<RunHistory, PageError> {
                 // A retry that ended before its first attempt has no id, so it is matched by due time below.
                 unsent_retries.push(fire.outcome.clone());
             }
-            if !is_requested_run(v, fire.outcome.fire_id.as_deref(), fire.outcome.due_at) {
+            if !is_requested_run(visit, fire.outcome.fire_id.as_deref(), fire.outcome.due_at) {
                 continue;
             }
 
@@ -159,44 +161,58 @@ impl RunHistory {
 
 /// Reads the attempt that an open failure keeps after it has left the history. An error is shown on the page, which
 /// stays usable for retrying or resolving the failure.
-async fn attempts_of_open_failure(v: &Visit) -> Vec<Attempt> {
-    match v.scoped(v.api.list_fires(&v.id)).param("open_failure", &v.run).await {
+async fn attempts_of_open_failure(visit: &Visit) -> Vec<Attempt> {
+    match visit
+        .scoped(visit.api.list_fires(&visit.id))
+        .param("open_failure", &visit.run)
+        .await
+    {
         Ok(page) => page.fires.into_iter().flat_map(|fire| fire.log).collect(),
         Err(error) => {
-            v.fail(error.into());
+            visit.fail(error.into());
             Vec::new()
         }
     }
 }
 
 /// Shows one run. If its task or its history is gone, falls back on the run's entry in the list of all runs.
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let (task, history) = join(v.scoped(v.api.tasks().get(&v.id)).into_future(), find(&v)).await;
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    let (task, history) = join(
+        visit.scoped(visit.api.tasks().get(&visit.id)).into_future(),
+        find(&visit),
+    )
+    .await;
     let (task, history) = match (task.map_err(PageError::from), history) {
         (Ok(task), Ok(history)) => (task, history),
-        (Err(error), _) | (_, Err(error)) if error.status == StatusCode::NOT_FOUND => return reduced_page(&v).await,
+        (Err(error), _) | (_, Err(error)) if error.status == StatusCode::NOT_FOUND => {
+            return reduced_page(&visit).await;
+        }
         (Err(error), _) | (_, Err(error)) => return Err(error),
     };
     let (due_at, trigger) = match (&history.open, &history.outcome) {
-        (Some(open), _) => (open.due_at, open.trigger),
+        (Some(in_progress), _) => (in_progress.due_at, in_progress.trigger),
         (None, Some(outcome)) => (outcome.due_at, outcome.trigger),
-        (None, None) => return reduced_page(&v).await,
+        (None, None) => return reduced_page(&visit).await,
     };
 
+    // A callback with placeholders differs from run to run, so fetch this run's request.
     let request = if task.definition.callback.template == Some(true) {
-        v.scoped(v.api.get_request(&v.id, Some(&v.run))).await.ok()
+        visit
+            .scoped(visit.api.get_request(&visit.id, Some(&visit.run)))
+            .await
+            .ok()
     } else {
         None
     };
     let output = match history.attempts.last() {
-        Some(last) => JobOutput::read(&v, last, history.is_running()).await,
+        Some(last) => JobOutput::read(&visit, last, history.is_running()).await,
         None => JobOutput::default(),
     };
 
-    let title = v.t("Run of {}").with(title_of(&task));
+    let title = visit.t("Run of {}").with(title_of(&task));
     let page = RunPage {
-        v: &v,
-        times: v.times.of(&task.definition.schedule),
+        v: &visit,
+        times: visit.times.of(&task.definition.schedule),
         task,
         due_at,
         trigger,
@@ -204,28 +220,34 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         output,
         request,
     };
-    Ok(v.show_in("/runs", title, &page))
+    Ok(visit.show_in("/runs", title, &page))
 }
 
-async fn reduced_page(v: &Visit) -> PageResult {
+async fn reduced_page(visit: &Visit) -> PageResult {
     let filter = RunFilter {
-        task: Some(v.id.clone()),
+        task: Some(visit.id.clone()),
         ..RunFilter::default()
     };
-    let request = v.scoped(v.api.list_runs(&filter)).page_size(PAGE_SIZE);
+    let request = visit.scoped(visit.api.list_runs(&filter)).page_size(PAGE_SIZE);
     let mut runs = list::read(request, None, 4 * PAGE_SIZE).await?.entries.into_iter();
 
-    let Some(run) = runs.find(|run| is_requested_run(v, run.fire_id.as_deref(), run.due_at)) else {
-        let detail = v.t("This run is not in the history of task {}.").with(&v.id);
+    let Some(run) = runs.find(|run| is_requested_run(visit, run.fire_id.as_deref(), run.due_at)) else {
+        let detail = visit.t("This run is not in the history of task {}.").with(&visit.id);
         return Err(PageError::new(StatusCode::NOT_FOUND, detail));
     };
-    Ok(v.show_in("/runs", v.t("Run of {}").with(&v.id), &ListedRun { v, run }))
+    Ok(visit.show_in(
+        "/runs",
+        visit.t("Run of {}").with(&visit.id),
+        &ListedRun { v: visit, run },
+    ))
 }
 
-pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
-    let response = v.keyed(v.api.redrive(&failed::request(&[(&v.id, &v.run)]))).await?;
+pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
+    let response = visit
+        .keyed(visit.api.redrive(&failed::request(&[(&visit.id, &visit.run)])))
+        .await?;
     failed::accepted(&response.refused)?;
-    Ok(v.done("retry", &v.here_without(&[])))
+    Ok(visit.done("retry", &visit.here_without(&[])))
 }
 
 impl RunPage<'_> {

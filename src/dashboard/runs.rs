@@ -36,36 +36,37 @@ struct Runs<'a> {
     failures: Option<Failures>,
 }
 
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    v.who.as_ref().map_err(Clone::clone)?;
+/// Lists the runs of all tasks. If they cannot be loaded, the page is still shown, with the error.
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
 
     let mut page = Runs {
-        v: &v,
+        v: &visit,
         page: None,
         since: String::new(),
         stats: None,
         failures: None,
     };
     if let Err(error) = Box::pin(page.read()).await {
-        v.fail(error);
+        visit.fail(error);
     }
-    Ok(v.show(v.t("Runs"), &page))
+    Ok(visit.show(visit.t("Runs"), &page))
 }
 
 impl Runs<'_> {
     /// Loads all sections of the page concurrently.
     async fn read(&mut self) -> Result<(), PageError> {
-        let v = self.v;
-        let range = TimeRange::of(v)?;
-        let parameters = v.fields.query(&["status", "verdict", "task", "label", "target"]);
+        let visit = self.v;
+        let range = TimeRange::of(visit)?;
+        let parameters = visit.fields.query(&["status", "verdict", "task", "label", "target"]);
         let filter: RunFilter = query::parse(&parameters).map_err(PageError::bad_request)?;
 
         let (page, running, retrying, stats, failures) = join5(
-            read_page(v, &filter, &range),
-            read_in_progress(v, &filter, &range, RunStatus::Running),
-            read_in_progress(v, &filter, &range, RunStatus::Retrying),
-            read_stats(v, &filter, &range),
-            read_failures(v, &filter),
+            read_page(visit, &filter, &range),
+            read_in_progress(visit, &filter, &range, RunStatus::Running),
+            read_in_progress(visit, &filter, &range, RunStatus::Retrying),
+            read_stats(visit, &filter, &range),
+            read_failures(visit, &filter),
         )
         .await;
 
@@ -88,7 +89,7 @@ impl Runs<'_> {
     }
 }
 
-async fn read_page(v: &Visit, filter: &RunFilter, range: &TimeRange) -> Result<List<Run>, PageError> {
+async fn read_page(visit: &Visit, filter: &RunFilter, range: &TimeRange) -> Result<List<Run>, PageError> {
     let mut filter = filter.clone();
     filter.until = range.until;
     // A run in progress is listed however long ago it began.
@@ -96,45 +97,48 @@ async fn read_page(v: &Visit, filter: &RunFilter, range: &TimeRange) -> Result<L
         filter.since = Some(range.since);
     }
 
-    let request = v.scoped(v.api.list_runs(&filter)).page_size(ROWS);
-    list::read(request, v.fields.given("page_token"), ROWS).await
+    let request = visit.scoped(visit.api.list_runs(&filter)).page_size(ROWS);
+    list::read(request, visit.fields.given("page_token"), ROWS).await
 }
 
 /// Fetches the first few runs with `status`, if the page shows the latest runs of every status and verdict.
 async fn read_in_progress(
-    v: &Visit,
+    visit: &Visit,
     filter: &RunFilter,
     range: &TimeRange,
     status: RunStatus,
 ) -> Result<Vec<Run>, PageError> {
-    let shows_latest = v.fields.given("page_token").is_none() && range.until.is_none();
+    let shows_latest = visit.fields.given("page_token").is_none() && range.until.is_none();
     if !shows_latest || filter.status.is_some() || filter.verdict.is_some() {
         return Ok(Vec::new());
     }
 
     let mut filter = filter.clone();
     filter.status = Some(status);
-    let request = v.scoped(v.api.list_runs(&filter)).page_size(OPEN_ROWS);
+    let request = visit.scoped(visit.api.list_runs(&filter)).page_size(OPEN_ROWS);
 
     let mut runs = list::read(request, None, OPEN_ROWS).await?.entries;
     runs.truncate(OPEN_ROWS);
     Ok(runs)
 }
 
-async fn read_stats(v: &Visit, filter: &RunFilter, range: &TimeRange) -> Option<Stats> {
+async fn read_stats(visit: &Visit, filter: &RunFilter, range: &TimeRange) -> Option<Stats> {
     if filter.task.is_some() || !filter.label.is_empty() || filter.target.is_some() {
         return None;
     }
-    v.scoped(v.api.stats(&range.stats(v.times.now()))).await.ok()
+    visit
+        .scoped(visit.api.stats(&range.stats(visit.times.now())))
+        .await
+        .ok()
 }
 
-async fn read_failures(v: &Visit, filter: &RunFilter) -> Result<Option<Failures>, PageError> {
-    let is_first_page = v.fields.given("page_token").is_none();
+async fn read_failures(visit: &Visit, filter: &RunFilter) -> Result<Option<Failures>, PageError> {
+    let is_first_page = visit.fields.given("page_token").is_none();
     let includes_failures = filter.status.is_none() && matches!(filter.verdict, None | Some(Verdict::Failed));
 
     // A live refresh leaves this section alone, to preserve the visitor's selection.
-    if !is_first_page || !includes_failures || v.is_refresh {
+    if !is_first_page || !includes_failures || visit.is_refresh {
         return Ok(None);
     }
-    Failures::matching(v, READ_MAX).await.map(Some)
+    Failures::matching(visit, READ_MAX).await.map(Some)
 }

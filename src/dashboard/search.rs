@@ -43,44 +43,50 @@ struct Search<'a> {
 }
 
 /// Redirects to the task or the label that the text names exactly, or else lists the tasks that resemble it.
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    v.who.as_ref().map_err(Clone::clone)?;
-    let Some(text) = v.fields.given("q") else {
-        return Ok(v.go("/tasks"));
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
+    let Some(text) = visit.fields.given("q") else {
+        return Ok(visit.go("/tasks"));
     };
 
-    // A timer's key can be any text, even one that looks like a label or is another task's id.
+    // Look first for one-shot tasks (timers) with this application key, which is stored as a label. A key can be any
+    // text, even one that looks like a label or is another task's id.
     let label = key_label(text).to_string();
-    let mut timers = rows(&v, &[("label", &label)], None, ROWS).await?;
-    let is_key = !timers.entries.is_empty();
-    if !is_key && let Some((name, value)) = text.split_once('=') {
-        return Ok(redirect(&v.tasks("label", format!("{}={}", name.trim(), value.trim()))));
+    let mut timers = rows(&visit, &[("label", &label)], None, ROWS).await?;
+    let is_timer_key = !timers.entries.is_empty();
+    if !is_timer_key && let Some((name, value)) = text.split_once('=') {
+        return Ok(redirect(
+            &visit.tasks("label", format!("{}={}", name.trim(), value.trim())),
+        ));
     }
 
-    let by_name = [("kind", "periodic"), ("search", text)];
+    // Search concurrently for a task with this id, for recurring tasks, and for timers by id prefix and by text.
+    let schedule_filters = [("kind", "periodic"), ("search", text)];
     let key_searches = KEY_SCOPES.map(async |scope| {
         let filters = [scope, ("kind", "one_shot"), ("search", text)];
-        rows(&v, &filters, None, ROWS).await
+        rows(&visit, &filters, None, ROWS).await
     });
-    let (is_exact, schedules, by_prefix, by_key) = join4(
-        is_task_id(&v, text),
-        rows(&v, &by_name, None, ROWS),
-        timers_by_id_prefix(&v, text),
+    let (names_task, schedules, by_prefix, by_key) = join4(
+        is_task_id(&visit, text),
+        rows(&visit, &schedule_filters, None, ROWS),
+        timers_by_id_prefix(&visit, text),
         join_all(key_searches),
     )
     .await;
-    if is_exact && !is_key {
-        return Ok(redirect(&v.task(text, "")));
+    if names_task && !is_timer_key {
+        return Ok(redirect(&visit.task(text, "")));
     }
 
     let schedules = schedules?;
     let by_prefix = by_prefix?;
+
+    // The link to all matching timers can have only one filter. Prefer the id prefix if it has found any.
     let filter = if by_prefix.entries.is_empty() {
         "search"
     } else {
         "id_prefix"
     };
-    let all_timers = v.to(format!("/timers?{filter}={}", encoded(text)));
+    let all_timers = visit.to(format!("/timers?{filter}={}", encoded(text)));
 
     add_distinct(&mut timers.entries, by_prefix.entries);
     for matches in by_key {
@@ -88,25 +94,25 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     }
 
     let page = Search {
-        v: &v,
+        v: &visit,
         text,
         schedules,
         timers,
         all_timers,
     };
-    Ok(v.show(v.t("Search"), &page))
+    Ok(visit.show(visit.t("Search"), &page))
 }
 
-async fn is_task_id(v: &Visit, text: &str) -> bool {
-    TaskId::parse(text).is_ok() && v.scoped(v.api.tasks().get(text)).await.is_ok()
+async fn is_task_id(visit: &Visit, text: &str) -> bool {
+    TaskId::parse(text).is_ok() && visit.scoped(visit.api.tasks().get(text)).await.is_ok()
 }
 
 /// Searches all one-shot tasks by id only, because names are not indexed, and there may be millions of tasks.
-async fn timers_by_id_prefix(v: &Visit, prefix: &str) -> Result<List<TaskInfo>, PageError> {
+async fn timers_by_id_prefix(visit: &Visit, prefix: &str) -> Result<List<TaskInfo>, PageError> {
     if TaskId::parse(prefix).is_err() {
         return Ok(List::default());
     }
-    rows(v, &[("kind", "one_shot"), ("id_prefix", prefix)], None, ROWS).await
+    rows(visit, &[("kind", "one_shot"), ("id_prefix", prefix)], None, ROWS).await
 }
 
 fn add_distinct(tasks: &mut Vec<TaskInfo>, candidates: Vec<TaskInfo>) {

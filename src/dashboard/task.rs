@@ -53,10 +53,10 @@ struct TaskDetails<'a> {
 
 impl<'a> TaskDetails<'a> {
     /// A page with only the task itself.
-    fn new(v: &'a Visit, task: TaskInfo) -> Self {
+    fn new(visit: &'a Visit, task: TaskInfo) -> Self {
         Self {
-            v,
-            times: v.times.of(&task.definition.schedule),
+            v: visit,
+            times: visit.times.of(&task.definition.schedule),
             definition: DefinitionText::of_task(&task),
             task,
             periods: None,
@@ -70,26 +70,26 @@ impl<'a> TaskDetails<'a> {
 
     /// Loads the periods or the month view, and the open failures. An error in the first two is shown on the page.
     async fn load_sections(&mut self) -> Result<(), PageError> {
-        let v = self.v;
+        let visit = self.v;
         let schedule = &self.task.definition.schedule;
 
         if self.task.definition.period.is_some() {
-            match Box::pin(Periods::read(v, &self.task)).await {
+            match Box::pin(Periods::read(visit, &self.task)).await {
                 Ok(periods) => self.periods = Some(periods),
-                Err(error) => v.fail(error),
+                Err(error) => visit.fail(error),
             }
         }
 
         // A live refresh does not update the month view.
         let has_month = self.periods.is_none() && schedule.is_recurring() && !schedule.manual;
-        if has_month && !v.is_refresh {
-            match Month::read(v, &self.task).await {
+        if has_month && !visit.is_refresh {
+            match Month::read(visit, &self.task).await {
                 Ok(month) => self.month = Some(month),
-                Err(error) => v.fail(error),
+                Err(error) => visit.fail(error),
             }
         }
 
-        self.open = failed::of_task(v, &v.id).await?;
+        self.open = failed::of_task(visit, &visit.id).await?;
         Ok(())
     }
 
@@ -149,23 +149,26 @@ pub(crate) fn section_of(task: &TaskInfo) -> &'static str {
     }
 }
 
-/// Shows a task. If its group has no leader, shows a possibly stale copy without the runs.
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
+/// Shows a task. After a server error, as when the task's Raft group has no leader, shows a possibly stale copy without
+/// the runs.
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     let query = ExplainQuery {
-        language: Some(v.locale.0.into()),
-        due: v.instant("due")?,
+        language: Some(visit.locale.0.into()),
+        due: visit.instant("due")?,
     };
-    let task_request = v.scoped(v.api.tasks().get(&v.id)).param("describe", v.locale.tag());
-    let explain_request = v.scoped(v.api.explain_task(&v.id, &query));
+    let task_request = visit
+        .scoped(visit.api.tasks().get(&visit.id))
+        .param("describe", visit.locale.tag());
+    let explain_request = visit.scoped(visit.api.explain_task(&visit.id, &query));
     let responses = try_join3(
         task_request.clone().into_future().err_into::<PageError>(),
         explain_request.into_future().err_into(),
-        read_history(&v),
+        read_history(&visit),
     );
 
     let page = match responses.await {
         Ok((task, explanation, mut history)) => {
-            let mut page = TaskDetails::new(&v, task);
+            let mut page = TaskDetails::new(&visit, task);
             page.explanation = Some(explanation);
             page.in_progress = std::mem::take(&mut history.in_progress);
             page.fires = List::of(history);
@@ -174,25 +177,25 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         }
         Err(error) if error.status.is_server_error() => {
             let stale_task = task_request.param("consistency", "stale").await.map_err(|_| error)?;
-            TaskDetails::new(&v, stale_task)
+            TaskDetails::new(&visit, stale_task)
         }
         Err(error) if error.status == StatusCode::NOT_FOUND => {
-            let deletion_notice = deleted(&v).await.ok_or(error)?;
-            v.fail(deletion_notice);
-            return Ok(v.titled_error_page(&v.t("This task was deleted")));
+            let deletion_notice = deleted(&visit).await.ok_or(error)?;
+            visit.fail(deletion_notice);
+            return Ok(visit.titled_error_page(&visit.t("This task was deleted")));
         }
         Err(error) => return Err(error),
     };
 
-    Ok(v.show_in(section_of(&page.task), title_of(&page.task), &page))
+    Ok(visit.show_in(section_of(&page.task), title_of(&page.task), &page))
 }
 
-async fn read_history(v: &Visit) -> Result<FirePage<TrackedOutcome>, PageError> {
-    let mut request = v
-        .scoped(v.api.list_fires(&v.id))
+async fn read_history(visit: &Visit) -> Result<FirePage<TrackedOutcome>, PageError> {
+    let mut request = visit
+        .scoped(visit.api.list_fires(&visit.id))
         .page_size(HISTORY_ROWS)
         .decode_as::<FirePage<TrackedOutcome>>();
-    if let Some(token) = v.fields.given("page_token") {
+    if let Some(token) = visit.fields.given("page_token") {
         request = request.page_token(token);
     }
     Ok(request.await?)
@@ -200,84 +203,91 @@ async fn read_history(v: &Visit) -> Result<FirePage<TrackedOutcome>, PageError> 
 
 /// Builds the 404 message for a deleted task, which says when it was deleted and whether its callback was sent. `None`
 /// if no deletion is known.
-async fn deleted(v: &Visit) -> Option<PageError> {
-    let deletion = v.scoped(v.api.get_deletion(&v.id)).await.ok()?;
+async fn deleted(visit: &Visit) -> Option<PageError> {
+    let deletion = visit.scoped(visit.api.get_deletion(&visit.id)).await.ok()?;
     let text = match deletion.fired {
-        Some(Fired::No) => v.t("Task {} was deleted at {}. The delete came first: its callback was not sent."),
-        Some(Fired::Yes) => v.t("Task {} was deleted at {}. Its callback came first: it had already been sent."),
-        Some(Fired::Maybe) | None => v.t("Task {} was deleted at {}. Its callback may have been sent before that."),
+        Some(Fired::No) => visit.t("Task {} was deleted at {}. The delete came first: its callback was not sent."),
+        Some(Fired::Yes) => visit.t("Task {} was deleted at {}. Its callback came first: it had already been sent."),
+        Some(Fired::Maybe) | None => visit.t("Task {} was deleted at {}. Its callback may have been sent before that."),
     };
 
-    let detail = text.with(&v.id).with(v.times.absolute(deletion.deleted_at));
+    let detail = text.with(&visit.id).with(visit.times.absolute(deletion.deleted_at));
     Some(PageError::new(StatusCode::NOT_FOUND, detail))
 }
 
 /// Handles the action buttons on a task's page and in the rows of task lists.
-pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
-    let action = v.fields.get("do");
+pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
+    // `keyed` adds the form's idempotency key, so that submitting it twice acts once. `done` redirects with a message.
+    let action = visit.fields.get("do");
     match action {
-        "run" => v.keyed(v.api.tasks().run(&v.id)).raw().await?,
+        "run" => visit.keyed(visit.api.tasks().run(&visit.id)).raw().await?,
         "pause" => {
             let mut pause = PauseRequest::default();
-            pause.until = v.instant("until")?;
-            pause.note = v.fields.given("note").map(str::to_owned);
+            pause.until = visit.instant("until")?;
+            pause.note = visit.fields.given("note").map(str::to_owned);
 
-            v.keyed(v.api.tasks().pause(&v.id, &pause)).raw().await?
+            visit.keyed(visit.api.tasks().pause(&visit.id, &pause)).raw().await?
         }
-        "cancel-run" => v.keyed(v.api.cancel_run(&v.id, &v.fields.parse()?)).raw().await?,
+        "cancel-run" => {
+            visit
+                .keyed(visit.api.cancel_run(&visit.id, &visit.fields.parse()?))
+                .raw()
+                .await?
+        }
         "resolve" => {
-            let runs = failed::request(&[(&v.id, v.fields.get("fire_id"))]);
-            let request = ResolveRequest::new(runs, v.fields.get("note"));
-            let response = v.keyed(v.api.resolve_fires(&request)).await?;
+            let runs = failed::request(&[(&visit.id, visit.fields.get("fire_id"))]);
+            let request = ResolveRequest::new(runs, visit.fields.get("note"));
+            let response = visit.keyed(visit.api.resolve_fires(&request)).await?;
             failed::accepted(&response.refused)?;
-            return Ok(v.done(action, &v.task(&v.id, "")));
+            return Ok(visit.done(action, &visit.task(&visit.id, "")));
         }
         "retry" => {
             let mut run = RunPeriod::default();
-            run.period = Some(v.fields.get("period").to_owned());
-            v.keyed(v.api.run_period(&v.id, &run)).raw().await?
+            run.period = Some(visit.fields.get("period").to_owned());
+            visit.keyed(visit.api.run_period(&visit.id, &run)).raw().await?
         }
-        "retry-waiting" => return retry_waiting(&v).await,
+        "retry-waiting" => return retry_waiting(&visit).await,
         "resolve-period" => {
             // The confirmation form carries the period's label in the field for a run's id.
-            let period = v.fields.get("fire_id");
-            let request = v.api.resolve_period(&v.id, period, v.fields.get("note"));
-            v.keyed(request).await?;
-            return Ok(v.done("resolve", &v.task(&v.id, "")));
+            let period = visit.fields.get("fire_id");
+            let request = visit.api.resolve_period(&visit.id, period, visit.fields.get("note"));
+            visit.keyed(request).await?;
+            return Ok(visit.done("resolve", &visit.task(&visit.id, "")));
         }
-        "resume" => v.keyed(v.api.tasks().resume(&v.id)).raw().await?,
-        "skip-next" => v.keyed(v.api.tasks().skip_next(&v.id)).raw().await?,
+        "resume" => visit.keyed(visit.api.tasks().resume(&visit.id)).raw().await?,
+        "skip-next" => visit.keyed(visit.api.tasks().skip_next(&visit.id)).raw().await?,
         "delete" => {
-            v.keyed(v.api.tasks().delete(&v.id)).await?;
-            return Ok(v.done(action, &v.to("/tasks")));
+            visit.keyed(visit.api.tasks().delete(&visit.id)).await?;
+            return Ok(visit.done(action, &visit.to("/tasks")));
         }
-        _ => return Err(v.unknown_action()),
+        _ => return Err(visit.unknown_action()),
     };
 
-    Ok(v.done(action, &v.task(&v.id, "")))
+    Ok(visit.done(action, &visit.task(&visit.id, "")))
 }
 
-/// Makes the next attempt of the task's waiting runs now. If one is in doubt, shows its page with the warning instead.
-async fn retry_waiting(v: &Visit) -> PageResult {
-    let waiting = failed::waiting_runs(v, &v.id).await?;
+/// Makes the next attempt of the task's waiting runs now. If one is in doubt (its work may already be done), shows that
+/// run's page with the warning instead.
+async fn retry_waiting(visit: &Visit) -> PageResult {
+    let waiting = failed::waiting_runs(visit, &visit.id).await?;
     if waiting.is_empty() {
         return Err(PageError::new(
             StatusCode::CONFLICT,
-            v.t("Nothing is waiting for a retry."),
+            visit.t("Nothing is waiting for a retry."),
         ));
     }
 
-    let task = v.scoped(v.api.tasks().get(&v.id)).await?;
+    let task = visit.scoped(visit.api.tasks().get(&visit.id)).await?;
     if let Some(run) = waiting.iter().find(|run| failed::waits_in_doubt(run, &task.retrying)) {
-        return Ok(redirect(&v.run_page(&v.id, Some(&run.fire_id), run.due_at)));
+        return Ok(redirect(&visit.run_page(&visit.id, Some(&run.fire_id), run.due_at)));
     }
 
     let oldest_first: Vec<_> = waiting
         .iter()
         .rev()
-        .map(|run| (v.id.as_str(), run.fire_id.as_str()))
+        .map(|run| (visit.id.as_str(), run.fire_id.as_str()))
         .collect();
-    let response = v.keyed(v.api.redrive(&failed::request(&oldest_first))).await?;
+    let response = visit.keyed(visit.api.redrive(&failed::request(&oldest_first))).await?;
     failed::accepted(&response.refused)?;
-    Ok(v.done("retry", &v.task(&v.id, "")))
+    Ok(visit.done("retry", &visit.task(&visit.id, "")))
 }

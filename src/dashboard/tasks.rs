@@ -91,53 +91,56 @@ pub(crate) fn filter(pairs: &[(&str, &str)]) -> Result<Filter, PageError> {
 
 /// Fetches a page of tasks, including the recent outcomes and the schedule descriptions that the list shows.
 pub(crate) async fn rows(
-    v: &Visit,
+    visit: &Visit,
     pairs: &[(&str, &str)],
     token: Option<&str>,
     count: usize,
 ) -> Result<List<TaskInfo>, PageError> {
-    let request = v.scoped(v.api.tasks().list().query(&filter(pairs)?)).page_size(count);
+    let request = visit
+        .scoped(visit.api.tasks().list().query(&filter(pairs)?))
+        .page_size(count);
     let request = request
         .param("outcomes", LISTED_OUTCOMES_MAX)
-        .param("describe", v.locale.tag());
+        .param("describe", visit.locale.tag());
     list::tasks(request, token, count.div_ceil(2)).await
 }
 
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    v.who.as_ref().map_err(Clone::clone)?;
-    let filters = v.fields.among(FILTERS);
-    let page = rows(&v, &filters, v.fields.given("page_token"), ROWS).await;
-    Ok(Tasks::new(&v, View::All, Vec::new(), filters, page).show(v.t("All tasks")))
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
+    let filters = visit.fields.among(FILTERS);
+    let page = rows(&visit, &filters, visit.fields.given("page_token"), ROWS).await;
+    Ok(Tasks::new(&visit, View::All, Vec::new(), filters, page).show(visit.t("All tasks")))
 }
 
 /// Lists the recurring tasks, with a tab for each kind of health.
-pub(crate) async fn schedules(v: Arc<Visit>) -> PageResult {
-    v.who.as_ref().map_err(Clone::clone)?;
+pub(crate) async fn schedules(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
 
-    let filters = of_kind(&v, "periodic");
-    let token = v.fields.given("page_token");
+    let filters = of_kind(&visit, "periodic");
+    let token = visit.fields.given("page_token");
     let by_name = [&filters[..], &[("order", "name")]].concat();
-    let (sorted, counts) = join(rows(&v, &by_name, token, ROWS), count(&v, &filters, None, None)).await;
+    // Fetch the rows, and the counts for the tabs, which need neither a tab filter nor a limit.
+    let (sorted, counts) = join(rows(&visit, &by_name, token, ROWS), count(&visit, &filters, None, None)).await;
 
     // The API refuses to sort very many tasks, but still lists them.
     let is_unsorted = sorted.is_err();
     let page = match sorted {
         Ok(page) => Ok(page),
-        Err(_) => rows(&v, &filters, token, ROWS).await,
+        Err(_) => rows(&visit, &filters, token, ROWS).await,
     };
 
     let tab = |text, health| health_tab(text, health, counts.as_ref());
     let tabs = vec![
-        tab(v.t("All"), ""),
-        tab(v.t("Failing"), "failing"),
-        tab(v.t("Retrying"), "retrying"),
-        tab(v.t("Running"), "running"),
-        tab(v.t("Paused"), "paused"),
+        tab(visit.t("All"), ""),
+        tab(visit.t("Failing"), "failing"),
+        tab(visit.t("Retrying"), "retrying"),
+        tab(visit.t("Running"), "running"),
+        tab(visit.t("Paused"), "paused"),
     ];
 
-    let mut tasks = Tasks::new(&v, View::Schedules, tabs, filters, page);
+    let mut tasks = Tasks::new(&visit, View::Schedules, tabs, filters, page);
     tasks.is_unsorted = is_unsorted;
-    Ok(tasks.show(v.t("Schedules")))
+    Ok(tasks.show(visit.t("Schedules")))
 }
 
 /// Builds the tab for the tasks with this `health`, or for all tasks if it is empty.
@@ -154,25 +157,26 @@ fn health_tab(text: Phrase<'static>, health: &'static str, counts: Option<&TaskC
 }
 
 /// Lists the one-shot tasks, with tabs for their states.
-pub(crate) async fn timers(v: Arc<Visit>) -> PageResult {
-    v.who.as_ref().map_err(Clone::clone)?;
+pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
 
-    let mut filters = of_kind(&v, "one_shot");
-    // Order by due time only without other filters. That order scans all timers, whereas a filter can use its own
-    // index.
+    let mut filters = of_kind(&visit, "one_shot");
+    // Order by due time only if the kind is the sole filter. That order scans all timers, whereas a filter can use its
+    // own index.
     if filters.len() == 1 {
         filters.push(("order", "due"));
     }
 
+    // Each tab sets one query parameter. An empty value removes it.
     let tabs = [
-        Tab::new(v.t("Upcoming"), "status", ""),
-        Tab::new(v.t("Failed"), "failed", "true"),
-        Tab::new(v.t("Retrying"), "health", "retrying"),
-        Tab::new(v.t("Paused"), "status", "paused"),
-        Tab::new(v.t("Finished"), "status", "finished"),
+        Tab::new(visit.t("Upcoming"), "status", ""),
+        Tab::new(visit.t("Failed"), "failed", "true"),
+        Tab::new(visit.t("Retrying"), "health", "retrying"),
+        Tab::new(visit.t("Paused"), "status", "paused"),
+        Tab::new(visit.t("Finished"), "status", "finished"),
     ];
-    let listing = rows(&v, &filters, v.fields.given("page_token"), ROWS);
-    let counting = join_all(tabs.map(|tab| with_timer_count(&v, &filters, tab)));
+    let listing = rows(&visit, &filters, visit.fields.given("page_token"), ROWS);
+    let counting = join_all(tabs.map(|tab| with_timer_count(&visit, &filters, tab)));
     let (mut page, tabs) = join(listing, counting).await;
 
     // Timers without a next run go last.
@@ -180,21 +184,21 @@ pub(crate) async fn timers(v: Arc<Visit>) -> PageResult {
         page.entries
             .sort_by_key(|task| (task.next_start().is_none(), task.next_start()));
     }
-    Ok(Tasks::new(&v, View::Timers, tabs, filters, page).show(v.t("Timers")))
+    Ok(Tasks::new(&visit, View::Timers, tabs, filters, page).show(visit.t("Timers")))
 }
 
 /// Adds the number of timers to a tab, if an index makes counting them cheap.
-async fn with_timer_count(v: &Visit, filters: &[(&str, &str)], mut tab: Tab) -> Tab {
+async fn with_timer_count(visit: &Visit, filters: &[(&str, &str)], mut tab: Tab) -> Tab {
     let is_indexed = !matches!(tab.value, "" | "finished");
     if is_indexed {
-        let counts = count(v, filters, Some((tab.filter, tab.value)), Some(TIMERS_COUNTED)).await;
+        let counts = count(visit, filters, Some((tab.filter, tab.value)), Some(TIMERS_COUNTED)).await;
         tab.count = counts.map(|counts| at_least(counts.total, &counts));
     }
     tab
 }
 
-fn of_kind<'v>(v: &'v Visit, kind: &'static str) -> Vec<(&'v str, &'v str)> {
-    let mut filters = v.fields.among(FILTERS);
+fn of_kind<'v>(visit: &'v Visit, kind: &'static str) -> Vec<(&'v str, &'v str)> {
+    let mut filters = visit.fields.among(FILTERS);
     filters.retain(|(name, _)| !["kind", "order"].contains(name));
     filters.push(("kind", kind));
     filters
@@ -202,7 +206,7 @@ fn of_kind<'v>(v: &'v Visit, kind: &'static str) -> Vec<(&'v str, &'v str)> {
 
 /// Counts the tasks that match `filters`, with the current tab's filter replaced by `tab`. `None` if the request fails.
 async fn count(
-    v: &Visit,
+    visit: &Visit,
     filters: &[(&str, &str)],
     tab: Option<(&str, &str)>,
     limit: Option<usize>,
@@ -212,7 +216,7 @@ async fn count(
     pairs.extend(tab);
     let query = filter(&pairs).ok()?;
 
-    let mut request = v.scoped(v.api.tasks().count().query(&query));
+    let mut request = visit.scoped(visit.api.tasks().count().query(&query));
     if let Some(limit) = limit {
         request = request.param("limit", limit);
     }
@@ -226,16 +230,17 @@ fn at_least(count: u64, counts: &TaskCounts) -> String {
 }
 
 impl<'a> Tasks<'a> {
+    /// Builds a task list. If `page` is an error, records it for display, so that the tabs and filters are still shown.
     fn new(
-        v: &'a Visit,
+        visit: &'a Visit,
         view: View,
         tabs: Vec<Tab>,
         filters: Vec<(&'a str, &'a str)>,
         page: Result<List<TaskInfo>, PageError>,
     ) -> Self {
-        let page = page.map_err(|error| v.fail(error)).ok();
+        let page = page.map_err(|error| visit.fail(error)).ok();
         Self {
-            v,
+            v: visit,
             view,
             tabs,
             filters,

@@ -16,12 +16,14 @@ pub(crate) struct TimeRange {
 }
 
 impl TimeRange {
-    pub(crate) fn of(v: &Visit) -> Result<Self, PageError> {
-        let last: Duration = (v.fields.given("last").unwrap_or("24h").parse())
+    pub(crate) fn of(visit: &Visit) -> Result<Self, PageError> {
+        let last: Duration = (visit.fields.given("last").unwrap_or("24h").parse())
             .map_err(|error| PageError::bad_request(format!("`last` {error}")))?;
-        let until = v.instant("until")?;
-        let before_ms = until.map_or(0, |until| v.host.now_ms().saturating_sub(until.as_millis()));
-        let since = v.instant("since")?.unwrap_or(v.times.ago(before_ms + last.as_millis()));
+        let until = visit.instant("until")?;
+        let before_ms = until.map_or(0, |until| visit.host.now_ms().saturating_sub(until.as_millis()));
+        let since = visit
+            .instant("since")?
+            .unwrap_or(visit.times.ago(before_ms + last.as_millis()));
         Ok(Self { since, until })
     }
 

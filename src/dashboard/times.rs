@@ -224,6 +224,7 @@ impl Times {
         let locale = self.locale;
         let secs = (at.as_millis().abs_diff(self.now_ms) + 500) / 1_000;
 
+        // Switch to a larger unit at two of it: 2 minutes, 2 hours and 2 days.
         let (unit_secs, future, past) = match secs {
             0 => return locale.t("now"),
             1 => (1, locale.t("in {} second"), locale.t("{} second ago")),

@@ -123,6 +123,12 @@ impl Visit {
         Arc::new(visit)
     }
 
+    /// Fails if the API could not identify the visitor, for example because they have not logged in.
+    pub(crate) fn require_identity(&self) -> Result<&Identity, PageError> {
+        self.who.as_ref().map_err(Clone::clone)
+    }
+
+    /// Translates a text into the visitor's language. [`Phrase::with`] fills its `{}` placeholders.
     pub(crate) fn t<'a>(&self, english: &'a str) -> Phrase<'a> {
         self.locale.t(english)
     }

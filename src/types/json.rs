@@ -50,11 +50,11 @@ pub fn from_members<'a, T: Deserialize<'a>>(members: JsonMembers<'a>) -> Result<
 
 /// Rejects unknown and duplicate fields of a `T`, without looking at their values. `parent` is the field that holds the object.
 pub fn check_fields<T: DeserializeOwned>(members: &JsonMembers<'_>, parent: Option<&str>) -> Result<(), Invalid> {
-    let known = query::names::<T>();
+    let known_names = query::names::<T>();
 
     for (index, (name, _)) in members.0.iter().enumerate() {
-        let mut error = if !known.contains(&&**name) {
-            Error::unknown_field(name, known)
+        let mut error = if !known_names.contains(&&**name) {
+            Error::unknown_field(name, known_names)
         } else if members.0[..index].iter().any(|(earlier, _)| earlier == name) {
             Error::duplicate(name)
         } else {

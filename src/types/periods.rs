@@ -161,18 +161,20 @@ pub struct PeriodWait {
 impl PeriodWait {
     /// Returns a phrase that completes the sentence "It is waiting for ...".
     pub fn phrase(&self, language: Language) -> String {
+        // Name the blocking task if it is known, or else the blocking period of the same task. Without either, describe
+        // the cause in general.
         match (self.cause.as_str(), &self.task, &self.period) {
             (_, Some(task), Some(period)) => language.t("task {}, period {}").with(task).with(period),
             (_, Some(task), None) => language
                 .t("task {}, which is deleted, is unreachable or has no period")
                 .with(task),
-            ("job_in_doubt", _, Some(period)) => language.t("the job of period {}, which is in doubt").with(period),
-            (.., Some(period)) => language.t("the earlier period {}").with(period),
-            ("parent", ..) => language.t("the tasks that it needs"),
-            ("definition", ..) => language.t("a task with this id and a period"),
-            ("pause", ..) => language.t("the end of the pause"),
-            ("due_time", ..) => language.t("the next due time"),
-            ("end", ..) => language.t("the end of the period"),
+            ("job_in_doubt", None, Some(period)) => language.t("the job of period {}, which is in doubt").with(period),
+            (_, None, Some(period)) => language.t("the earlier period {}").with(period),
+            ("parent", None, None) => language.t("the tasks that it needs"),
+            ("definition", None, None) => language.t("a task with this id and a period"),
+            ("pause", None, None) => language.t("the end of the pause"),
+            ("due_time", None, None) => language.t("the next due time"),
+            ("end", None, None) => language.t("the end of the period"),
             _ => language.t("its turn"),
         }
         .into()

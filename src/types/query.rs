@@ -36,6 +36,7 @@ pub fn encode(parameters: &impl Serialize) -> String {
 
     let mut query = form_urlencoded::Serializer::new(String::new());
     let value = serde_json::to_value(parameters).expect("a flat struct encodes");
+    // The outermost value needs no name, because its fields bring their own.
     append(&mut query, "", &value);
     query.finish()
 }
@@ -115,12 +116,14 @@ struct Parameters<'q> {
 impl<'de> Deserializer<'de> for Parameters<'_> {
     type Error = QueryError;
 
+    /// Presents the query's parameters to `visitor` as a map of the struct's fields.
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, QueryError> {
+        // Pass the field names out to the caller, which has no other way to learn them from serde.
         *self.names = names;
 
         // Group the values by name, because a parameter may be repeated. Unknown names are ignored here.

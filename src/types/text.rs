@@ -52,9 +52,9 @@ pub fn shell_word(text: &str) -> String {
 
     // Use `printf`, because some shells still lack `$'...'`. That syntax is used only for trailing line feeds, which a
     // command substitution would drop.
-    let start = text.trim_end_matches('\n');
+    let body = text.trim_end_matches('\n');
     let mut word = String::from("\"$(printf %b '");
-    for c in start.chars() {
+    for c in body.chars() {
         if c == '\\' {
             word.push_str(r"\\");
         } else if is_control(c) || matches!(c, '\'' | '!') {
@@ -67,7 +67,7 @@ pub fn shell_word(text: &str) -> String {
         }
     }
 
-    let trailing_line_feeds = text.len() - start.len();
+    let trailing_line_feeds = text.len() - body.len();
     word + "')\"" + &r"$'\n'".repeat(trailing_line_feeds)
 }
 

@@ -54,15 +54,15 @@ pub fn bytes_of(input: impl Read) -> io::Result<Vec<u8>> {
 pub fn decode(bytes: &[u8], comments: Comments) -> Result<String, NotText> {
     let mut text = String::with_capacity(bytes.len());
 
-    for (number, line) in (1..).zip(lines(&as_utf8(bytes))) {
+    for (line_number, line) in (1..).zip(lines(&as_utf8(bytes))) {
         // Bytes in another encoding are tolerated inside a comment.
         let valid_start = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         let is_readable = valid_start.len() == line.len() || comments.begin_in(valid_start);
         if line.contains(&0) || !is_readable {
-            return Err(NotText { line: number });
+            return Err(NotText { line: line_number });
         }
 
-        if number > 1 {
+        if line_number > 1 {
             text.push('\n');
         }
         text += &String::from_utf8_lossy(line);
@@ -136,11 +136,11 @@ fn as_utf8(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Converts UTF-16 to UTF-8. Invalid input becomes the byte 0xff, so that the output is invalid at the same place.
-fn transcoded(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u8> {
+fn transcoded(bytes: &[u8], decode_unit: fn([u8; 2]) -> u16) -> Vec<u8> {
     let (units, odd_byte) = bytes.as_chunks();
     let mut utf8 = Vec::with_capacity(bytes.len());
 
-    for decoded in char::decode_utf16(units.iter().copied().map(unit)) {
+    for decoded in char::decode_utf16(units.iter().copied().map(decode_unit)) {
         match decoded {
             Ok(c) => utf8.extend(c.encode_utf8(&mut [0; 4]).bytes()),
             Err(_) => utf8.push(0xff),
@@ -164,10 +164,11 @@ pub struct Utf8Stream<R> {
 
 #[derive(Clone, Copy, Debug)]
 struct StreamForm {
-    unit: Option<fn([u8; 2]) -> u16>,
+    /// Decodes a UTF-16 code unit in the byte order of the input. `None` for UTF-8.
+    decode_unit: Option<fn([u8; 2]) -> u16>,
     /// Whether lines end with a lone CR; `None` until known. Decided at the first line ending, because later ones may
     /// be part of a value.
-    ends_with_cr: Option<bool>,
+    lines_end_with_cr: Option<bool>,
 }
 
 /// The size of each read. Must be even, so that no UTF-16 code unit is split.
@@ -189,23 +190,23 @@ impl<R: BufRead> Utf8Stream<R> {
 
         // The first chunk determines the encoding.
         let form = self.form.get_or_insert(StreamForm {
-            unit: utf16_unit(&chunk),
-            ends_with_cr: None,
+            decode_unit: utf16_unit(&chunk),
+            lines_end_with_cr: None,
         });
-        if let Some(unit) = form.unit {
+        if let Some(decode_unit) = form.decode_unit {
             // If the chunk ends inside a surrogate pair, read the pair's second half too.
-            let last_unit = chunk.last_chunk().copied().map(unit);
+            let last_unit = chunk.last_chunk().copied().map(decode_unit);
             if matches!(last_unit, Some(0xd800..0xdc00)) {
                 self.input.by_ref().take(2).read_to_end(&mut chunk)?;
             }
-            chunk = transcoded(&chunk, unit);
+            chunk = transcoded(&chunk, decode_unit);
         }
 
         // The first chunk with a line break determines the line ending. Skip its last byte, which may be half a CRLF.
-        if form.ends_with_cr.is_none() && chunk.iter().rev().skip(1).any(|byte| b"\r\n".contains(byte)) {
-            form.ends_with_cr = Some(!chunk.contains(&b'\n'));
+        if form.lines_end_with_cr.is_none() && chunk.iter().rev().skip(1).any(|byte| b"\r\n".contains(byte)) {
+            form.lines_end_with_cr = Some(!chunk.contains(&b'\n'));
         }
-        if form.ends_with_cr == Some(true) {
+        if form.lines_end_with_cr == Some(true) {
             for byte in &mut chunk {
                 if *byte == b'\r' {
                     *byte = b'\n';

@@ -21,6 +21,7 @@ fn in_bytes(number: &str, unit: &str) -> Option<u64> {
     let bytes_per_unit = if matches!(unit, "" | "b") && fraction.is_empty() {
         1
     } else {
+        // The prefix gives the power: 1 for `k`, up to 4 for `t`. `kb` is decimal; `k`, `ki` and `kib` are binary.
         let (prefix, suffix) = unit.split_at_checked(1)?;
         let power = u32::try_from("kmgt".find(prefix)? + 1).ok()?;
         match suffix {

@@ -62,6 +62,9 @@ impl Worker {
         }
     }
 
+    /// Handles one HTTP request, and returns the response's status and text. For a new run, the response waits until
+    /// xcron has decided the worker's claim (its request to be the only one to execute the run), but not for the
+    /// command.
     async fn handle(self: &Arc<Self>, request: Request<Incoming>) -> Result<(StatusCode, String), Refusal> {
         if let Some((status, text)) = self.probe(&request) {
             return Ok((status, text.to_owned()));
@@ -84,6 +87,7 @@ impl Worker {
             Admission::New(pending_claim) => pending_claim,
         };
 
+        // The claim is undecided if the time runs out, or if the run gives up and drops the channel.
         let Ok(Ok(claim)) = timeout(RESPONSE_TIMEOUT, pending_claim).await else {
             return Err(unavailable(UNCONFIRMED));
         };
@@ -102,6 +106,8 @@ impl Worker {
         Ok((StatusCode::ACCEPTED, text.to_owned()))
     }
 
+    /// Starts the requested run if there is capacity for it. xcron may send a run more than once, so a run that is in
+    /// progress or has succeeded is not started again.
     fn admit(
         self: &Arc<Self>,
         run_store: &mut RunStore,
@@ -113,6 +119,7 @@ impl Worker {
             info!(job = request.job, id = request.id, "request repeated");
         }
         if matches!(run_state, RunState::Claiming | RunState::Running) {
+            // A repeated request can bring a new URL at which xcron expects the result.
             run_store.repeat(&request.id, request.sent_secs, &request.headers.report_path);
         }
 
@@ -137,21 +144,25 @@ impl Worker {
         }
     }
 
-    fn check_capacity(&self, run_store: &RunStore, config: &WorkerConfig, name: &str) -> Result<(), Refusal> {
+    /// Refuses another run if the worker is stopping, or if the worker or the job is at its concurrency limit.
+    fn check_capacity(&self, run_store: &RunStore, config: &WorkerConfig, job_name: &str) -> Result<(), Refusal> {
         if self.is_stopping() {
             return Err(unavailable("the worker is stopping"));
         }
 
         let limit = config.concurrency;
-        if run_store.running(None) >= limit {
+        let runs_of_all_jobs = run_store.running(None);
+        if runs_of_all_jobs >= limit {
             return Err(busy(format!("the worker has reached its `concurrency` of {limit}")));
         }
 
-        if let Some(job) = config.jobs.get(name)
+        if let Some(job) = config.jobs.get(job_name)
             && let Some(limit) = job.concurrency
-            && run_store.running(Some(name)) >= limit
+            && run_store.running(Some(job_name)) >= limit
         {
-            return Err(busy(format!("the job {name} has reached its `concurrency` of {limit}")));
+            return Err(busy(format!(
+                "the job {job_name} has reached its `concurrency` of {limit}"
+            )));
         }
         Ok(())
     }
@@ -173,20 +184,22 @@ impl Worker {
         }
 
         self.run_store(|run_store| self.check_capacity(run_store, config, &request.job))?;
-        let lock = config.state.join("test.guard");
-        let log = self.log_path(&request);
-        if command::is_running(&lock) {
+        let lock_path = config.state.join("test.guard");
+        let log_path = self.log_path(&request);
+        if command::is_running(&lock_path) {
             return Err(busy("the command of another test call is running".to_owned()));
         }
 
         request.set("XCRON_TEST", true);
         request.set("XCRON_PROGRESS_FILE", "/dev/null");
-        let limit = job.timeout.unwrap_or(RESPONSE_TIMEOUT).min(RESPONSE_TIMEOUT);
+        let time_limit = job.timeout.unwrap_or(RESPONSE_TIMEOUT).min(RESPONSE_TIMEOUT);
         let stop = async {
-            sleep(limit).await;
-            format!("timed out after {}", json::Duration::from(limit))
+            sleep(time_limit).await;
+            format!("timed out after {}", json::Duration::from(time_limit))
         };
-        let report = command::run(job, request, &lock, log, &watch::Sender::default(), stop).await;
+
+        // Nobody watches the live output of a test call, so it goes to a channel without receivers.
+        let report = command::run(job, request, &lock_path, log_path, &watch::Sender::default(), stop).await;
 
         let status = if report.status == ReportStatus::Succeeded {
             StatusCode::OK

@@ -171,6 +171,7 @@ impl CopyQueue {
         self.open_line.clear();
     }
 
+    /// Empties the queue, and returns its lines with secrets redacted. Notes mark where output was cut or dropped.
     pub(crate) fn take_lines(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         for bytes in self.waiting.drain(..) {

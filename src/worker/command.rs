@@ -31,13 +31,14 @@ const SURVIVORS: &str = "some of its processes cannot be killed";
 /// Runs a job's command and returns the final report. The command is terminated if this future is dropped, or if `stop`
 /// completes; the output of `stop` is the reason to report.
 ///
-/// `lock` is the file that the guard process keeps locked until the command has ended. `live` gets the latest output.
+/// The command runs under a guard: a child process that terminates it even if the worker dies. The guard keeps
+/// `lock_path` locked until the command has ended.
 pub(crate) async fn run(
     job: &Job,
     request: RunRequest,
-    lock: &Path,
+    lock_path: &Path,
     log: PathBuf,
-    live: &watch::Sender<OutputUpdate>,
+    live_output: &watch::Sender<OutputUpdate>,
     stop: impl Future<Output = String>,
 ) -> ClaimedReport {
     let input = match &job.stdin {
@@ -53,10 +54,10 @@ pub(crate) async fn run(
         copies_output: job.copies_output,
         log: log.into(),
         followed_log: job.log_file.clone().map(Into::into),
-        identity: lock.with_extension("pid").into(),
+        identity: lock_path.with_extension("pid").into(),
     };
 
-    let mut guard = match spawn_guard(&job.directory, lock) {
+    let mut guard = match spawn_guard(&job.directory, lock_path) {
         Ok(guard) => guard,
         Err(cause) => {
             return failure(format!(
@@ -66,19 +67,19 @@ pub(crate) async fn run(
         }
     };
     let mut guard_input = guard.stdin.take().expect("it is piped");
-    let messages = guard.stdout.take().expect("it is piped");
+    let guard_output = guard.stdout.take().expect("it is piped");
 
-    let launch = serde_json::to_string(&launch).expect("its keys are strings") + "\n";
+    let launch_line = serde_json::to_string(&launch).expect("its keys are strings") + "\n";
     // A failed write means that the guard has died, which the read below detects as the end of its output.
-    drop(guard_input.write_all(launch.as_bytes()).await);
+    drop(guard_input.write_all(launch_line.as_bytes()).await);
 
-    let mut exit = pin!(read_until_exit(messages, &request.job, &request.id, live));
+    let mut wait_for_exit = pin!(read_until_exit(guard_output, &request.job, &request.id, live_output));
     let (exit, reason) = tokio::select! {
-        exit = &mut exit => (exit, String::new()),
+        exit = &mut wait_for_exit => (exit, String::new()),
         reason = stop => {
             // Closing this pipe tells the guard to terminate the command.
             drop(guard_input);
-            (exit.await, reason)
+            (wait_for_exit.await, reason)
         }
     };
 
@@ -86,9 +87,10 @@ pub(crate) async fn run(
         return final_report(exit, &reason);
     }
 
+    // The guard died without reporting an exit, so the command may still be running unsupervised.
     kill_session(&guard);
-    let mut report = end_unguarded(lock, "the command's guard process was killed").await;
-    report.output = non_empty(live.borrow().output.clone());
+    let mut report = end_unguarded(lock_path, "the command's guard process was killed").await;
+    report.output = non_empty(live_output.borrow().output.clone());
     report
 }
 
@@ -111,17 +113,18 @@ async fn read_until_exit(
     messages: ChildStdout,
     job: &str,
     id: &str,
-    live: &watch::Sender<OutputUpdate>,
+    live_output: &watch::Sender<OutputUpdate>,
 ) -> Option<Exit> {
     let mut messages = BufReader::new(messages).lines();
     loop {
         let message = messages.next_line().await.ok()??;
         let Ok(output) = serde_json::from_str::<NewOutput>(&message) else {
+            // The only other kind of message is the guard's last one, the `Exit`.
             return serde_json::from_str(&message).ok();
         };
 
         if let Some(update) = output.live {
-            live.send_replace(update);
+            live_output.send_replace(update);
         }
         for line in output.copied {
             info!(job, id, "output: {line}");
@@ -195,7 +198,8 @@ fn final_report(exit: Exit, stop_reason: &str) -> ClaimedReport {
     let status = exit.status.map(ExitStatus::from_raw);
     let is_success = exit.is_harmless || status.is_some_and(|status| status.success());
 
-    // After our SIGTERM, exit code 0 can mean "finished the work" or "stopped cleanly", so the result is unknown.
+    // The result is unknown if some of the command's processes could not be killed. It is also unknown after our
+    // SIGTERM, when exit code 0 can mean "finished the work" or "stopped cleanly".
     if exit.has_survivors || (is_success && exit.was_terminated) {
         return in_doubt(report);
     }

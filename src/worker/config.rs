@@ -33,6 +33,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size limit for a node's response to a report. Real responses are far smaller.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const SECRET_VARIABLE: &str = "WEBHOOK_SECRET";
+/// The start of every signing secret.
+const SECRET_PREFIX: &str = "whsec_";
 /// The environment variables that every command inherits from the worker. Others may hold secrets, so they are
 /// withheld unless `pass_environment` names them.
 const INHERITED: [&str; 7] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "TZ", "USER"];
@@ -178,6 +180,7 @@ impl WorkerConfig {
     }
 }
 
+/// Reads a configuration or secret file as text. Fails if it is larger than `WORKER_CONFIG_BYTES_MAX`.
 fn read_text(path: &Path) -> anyhow::Result<String> {
     let name = path.display();
 
@@ -215,23 +218,29 @@ impl Parser<'_> {
             return self.file_error(error.message());
         };
         let path = self.path.display();
-        let line = self.line(&span);
-        let text = self.text.lines().nth(line - 1).unwrap_or_default();
-        let key = quotable_key(text);
+        let line_number = self.line(&span);
+        let line_text = self.text.lines().nth(line_number - 1).unwrap_or_default();
+        let key = quotable_key(line_text);
 
-        let hint = match key {
-            _ if text.contains('\u{a0}') => "; the line has a no-break space (U+00A0)",
-            _ if text.starts_with("```") => "; remove the Markdown fence",
-            Some("command") => r#"; write command = ["program", "argument"], or shell = "a line for the shell""#,
-            _ => "",
+        let hint = if line_text.contains('\u{a0}') {
+            "; the line has a no-break space (U+00A0)"
+        } else if line_text.starts_with("```") {
+            "; remove the Markdown fence"
+        } else if key == Some("command") {
+            r#"; write command = ["program", "argument"], or shell = "a line for the shell""#
+        } else {
+            ""
         };
-        let message = match error.message() {
-            message if message.contains("whsec_") => "a secret is not expected here",
-            message => message,
+
+        // The message may quote the offending value.
+        let message = if error.message().contains(SECRET_PREFIX) {
+            "a secret is not expected here"
+        } else {
+            error.message()
         };
 
         let field = key.map_or(String::new(), |key| format!("`{key}`: "));
-        config_error(format!("{path}, line {line}: {field}{message}{hint}"))
+        config_error(format!("{path}, line {line_number}: {field}{message}{hint}"))
     }
 
     /// Resolves a configured path against the configuration file's directory. `~` is the worker's home directory.
@@ -339,7 +348,7 @@ impl Parser<'_> {
     }
 
     /// Builds the client that sends heartbeats and results to the nodes.
-    fn reporter(&self, file: &Document, tls: TlsFactory) -> anyhow::Result<Reporter> {
+    fn reporter(&self, file: &Document, build_tls: TlsFactory) -> anyhow::Result<Reporter> {
         let origins = self.origins(file)?;
         let mut settings = Client::builder()
             .timeout(REPORT_TIMEOUT)
@@ -347,11 +356,12 @@ impl Parser<'_> {
 
         if let Some(ca_file) = &file.ca_file {
             let path = self.resolve_path(ca_file.get_ref());
-            let tls_config = tls(Some(&path))
+            let tls_config = build_tls(Some(&path))
                 .map_err(|cause| self.error(ca_file.span(), "ca_file", format!("is unusable: {cause:#}")))?;
             settings = settings.tls(tls_config);
         } else if origins.iter().any(|origin| origin.starts_with("https:")) {
-            settings = settings.tls(tls(None)?);
+            // Without a CA file, the default root certificates apply.
+            settings = settings.tls(build_tls(None)?);
         }
 
         Ok(Reporter::with_settings(&settings, origins)?)
@@ -415,16 +425,18 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Parses a job's `parameters`: the environment variables that a request may set, each with the pattern that its
+    /// value must match. `job_field` is the job's place in the file, such as `jobs.backup`, for error messages.
     fn parameters(
         &self,
-        job: &str,
+        job_field: &str,
         declared: &Variables,
         environment: &BTreeMap<String, String>,
     ) -> anyhow::Result<BTreeMap<String, Pattern>> {
         let mut parameters = BTreeMap::new();
         for (key, pattern) in declared {
             let name = key.get_ref();
-            let field = format!("{job}.parameters.{name}");
+            let field = format!("{job_field}.parameters.{name}");
             let error = |reason: &str| self.error(key.span(), &field, reason);
             self.check_variable_name(key, &field)?;
 
@@ -473,6 +485,8 @@ impl Parser<'_> {
         Ok(argv)
     }
 
+    /// Validates one `[jobs.NAME]` table. `environment` holds the variables that all jobs share, and the job adds its
+    /// own.
     fn job(
         &self,
         name: &Spanned<String>,
@@ -481,6 +495,7 @@ impl Parser<'_> {
         copies_output: bool,
     ) -> anyhow::Result<Job> {
         let field = format!("jobs.{}", name.get_ref());
+        // Job names follow the same rules as task ids.
         TaskId::parse(name.get_ref())
             .map_err(|reason| self.error(name.span(), &field, format!("is a name, and {reason}")))?;
 
@@ -501,6 +516,7 @@ impl Parser<'_> {
             harmless_exit_codes: self.harmless_exit_codes(&field, &table.harmless_exit_codes)?,
             copies_output,
             log_file: table.log_file.as_deref().map(|path| self.resolve_path(path)),
+            // The empty path resolves to the directory of the configuration file.
             directory: self.resolve_path(table.directory.as_deref().unwrap_or(Path::new(""))),
             environment,
             stdin: table.stdin.clone(),
@@ -517,7 +533,7 @@ fn quotable_key(line: &str) -> Option<&str> {
     let key = key.trim();
 
     let is_plain = key.chars().all(|c| c.is_alphanumeric() || "._-".contains(c));
-    if is_plain && !key.contains("whsec_") {
+    if is_plain && !key.contains(SECRET_PREFIX) {
         Some(key)
     } else {
         None

@@ -74,21 +74,22 @@ impl Decoder {
 
 /// Whether a line is UTF-8, perhaps with some damage, and not GBK that forms UTF-8 characters by accident.
 fn looks_like_utf8(line: &[u8]) -> bool {
-    let errors = line.utf8_chunks().filter(|chunk| !chunk.invalid().is_empty()).count();
+    let invalid_sequences = line.utf8_chunks().filter(|chunk| !chunk.invalid().is_empty()).count();
     let characters = line.utf8_chunks().flat_map(|chunk| chunk.valid().chars());
-    let characters: Vec<_> = characters.filter(|c| !c.is_ascii()).collect();
+    let non_ascii: Vec<_> = characters.filter(|c| !c.is_ascii()).collect();
 
     // GBK often forms two-byte characters, but rarely longer ones.
-    if characters.iter().filter(|c| c.len_utf8() > 2).count() > errors {
+    if non_ascii.iter().filter(|c| c.len_utf8() > 2).count() > invalid_sequences {
         return true;
     }
 
     // Common Chinese characters have none of these bytes, whereas Cyrillic or Greek text has many.
     if line.iter().any(|byte| (0x80..=0xa0).contains(byte)) {
-        return characters.len() > 2 * errors;
+        return non_ascii.len() > 2 * invalid_sequences;
     }
 
-    errors == 0 && characters.iter().all(|c| *c <= 'ÿ')
+    // The line is still ambiguous, so accept only flawless text in the Latin-1 range, such as "café".
+    invalid_sequences == 0 && non_ascii.iter().all(|c| *c <= 'ÿ')
 }
 
 /// Removes an incomplete UTF-8 character from the end.

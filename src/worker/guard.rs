@@ -81,9 +81,11 @@ pub fn run() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs the command, and sends its `Exit` to the worker and to the lock file. Returns an error only if the command has
-/// not been started.
+/// The main function of the guard, the process that supervises one command for the worker. Reads a `Launch` from
+/// standard input, runs its command, and sends the `Exit` to the worker and to the lock file. Returns an error only if
+/// the command has not been started.
 async fn guard() -> io::Result<()> {
+    // Lead a new session and adopt orphaned descendants, so that all of the command's processes can be found later.
     setsid()?;
     // Other systems have no subreapers, so the worker refuses to start there.
     #[cfg(target_os = "linux")]
@@ -100,8 +102,8 @@ async fn guard() -> io::Result<()> {
     let launch: Launch = serde_json::from_str(&line)?;
 
     // The worker writes nothing more, so the next read returns only when it closes the pipe or dies.
-    let (closed, stop) = oneshot::channel();
-    std::thread::Builder::new().spawn(move || closed.send(io::stdin().read_line(&mut line)))?;
+    let (stop_sender, stop) = oneshot::channel();
+    std::thread::Builder::new().spawn(move || stop_sender.send(io::stdin().read_line(&mut line)))?;
 
     let relay = Relay::start(io::stdout(), &launch.environment, launch.copies_output)?;
     let mut log = LogFile::create(launch.log.as_ref());
@@ -110,35 +112,37 @@ async fn guard() -> io::Result<()> {
         log.push(bytes);
     };
 
-    let (output, stdout) = io::pipe()?;
+    // One pipe collects the command's standard output, its standard error and the log file that it may write.
+    let (output, output_writer) = io::pipe()?;
     let mut output = pipe::Receiver::from_owned_fd(output.into())?;
     let follower = match &launch.followed_log {
-        Some(path) => Some(LogFollower::start(path.into(), stdout.try_clone()?).await?),
+        Some(path) => Some(LogFollower::start(path.into(), output_writer.try_clone()?).await?),
         None => None,
     };
-    let mut tree = ProcessTree::spawn(launch, stdout)?;
+    let mut tree = ProcessTree::spawn(launch, output_writer)?;
 
-    let running = async {
+    let wait_for_exit = async {
         let exit = tree.finish(stop).await;
         if let Some(follower) = follower {
             follower.finish().await;
         }
         exit
     };
-    let reading = async {
+    let capture_forever = async {
         read_all(&mut output, &mut capture).await;
         std::future::pending().await
     };
     let mut exit = tokio::select! {
-        exit = running => exit,
-        never = reading => never,
+        exit = wait_for_exit => exit,
+        never = capture_forever => never,
     };
 
     // Read the bytes that are already in the pipe without a timeout, so that a slow machine loses no output.
-    let written = rustix::io::ioctl_fionread(&output).unwrap_or(0);
-    read_all((&mut output).take(written), &mut capture).await;
+    let buffered_bytes = rustix::io::ioctl_fionread(&output).unwrap_or(0);
+    read_all((&mut output).take(buffered_bytes), &mut capture).await;
     drop(timeout(LATE_OUTPUT_TIMEOUT, read_all(&mut output, &mut capture)).await);
 
+    // The output of a killed command may end in the middle of a secret, which needs stricter redaction.
     let was_killed = exit.status.and_then(exit_code).is_none();
     exit.output = if was_killed || exit.was_terminated {
         relay.tail.lock().unfinished_text()
@@ -154,6 +158,7 @@ async fn guard() -> io::Result<()> {
     // Keep draining the pipe. Closing it would kill a background process that still writes to it.
     tokio::select! {
         () = read_all(&mut output, |_| {}) => {}
+        // This branch never completes. It only reaps the background processes that exit.
         () = tree.until(|_| false) => {}
     }
     Ok(())
@@ -187,12 +192,13 @@ struct ProcessTree {
 }
 
 impl ProcessTree {
-    fn spawn(launch: Launch, stdout: io::PipeWriter) -> io::Result<Self> {
-        let (stdin, mut input) = io::pipe()?;
+    /// Starts the command in its own process group. Its standard output and standard error both go to `output`.
+    fn spawn(launch: Launch, output: io::PipeWriter) -> io::Result<Self> {
+        let (stdin, mut stdin_writer) = io::pipe()?;
         let child_exits = signal(SignalKind::child())?;
 
         // Write the input on a separate thread, because the write can block if the command never reads it.
-        std::thread::Builder::new().spawn(move || input.write_all(&launch.input))?;
+        std::thread::Builder::new().spawn(move || stdin_writer.write_all(&launch.input))?;
 
         // Going through the shell gives a clear error for a missing program, and runs scripts without `#!`. `"$@"`
         // passes the arguments on without interpreting them.
@@ -203,8 +209,8 @@ impl ProcessTree {
             .envs(launch.environment)
             .process_group(0)
             .stdin(stdin)
-            .stderr(stdout.try_clone()?)
-            .stdout(stdout)
+            .stderr(output.try_clone()?)
+            .stdout(output)
             .spawn()?;
         save_identity(Pid::from_child(&child), launch.identity.as_ref());
 
@@ -228,6 +234,7 @@ impl ProcessTree {
             _ = stop => self.reap(),
         }
 
+        // Without an exit status, `stop` came first and the command is still running.
         let was_terminated = self.status.is_none();
         let has_ended_cleanly = match self.status {
             Some(status) if status == 0 || self.is_harmless() => true,

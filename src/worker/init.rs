@@ -25,6 +25,7 @@ pub fn run() -> anyhow::Result<ExitCode> {
         let mut child_exits = signal(SignalKind::child())?;
         let status = supervise_worker(&mut child_exits).await?;
         if !status.success() {
+            // The worker may have crashed. Give the guard processes that it left time to stop their commands.
             drop(timeout(GUARDS_TIMEOUT, reap_all(&mut child_exits)).await);
         }
 
@@ -38,6 +39,8 @@ pub fn run() -> anyhow::Result<ExitCode> {
     Ok(u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from))
 }
 
+/// Starts the worker as a child process, forwards signals to it, and returns its exit status. Also reaps any other
+/// child that exits, because a container's first process inherits all orphans.
 async fn supervise_worker(child_exits: &mut unix::Signal) -> anyhow::Result<ExitStatus> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

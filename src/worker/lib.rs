@@ -143,6 +143,7 @@ impl StopSignals {
     }
 }
 
+/// Serves each connection in its own Tokio task, with at most `WORKER_CONNECTIONS_MAX` open at once.
 async fn accept_connections(listener: TcpListener, worker: Arc<Worker>) {
     let permits = Arc::new(Semaphore::new(WORKER_CONNECTIONS_MAX));
 

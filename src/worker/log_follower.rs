@@ -31,6 +31,7 @@ pub(crate) struct LogFollower {
 impl LogFollower {
     /// Notes where the file ends now, and copies everything after that to `output`.
     pub(crate) async fn start(path: PathBuf, output: PipeWriter) -> io::Result<Self> {
+        // No message is sent on this channel: dropping `running` tells the thread to stop.
         let (running, stopped) = mpsc::channel();
         let (report_start, started) = oneshot::channel();
         let (report_finish, finished) = oneshot::channel();
@@ -42,6 +43,7 @@ impl LogFollower {
             report_finish.send(())
         })?;
 
+        // Wait until the thread has found the file's end, but go on if the file system hangs.
         drop(timeout(READ_TIMEOUT, started).await);
         Ok(Self { running, finished })
     }
@@ -78,6 +80,7 @@ struct Cursor {
 }
 
 impl Cursor {
+    /// Creates a cursor at the current end of the file, or at offset 0 if the file cannot be opened yet.
     fn at_end(path: PathBuf) -> Self {
         let mut cursor = Self {
             path,
@@ -108,6 +111,8 @@ impl Cursor {
         self.preceding = bytes_before(file, offset, COMPARED_BYTES).unwrap_or_default();
     }
 
+    /// Returns the bytes that were added since the last read. If there are more than `READ_BYTES_MAX`, returns only the
+    /// last of them, after `SKIPPED_MARK`.
     fn read_new(&mut self) -> io::Result<Vec<u8>> {
         let file = self.open()?;
 
@@ -118,15 +123,15 @@ impl Cursor {
         }
 
         let end = file.metadata()?.len();
-        let added = end.saturating_sub(self.offset);
-        let mut bytes = bytes_before(&file, end, added.min(READ_BYTES_MAX))?;
-        if added > READ_BYTES_MAX {
+        let added_bytes = end.saturating_sub(self.offset);
+        let mut bytes = bytes_before(&file, end, added_bytes.min(READ_BYTES_MAX))?;
+        if added_bytes > READ_BYTES_MAX {
             // Drop the partial line, in which half of a secret could not be recognised.
             let line_start = bytes.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             bytes = [SKIPPED_MARK, &bytes[line_start..]].concat();
         }
 
-        if added > 0 {
+        if added_bytes > 0 {
             self.move_to(&file, end);
             self.initially_modified = None;
         }

@@ -61,15 +61,15 @@ fn append(file: &mut File, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)
 }
 
-/// Deletes the oldest log files that exceed the limits on age, count or total size. `open` has the ids of the runs that
+/// Deletes the oldest log files that exceed the limits on age, count or total size. `unsettled_ids` are the runs that
 /// are unfinished or not reported yet; their logs are always kept.
-pub(crate) fn prune(state: &Path, now_ms: u64, open: &[String]) {
-    let Ok(entries) = fs::read_dir(state.join(DIRECTORY)) else {
+pub(crate) fn prune(state_directory: &Path, now_ms: u64, unsettled_ids: &[String]) {
+    let Ok(entries) = fs::read_dir(state_directory.join(DIRECTORY)) else {
         return;
     };
     let mut logs: Vec<_> = entries
         .flatten()
-        .filter_map(|entry| ClosedLog::from_entry(&entry, open))
+        .filter_map(|entry| ClosedLog::from_entry(&entry, unsettled_ids))
         .collect();
     logs.sort_unstable();
 

@@ -30,15 +30,16 @@ impl PartialEq for Pattern {
 }
 
 impl Pattern {
+    /// Compiles a regular expression to an automaton of bounded size. The error says why `text` cannot be used.
     pub(crate) fn new(text: &str) -> Result<Self, String> {
-        let limit = Some(PATTERN_BYTES_MAX);
+        let size_limit = Some(PATTERN_BYTES_MAX);
         // `MatchKind::All` finds the longest match, which shows whether the whole value matches.
         let dfa = dense::Config::new()
             .start_kind(StartKind::Anchored)
             .match_kind(MatchKind::All)
-            .dfa_size_limit(limit)
-            .determinize_size_limit(limit);
-        let nfa = thompson::Config::new().utf8(false).nfa_size_limit(limit);
+            .dfa_size_limit(size_limit)
+            .determinize_size_limit(size_limit);
+        let nfa = thompson::Config::new().utf8(false).nfa_size_limit(size_limit);
         // Default to ASCII classes, because users do not expect `\d` to match the digits of other scripts.
         let syntax = syntax::Config::new().unicode(false).utf8(false);
 
@@ -59,7 +60,8 @@ impl Pattern {
     fn check(&self, member: Option<&RawValue>) -> Result<String, String> {
         let json = member.ok_or("is missing from the body")?.get();
 
-        // Pass numbers and booleans on as written, so that no digit is lost to rounding.
+        // Pass numbers and booleans on as written, so that no digit is lost to rounding. The first character rules out
+        // the other JSON types: a string, an array, an object and `null`.
         let is_number_or_boolean = !json.starts_with(['"', '[', '{', 'n']);
         let value = if is_number_or_boolean {
             json.to_owned()

@@ -31,12 +31,14 @@ struct Process {
 }
 
 impl Process {
+    /// Reads a process from `/proc/ID/stat`. `None` if the process is gone, or the file cannot be read or parsed.
     fn read(id: i32) -> Option<Self> {
         let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
         let stat = String::from_utf8_lossy(&stat);
 
         // The program name in parentheses can contain any bytes, so parse from the last `)`.
         let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+        // These are the fields 3 to 22 in proc_pid_stat(5), from `state` to `starttime`.
         let &[state, parent, group, session, .., threads, _, started] = fields.get(..20)? else {
             return None;
         };
@@ -47,6 +49,7 @@ impl Process {
             group: group.parse().ok()?,
             session: session.parse().ok()?,
             started: started.parse().ok()?,
+            // The state is also `Z` if only the main thread has exited, while other threads still run.
             is_zombie: state == "Z" && threads == "1",
         })
     }
@@ -140,11 +143,12 @@ fn load_identity(file: &Path) -> Option<Process> {
 
 /// Kills the processes of a command whose guard has died, and returns whether all have ended. `marker` is a
 /// `NAME=value` that only this run's processes have inherited.
-pub(crate) async fn kill_orphans(identity: &Path, marker: &str) -> bool {
-    let command = load_identity(identity);
+pub(crate) async fn kill_orphans(identity_file: &Path, marker: &str) -> bool {
+    let command = load_identity(identity_file);
     let session = command.map(|command| command.session);
     let mut orphans = Vec::from_iter(command);
 
+    // Search again after each round, because a process may have forked before it was killed.
     for _ in 0..KILLS_MAX {
         orphans = block_in_place(|| find_orphans(&orphans, session, marker));
         if orphans.iter().all(|orphan| orphan.is_zombie) {

@@ -44,6 +44,8 @@ struct ProgramChecker<'j> {
 }
 
 impl ProgramChecker<'_> {
+    /// Records a problem for each program in a shell script that cannot be started. Only the simple commands at the
+    /// start of the script are checked: in `backup && upload "$FILE"; tidy`, those are `backup` and `upload`.
     fn check_script(&mut self, script: &str) {
         // Keep only the whole words before the first character that needs a shell parser.
         let mut plain = script;
@@ -68,7 +70,8 @@ impl ProgramChecker<'_> {
                 words.truncate(redirection);
             }
 
-            if !self.check_command(&words) {
+            let can_continue = self.check_command(&words);
+            if !can_continue {
                 return;
             }
         }
@@ -88,6 +91,8 @@ impl ProgramChecker<'_> {
         }
     }
 
+    /// Records a problem if `program` cannot be started, and also checks the command inside a wrapper such as `nice` or
+    /// `sh -c`. Returns whether later commands can be checked too, regardless of any problem with this one.
     fn check_program(&mut self, program: &str, arguments: &[&str]) -> bool {
         let Some(location) = self.look_up(program) else {
             self.problems.push(format!("{program} is not in the job's PATH"));
@@ -96,6 +101,7 @@ impl ProgramChecker<'_> {
 
         let path = self.resolve_path(&location);
         let is_builtin = !location.contains('/');
+        // A builtin such as `export` or `exit` may change how later commands are found, or whether they run.
         if is_builtin && !PLAIN_BUILTINS.contains(&program) {
             return false;
         }
@@ -117,12 +123,14 @@ impl ProgramChecker<'_> {
         true
     }
 
-    /// Returns a program's path, or the name of a shell builtin.
+    /// Asks the shell where `program` is in the job's `PATH`. Returns its path, or the bare name of a shell builtin.
+    /// `None` if it is not found, or the shell cannot be started.
     fn look_up(&self, program: &str) -> Option<String> {
         if program.contains('/') {
             return Some(program.to_owned());
         }
 
+        // The two arguments after the script become its `$0` and `$1`.
         let output = Command::new(&self.shell)
             .args(["-c", r#"command -v -- "$1""#, "xcron", program])
             .current_dir(&self.directory)
@@ -145,7 +153,11 @@ impl ProgramChecker<'_> {
     }
 }
 
-/// Skips a wrapper's own arguments. The result is empty after an option that may take a word as its value.
+/// Returns the command that a wrapper program runs, such as `backup --all` for `nice -n 10 backup --all`. Skips the
+/// wrapper's options, numbers, and the lock file of `flock`.
+///
+/// The result is empty after an option that may take a word as its value, because that word could be mistaken for the
+/// command.
 fn wrapped_command<'a>(wrapper: &str, mut arguments: &'a [&'a str]) -> &'a [&'a str] {
     let is_number = |word: &str| word.starts_with(|c: char| c.is_ascii_digit());
     let mut expects_lock_file = wrapper == "flock";
@@ -169,6 +181,8 @@ fn wrapped_command<'a>(wrapper: &str, mut arguments: &'a [&'a str]) -> &'a [&'a 
     arguments
 }
 
+/// Says why the file cannot be executed, as the rest of a sentence that starts with its name. `None` if no problem is
+/// found.
 fn file_problem(path: &Path) -> Option<String> {
     if let Err(cause) = path.metadata() {
         return Some(format!("cannot be found: {cause}"));
@@ -177,6 +191,7 @@ fn file_problem(path: &Path) -> Option<String> {
         return Some("is not an executable file".to_owned());
     }
 
+    // A script also needs the interpreter that its `#!` line names.
     let mut start = Vec::new();
     File::open(path)
         .ok()?

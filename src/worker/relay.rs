@@ -33,9 +33,11 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    /// Starts the thread that writes to `worker`, which is the guard's standard output.
+    /// Starts the thread that periodically sends the command's latest output to the worker, through this process's
+    /// standard output. Secrets from `environment` are redacted. With `copies_output`, it also sends each line for the
+    /// worker's own log.
     pub(crate) fn start(
-        worker: io::Stdout,
+        to_worker: io::Stdout,
         environment: &BTreeMap<String, String>,
         copies_output: bool,
     ) -> io::Result<Self> {
@@ -47,6 +49,7 @@ impl Relay {
             None
         };
 
+        // No message is sent on this channel: dropping `running` tells the thread to stop.
         let (running, stopped) = mpsc::channel();
         let thread = thread::Builder::new().spawn({
             let tail = tail.clone();
@@ -54,9 +57,11 @@ impl Relay {
             move || {
                 while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     let live = tail.lock().take_update();
-                    send(&worker, live, copies.as_deref());
+                    send(&to_worker, live, copies.as_deref());
                 }
-                send(&worker, None, copies.as_deref());
+
+                // Flush the remaining lines. No live update is needed, because the final report has the output.
+                send(&to_worker, None, copies.as_deref());
             }
         })?;
 

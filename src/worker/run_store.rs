@@ -119,6 +119,8 @@ impl RunStore {
         drop(File::open(state.join("..")).and_then(|parent| parent.sync_all()));
 
         let records = read_records(&directory)?;
+
+        // The commands of runs that had not ended may have outlived the previous worker process.
         let inherited = records
             .iter()
             .filter(|(_, record)| record.ended.is_none())
@@ -303,6 +305,8 @@ impl RunStore {
     }
 }
 
+/// Loads each `RUN_ID.json` in `directory`, keyed by run id. A damaged file is an error, because ignoring it could
+/// execute its run twice.
 fn read_records(directory: &Path) -> anyhow::Result<BTreeMap<String, Record>> {
     let mut records = BTreeMap::new();
     for entry in fs::read_dir(directory)? {

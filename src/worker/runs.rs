@@ -219,8 +219,8 @@ impl Run {
         self.worker.run_store(|run_store| run_store.path(&self.id, extension))
     }
 
-    /// Claims the run, executes its command and reports the result. `respond` gets the result of the claim.
-    async fn execute(&self, job: &Job, request: RunRequest, respond: oneshot::Sender<ClaimResult>) {
+    /// Claims the run, executes its command and reports the result. `claim_sender` gets the result of the claim.
+    async fn execute(&self, job: &Job, request: RunRequest, claim_sender: oneshot::Sender<ClaimResult>) {
         // Wait at least a second before reporting a failure. xcron's retry then has a later `webhook-timestamp`, so the
         // worker can tell it from a replay of this request.
         let next_second = sleep(TIMESTAMP_STEP);
@@ -228,10 +228,10 @@ impl Run {
         let claim_timeout = request.headers.timeout.unwrap_or_default().max(CLAIM_TIMEOUT_MIN);
         let never_cancelled = Notify::new();
         let report = tokio::select! {
-            claimed = self.claim() => {
+            claim_result = self.claim() => {
                 // Ignore errors: the request handler may have stopped waiting for the claim.
-                drop(respond.send(claimed.clone()));
-                match claimed {
+                drop(claim_sender.send(claim_result.clone()));
+                match claim_result {
                     ClaimResult::Won { fence } => self.run_command(job, request, fence).await,
                     ClaimResult::Unsaved(reason) => failure(format!("the command has not started, because {reason}")),
                     ClaimResult::Lost | ClaimResult::Refused(_) => return,
@@ -262,6 +262,8 @@ impl Run {
         let rejection = loop {
             let next_try = sleep(backoff);
             let results = self.send(&self.record(), claim.clone()).await;
+
+            // There is one result for each of the run's report URLs. `None` means that all have failed permanently.
             match deciding_result(&results) {
                 Some(Ok(response)) if response.cancel => break ClaimResult::Lost,
                 Some(Ok(response)) => return self.confirm(response.fence),
@@ -293,11 +295,13 @@ impl Run {
         }
     }
 
+    /// Runs the command while sending heartbeats, and returns the final report. `fence` is the fencing token that xcron
+    /// has granted with the claim, with which the command's database can reject writes from earlier executions.
     async fn run_command(&self, job: &Job, mut request: RunRequest, fence: Option<u64>) -> ClaimedReport {
         // Both the worker's file and the task can set a timeout. The shorter one applies.
-        let mut limit = TimeLimit::new(job.timeout.unwrap_or(Duration::MAX));
+        let mut time_limit = TimeLimit::new(job.timeout.unwrap_or(Duration::MAX));
         if let Some(task_timeout) = request.headers.timeout {
-            limit = limit.min(TimeLimit::with_margin(task_timeout, TIMEOUT_MARGIN));
+            time_limit = time_limit.min(TimeLimit::with_margin(task_timeout, TIMEOUT_MARGIN));
         }
 
         request.set("XCRON_PROGRESS_FILE", self.path("progress").display());
@@ -306,8 +310,9 @@ impl Run {
         }
 
         let cancelled = Notify::new();
-        let stop = self.reason_to_stop(limit, &cancelled);
+        let stop = self.reason_to_stop(time_limit, &cancelled);
         let command = Box::pin(self.run_after_inherited(job, request, stop));
+        // The cleaner redacts the job's secrets from the progress messages in heartbeats.
         let cleaner = Cleaner::new(&job.environment);
         self.with_heartbeats(command, &cancelled, Some(cleaner)).await
     }
@@ -321,15 +326,15 @@ impl Run {
         stop: impl Future<Output = String>,
     ) -> ClaimedReport {
         let mut stop = pin!(stop);
-        let is_free = |run_store: &RunStore| !run_store.has_inherited_run(&request.job);
-        if !self.worker.run_store(|run_store| is_free(run_store)) {
+        let have_earlier_runs_ended = |run_store: &RunStore| !run_store.has_inherited_run(&request.job);
+        if !self.worker.run_store(|run_store| have_earlier_runs_ended(run_store)) {
             info!(
                 job = request.job,
                 id = self.id,
                 "job waits for its command from before the restart"
             );
             tokio::select! {
-                () = self.worker.until(is_free) => {}
+                () = self.worker.until(have_earlier_runs_ended) => {}
                 reason = &mut stop => {
                     return failure(format!("{reason}; the command has not started, because an earlier one was stopping"));
                 }
@@ -337,12 +342,12 @@ impl Run {
         }
 
         info!(job = request.job, id = self.id, "job started");
-        let lock = self.path("guard");
-        let log = self.worker.log_path(&request);
-        let live = watch::Sender::default();
+        let lock_path = self.path("guard");
+        let log_path = self.worker.log_path(&request);
+        let live_output = watch::Sender::default();
         tokio::select! {
-            report = command::run(job, request, &lock, log, &live, stop) => report,
-            never = self.send_output(&live) => match never {},
+            report = command::run(job, request, &lock_path, log_path, &live_output, stop) => report,
+            never = self.send_output(&live_output) => match never {},
         }
     }
 
@@ -367,8 +372,10 @@ impl Run {
             let report = if record.is_unconfirmed {
                 failure("the worker or its machine crashed before the command started".to_owned())
             } else {
-                let lock = self.path("guard");
-                self.with_heartbeats(command::recover(&lock), &Notify::new(), None)
+                // The command's guard process stops it when a worker dies, so only collect the result. The heartbeats
+                // carry no progress (`None`), and a cancellation would change nothing.
+                let lock_path = self.path("guard");
+                self.with_heartbeats(command::recover(&lock_path), &Notify::new(), None)
                     .await
             };
             self.end(report);
@@ -406,7 +413,7 @@ impl Run {
     /// continue after a cancellation, because xcron holds back the task's next run until this one has ended.
     async fn send_heartbeats(
         &self,
-        progress: &Path,
+        progress_file: &Path,
         cancelled: &Notify,
         mut cleaner: Option<Cleaner>,
     ) -> std::convert::Infallible {
@@ -425,7 +432,7 @@ impl Run {
 
             // New progress is sent at once.
             if let Some(cleaner) = &mut cleaner
-                && let Some(latest) = read_progress(progress, cleaner)
+                && let Some(latest) = read_progress(progress_file, cleaner)
                 && latest != heartbeat
             {
                 heartbeat = latest;
@@ -458,6 +465,7 @@ impl Run {
                 next_due = sent_at + delay;
             }
 
+            // Wake at least once per `TICK` to look for new progress and URLs. The lower bound prevents a busy loop.
             let until_due = next_due.saturating_sub(clock.monotonic());
             sleep(until_due.clamp(HEARTBEAT_INTERVAL_MIN / 3, TICK)).await;
         }
@@ -514,7 +522,8 @@ impl Run {
             let has_failed_temporarily = matches!(deciding_result(&results), Some(Err(_)));
             if has_failed_temporarily && !is_expired {
                 let cause = describe_errors(&results);
-                if backoff == BACKOFF_INITIAL {
+                let is_first_try = backoff == BACKOFF_INITIAL;
+                if is_first_try {
                     warn!(id = self.id, "the result is not reported yet; retrying: {cause}");
                 } else {
                     debug!(id = self.id, "the result is not reported yet: {cause}");

@@ -35,9 +35,10 @@ impl OpenSeries {
         client: &Client,
         problems: &mut Problems,
     ) -> anyhow::Result<()> {
-        let (link, plain) = LogObject::encode(&self.link, batch);
+        // Each log file includes the checksum of the one before it (`self.link`), so the files form a chain.
+        let (next_link, plaintext) = LogObject::encode(&self.link, batch);
         let name = log_name(self.length + 1);
-        let file = Bytes::from(self.location.encrypt(plain)?);
+        let file = Bytes::from(self.location.encrypt(plaintext)?);
 
         while let Err(error) = self.location.put_new(&name, &file).await {
             if let Ok(Some(existing)) = self.location.read(&name).await
@@ -54,7 +55,7 @@ impl OpenSeries {
 
         problems.clear(Work::Write);
         self.length += 1;
-        self.link = link;
+        self.link = next_link;
         Ok(())
     }
 

@@ -93,8 +93,13 @@ impl NamedStatus {
         let has_name = |node: &&NodeStatus| self.names.get(&node.id).is_some_and(|own| own == name);
         let namesakes = self.status.nodes.iter().filter(has_name);
 
-        // Two live nodes with the same name are ambiguous, even if only one holds replicas.
-        let rank = |node: &NodeStatus| (node.alive == prefers_alive, node.alive || node.replicas != Some(0));
+        // Rank first by the preferred liveness, and then by whether the node is still in use; `true` ranks higher.
+        // Every live node counts as in use, so two of them tie even if only one holds replicas.
+        let rank = |node: &NodeStatus| {
+            let is_preferred = node.alive == prefers_alive;
+            let is_in_use = node.alive || node.replicas != Some(0);
+            (is_preferred, is_in_use)
+        };
         let best_rank = namesakes.clone().map(rank).max();
         let ids: Vec<&str> = namesakes
             .filter(|node| Some(rank(node)) == best_rank)

@@ -164,6 +164,8 @@ impl ClusterStatus {
         has_silent_leader || self.nodes.iter().any(|node| self.is_impaired(node))
     }
 
+    /// Whether a node is running but not working properly. `alive` is the verdict of gossip, which a node can fail
+    /// although it is running. A node that is really down does not count as impaired.
     fn is_impaired(&self, node: &NodeStatus) -> bool {
         if !node.alive {
             // A node that responds over TCP is running, so its gossip must be blocked.

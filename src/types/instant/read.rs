@@ -48,14 +48,14 @@ impl Written {
 /// because no run may be early.
 pub fn read_instant(text: &str) -> Result<Written, &'static str> {
     let text = plain(text);
-    let mut rest = Rest(text.trim());
-    if let Some(ms) = rest.unix_ms()? {
+    let mut cursor = Cursor { rest: text.trim() };
+    if let Some(ms) = cursor.unix_ms()? {
         return Ok(Written::Absolute(ms));
     }
 
-    let midnight = rest.date(NOT_AN_INSTANT)?.to_datetime(Time::midnight());
-    let time_ms = if rest.0.is_empty() { 0 } else { rest.time_ms()? };
-    let offset_minutes = rest.offset_minutes()?;
+    let midnight = cursor.date(NOT_AN_INSTANT)?.to_datetime(Time::midnight());
+    let time_ms = if cursor.rest.is_empty() { 0 } else { cursor.time_ms()? };
+    let offset_minutes = cursor.offset_minutes()?;
 
     let local_ms = midnight.duration_since(EPOCH).as_millis() + i128::from(time_ms);
     let offset_ms = i128::from(offset_minutes.unwrap_or(0)) * 60_000;
@@ -73,9 +73,9 @@ pub fn read_instant(text: &str) -> Result<Written, &'static str> {
 /// spreadsheets add it.
 pub fn read_date(text: &str) -> Result<Date, &'static str> {
     let text = plain(text);
-    let mut rest = Rest(text.trim());
-    let date = rest.date(NOT_A_DATE)?;
-    let is_midnight = rest.0.is_empty() || (rest.time_ms() == Ok(0) && rest.0.is_empty());
+    let mut cursor = Cursor { rest: text.trim() };
+    let date = cursor.date(NOT_A_DATE)?;
+    let is_midnight = cursor.rest.is_empty() || (cursor.time_ms() == Ok(0) && cursor.rest.is_empty());
     is_midnight.then_some(date).ok_or(NOT_A_DATE)
 }
 
@@ -125,25 +125,29 @@ fn loose_duration(text: &str) -> Result<SignedDuration, &'static str> {
 
 /// A parser's cursor, which holds the text that has not been consumed yet.
 #[derive(Clone, Copy)]
-struct Rest<'t>(&'t str);
+struct Cursor<'t> {
+    rest: &'t str,
+}
 
-impl<'t> Rest<'t> {
+impl<'t> Cursor<'t> {
     fn digits(&mut self) -> &'t str {
         let digits;
-        (digits, self.0) = self.0.split_at(self.0.bytes().take_while(u8::is_ascii_digit).count());
+        (digits, self.rest) = self
+            .rest
+            .split_at(self.rest.bytes().take_while(u8::is_ascii_digit).count());
         digits
     }
 
     /// Consumes the next character if it is in `any`, and returns whether it did.
     fn skip(&mut self, any: &[char]) -> bool {
-        self.0.strip_prefix(any).map(|rest| self.0 = rest).is_some()
+        self.rest.strip_prefix(any).map(|rest| self.rest = rest).is_some()
     }
 
     /// Parses Unix time in seconds or milliseconds, and returns milliseconds. `None` unless the whole text is a number.
     fn unix_ms(mut self) -> Result<Option<u64>, &'static str> {
         let whole = self.digits();
         let fraction_ms = self.fraction_ms();
-        if whole.is_empty() || !self.0.is_empty() {
+        if whole.is_empty() || !self.rest.is_empty() {
             return Ok(None);
         }
 
@@ -176,24 +180,28 @@ impl<'t> Rest<'t> {
 
     /// Reads the next number or word, after any separators.
     fn token(&mut self) -> &'t str {
-        self.0 = self.0.trim_start_matches([' ', ',', '-', '/', '.']);
+        self.rest = self.rest.trim_start_matches([' ', ',', '-', '/', '.']);
 
         let number = self.digits();
         if !number.is_empty() {
             // Skip the suffix of an ordinal such as `5th`.
-            if let Some(rest) = ["st", "nd", "rd", "th"].iter().find_map(|end| self.0.strip_prefix(end)) {
-                self.0 = rest;
+            if let Some(rest) = ["st", "nd", "rd", "th"]
+                .iter()
+                .find_map(|end| self.rest.strip_prefix(end))
+            {
+                self.rest = rest;
             }
             return number;
         }
 
-        let letter_count = self.0.bytes().take_while(u8::is_ascii_alphabetic).count();
-        let (word, rest) = self.0.split_at(letter_count);
-        self.0 = rest;
+        let letter_count = self.rest.bytes().take_while(u8::is_ascii_alphabetic).count();
+        let (word, rest) = self.rest.split_at(letter_count);
+        self.rest = rest;
         word
     }
 
     /// Reads a date with an English month name, such as `Tue, 5 Jan 2027`. `None` if the text has another form.
+    /// `Some(Err(_))` if it has this form, but the date does not exist or falls on another weekday.
     fn named_date(&mut self) -> Option<Result<Date, &'static str>> {
         let mut first = self.token();
         let weekday = Self::number_of_name(WEEKDAY_NAMES, first);
@@ -201,7 +209,7 @@ impl<'t> Rest<'t> {
             first = self.token();
         }
 
-        // The lengths of the three tokens reveal their order.
+        // Accept `2027 Jan 5`, `5 Jan 2027` and `Jan 5 2027`. The guard is tried for each of these orders in turn.
         let [year, month, day] = match [first, self.token(), self.token()] {
             [year, month, day] | [day, month, year] | [month, day, year] if year.len() == 4 && day.len() <= 2 => {
                 [year, month, day]
@@ -267,12 +275,12 @@ impl<'t> Rest<'t> {
         }
     }
 
-    /// Reads the separator after a date, and the time of day.
+    /// Reads the separator after a date, and the time of day. Returns the milliseconds since midnight.
     fn time_ms(&mut self) -> Result<u64, &'static str> {
         if !self.skip(&['T', 't', ' ']) {
             return Err(NOT_AN_INSTANT);
         }
-        self.0 = self.0.trim_start();
+        self.rest = self.rest.trim_start();
 
         // Accept `083000`, `8:30` and `08:30:00`.
         let first = self.digits();
@@ -305,14 +313,14 @@ impl<'t> Rest<'t> {
     /// Parses the remaining text as an offset from UTC, in minutes. `None` if no text remains.
     fn offset_minutes(mut self) -> Result<Option<i64>, &'static str> {
         // Java appends the zone's name in brackets. Ignore the name, because the offset already fixes the instant.
-        if self.0.ends_with(']')
-            && let Some((offset, _)) = self.0.split_once('[')
+        if self.rest.ends_with(']')
+            && let Some((offset, _)) = self.rest.split_once('[')
             && !offset.is_empty()
         {
-            self.0 = offset;
+            self.rest = offset;
         }
 
-        let text = self.0.trim();
+        let text = self.rest.trim();
         if text.is_empty() {
             return Ok(None);
         }
@@ -321,15 +329,15 @@ impl<'t> Rest<'t> {
         }
 
         // Accept `+0800`, `+8` and `+08:00`, each optionally after `UTC` or `GMT`.
-        self.0 = text.strip_prefix("UTC").or(text.strip_prefix("GMT")).unwrap_or(text);
-        let sign = if self.0.starts_with('-') { -1 } else { 1 };
+        self.rest = text.strip_prefix("UTC").or(text.strip_prefix("GMT")).unwrap_or(text);
+        let sign = if self.rest.starts_with('-') { -1 } else { 1 };
         let digits = self.digits_after(&['+', '-']).ok_or(BAD_OFFSET)?;
         let (hours, minutes) = match digits.len() {
             4 => digits.split_at(2),
             1..=2 => (digits, self.digits_after(&[':']).unwrap_or("00")),
             _ => return Err(BAD_OFFSET),
         };
-        if !self.0.is_empty() || minutes.len() != 2 {
+        if !self.rest.is_empty() || minutes.len() != 2 {
             return Err(BAD_OFFSET);
         }
 

@@ -97,7 +97,9 @@ impl de::Error for Error {
         Self::custom(format_args!("must be {}", one_of(names)))
     }
 
+    /// Builds the error for an unknown field. It suggests a similar known name if there is one, or else lists them all.
     fn unknown_field(name: &str, known: &'static [&'static str]) -> Self {
+        // A name with special characters is quoted, instead of becoming part of a path such as `callback.url`.
         if !is_plain(name) {
             return Self::custom(format_args!("has an unknown field {name:?}"));
         }
@@ -111,6 +113,7 @@ impl de::Error for Error {
             .filter(|(similarity, _)| *similarity >= SIMILAR)
             .max_by(|a, b| a.0.total_cmp(&b.0));
         if let Some((_, suggestion)) = most_similar {
+            // The text stays empty: the message is built from `misspelt` later, when the full path is known.
             return Self {
                 misspelt: Some(Box::new((name.to_owned(), suggestion))),
                 ..Self::custom("")

@@ -248,10 +248,12 @@ impl<'de> Deserialize<'de> for RawJson {
                 f.write_str("JSON")
             }
 
+            // This crate's strict deserializer recognises the name `RAW_JSON`, and passes the value's JSON text here.
             fn visit_str<E>(self, json: &str) -> Result<RawJson, E> {
                 Ok(RawJson(json.to_owned()))
             }
 
+            // Other deserializers, such as that of `serde_json`, ignore the name and call this method.
             fn visit_newtype_struct<D: Deserializer<'de>>(self, deserializer: D) -> Result<RawJson, D::Error> {
                 Box::<RawValue>::deserialize(deserializer).map(|value| RawJson(Box::<str>::from(value).into()))
             }
@@ -278,22 +280,26 @@ impl<const MIN: u64, const MAX: u64> From<u64> for Bounded<MIN, MAX> {
 
 impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for Bounded<MIN, MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Within(u64, u64);
+        struct Within {
+            min: u64,
+            max: u64,
+        }
+
         impl Visitor<'_> for Within {
             type Value = u64;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "an integer from {} to {}", self.0, self.1)
+                write!(f, "an integer from {} to {}", self.min, self.max)
             }
 
             fn visit_u64<E: de::Error>(self, number: u64) -> Result<u64, E> {
-                if (self.0..=self.1).contains(&number) {
+                if (self.min..=self.max).contains(&number) {
                     return Ok(number);
                 }
                 Err(E::invalid_value(Unexpected::Unsigned(number), &self))
             }
         }
-        deserializer.deserialize_u64(Within(MIN, MAX)).map(Self)
+        deserializer.deserialize_u64(Within { min: MIN, max: MAX }).map(Self)
     }
 }
 

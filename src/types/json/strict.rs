@@ -225,9 +225,12 @@ impl<'de> Deserializer<'de> for Value<'de> {
         }
     }
 
+    /// Serde has no way to pass options to a deserializer, so a type asks for special handling through a reserved
+    /// newtype name. Any other name is an ordinary newtype.
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
         match name {
             RAW_JSON => visitor.visit_str(self.json),
+            // `visit_some` tells the visitor that the value is an object, and keeps this strict deserializer in use.
             NAME_OR_OBJECT if self.json.starts_with('{') => visitor.visit_some(self),
             SCHEDULE_TIME if self.string().is_ok() => {
                 let time = visitor.visit_newtype_struct(self);

@@ -209,6 +209,7 @@ impl Wording {
         self.message([fault.with(node), outlook, self.t("Check its disk")])
     }
 
+    /// The translated message for a node that avoids leading Raft groups: why it does, and what to check.
     fn standing_down(self, node: &str, cause: StandDownCause) -> String {
         let (reason, advice) = match cause {
             StandDownCause::Disk => (
@@ -239,6 +240,8 @@ impl Wording {
         self.message([self.t("Node {} has been dead for {}").with(node).with(duration)])
     }
 
+    /// The translated message for Raft groups that lack replicas. `fewest` is the replica count of the worst group. If
+    /// more nodes are needed, advises restarting the `stopped` ones, or else adding new ones.
     fn too_few_replicas(
         self,
         fewest: usize,
