@@ -52,33 +52,37 @@ const FIXED_BYTES: u64 = 160 << 20;
 
 /// Migrates the data directory if it has format 1. The work runs on a detached thread, so that it cannot delay a
 /// shutdown.
+///
+/// Otherwise this only removes the work directory, which a crash at the very end of a migration can leave behind.
 pub async fn migrate(data: Arc<DataDirectory>, disk: impl Disk) -> Result<(), MigrationError> {
+    // The identity file's first byte gives its format. `IDENTITY_MIGRATED` means that files remain to be moved.
     let version = data.identity_record()?.and_then(|record| record.first().copied());
     if !matches!(version, Some(IDENTITY_V1 | IDENTITY_MIGRATED)) {
         return files::remove(&data.path().join(WORK_DIRECTORY));
     }
 
     let path = data.path().to_owned();
-    let (done, result) = tokio::sync::oneshot::channel();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("xcron-migrate".to_owned());
-    let work = move || drop(done.send(migrate_now(&data, &disk)));
+    let work = move || drop(sender.send(migrate_now(&data, &disk)));
     thread.spawn(work).map_err(files::refused(&path))?;
-    result.await.expect("the migration has panicked")
+    receiver.await.expect("the migration has panicked")
 }
 
 /// Migrates the data directory, or finishes a migration that a crash has interrupted.
 fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationError> {
-    let work = data.path().join(WORK_DIRECTORY);
-    let record = data.identity_record()?.unwrap_or_default();
+    let work_directory = data.path().join(WORK_DIRECTORY);
+    let identity_record = data.identity_record()?.unwrap_or_default();
 
-    if record.first() == Some(&IDENTITY_V1) {
+    if identity_record.first() == Some(&IDENTITY_V1) {
         tracing::info!(directory = %data.path().display(), "migrating the data directory from format 1");
-        files::remove(&work)?;
-        let prepared = records::identity(&record).and_then(|identity| prepare(data, &work, &identity, disk));
+        files::remove(&work_directory)?;
+        let prepared =
+            records::identity(&identity_record).and_then(|identity| prepare(data, &work_directory, &identity, disk));
         if let Err(error) = prepared {
             // Free the disk space. A failure to clean up is ignored, because the operator needs to see the original
             // error.
-            drop(files::remove(&work));
+            drop(files::remove(&work_directory));
             return Err(error.before_commit(data.path()));
         }
 
@@ -86,13 +90,18 @@ fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationErr
         data.save_identity_record(&[IDENTITY_MIGRATED])?;
     }
 
-    switch(data.path(), &work)?;
+    switch(data.path(), &work_directory)?;
     tracing::info!(directory = %data.path().display(), "migration finished");
     Ok(())
 }
 
-/// Builds and verifies the complete migrated data directory in `work`.
-fn prepare(data: &DataDirectory, work: &Path, identity: &Identity, disk: &dyn Disk) -> Result<(), MigrationError> {
+/// Builds and verifies the complete migrated data directory in `work_directory`.
+fn prepare(
+    data: &DataDirectory,
+    work_directory: &Path,
+    identity: &Identity,
+    disk: &dyn Disk,
+) -> Result<(), MigrationError> {
     let old_state = data.state();
     let needed_bytes = FIXED_BYTES + GROWTH * files::allocated_bytes(&old_state);
     let room = disk.room().map_err(files::refused(data.path()))?;
@@ -104,23 +113,24 @@ fn prepare(data: &DataDirectory, work: &Path, identity: &Identity, disk: &dyn Di
         });
     }
 
-    let new = DataDirectory::open(work)?;
+    let migrated = DataDirectory::open(work_directory)?;
     // A node acknowledges no writes before it reaches the stage `Settled`, so a node at an earlier stage has no data to
     // migrate.
     if identity.stage == Stage::Settled {
+        // Refuse to migrate if the old data is missing or damaged.
         data.with_its_data(identity.clone())?;
         fjall_kv::verify(&old_state)?;
 
         // Opening a store changes its files, so read from a copy.
-        let copy = work.join("old-state");
+        let copy = work_directory.join("old-state");
         files::copy(&old_state, &copy)?;
-        let (old_log, _idle) = open_log(data)?;
-        let written = write(&OldState::open(&copy)?, &old_log, &new, identity)?;
+        let (old_log, _unused_writer) = open_log(data)?;
+        let fingerprint = write(&OldState::open(&copy)?, &old_log, &migrated, identity)?;
         files::remove(&copy)?;
 
-        verify(&new, identity, written)?;
+        verify(&migrated, identity, fingerprint)?;
     }
-    Ok(new.save(identity)?)
+    Ok(migrated.save(identity)?)
 }
 
 /// Migrates every Raft group into `new`. Returns the fingerprint (a checksum of all tasks) that the new store must have
@@ -175,25 +185,28 @@ fn verify(new: &DataDirectory, identity: &Identity, written: Fingerprint) -> Res
 }
 
 /// Replaces the old files with the migrated ones, the identity file last. Safe to repeat after a crash at any point.
-fn switch(data: &Path, work: &Path) -> Result<(), MigrationError> {
-    let identity = DataDirectory::open(work)?.stored()?;
-    let identity = identity.ok_or_else(|| MigrationError::Lost(work.to_owned()))?;
+fn switch(data: &Path, work_directory: &Path) -> Result<(), MigrationError> {
+    let identity = DataDirectory::open(work_directory)?.stored()?;
+    let identity = identity.ok_or_else(|| MigrationError::Lost(work_directory.to_owned()))?;
 
     files::remove(&data.join(SPOOL_DIRECTORY))?;
     for name in [LOG_DIRECTORY, STATE_DIRECTORY] {
         // If the migrated directory is gone, an earlier try has moved it, and the one in `data` must stay. Only a node
         // that had not settled never had one.
-        let awaits_move = work.join(name).try_exists().map_err(files::refused(work))?;
+        let awaits_move = work_directory
+            .join(name)
+            .try_exists()
+            .map_err(files::refused(work_directory))?;
         if awaits_move || identity.stage != Stage::Settled {
             files::remove(&data.join(name))?;
         }
         if awaits_move {
-            files::rename(work, data, name)?;
+            files::rename(work_directory, data, name)?;
         }
     }
 
-    files::rename(work, data, IDENTITY_FILE)?;
-    files::remove(work)
+    files::rename(work_directory, data, IDENTITY_FILE)?;
+    files::remove(work_directory)
 }
 
 fn open_state(data: &DataDirectory) -> Result<Arc<dyn Kv>, KvError> {

@@ -26,7 +26,7 @@ pub type LeaderLoop = BoxFuture<'static, Result<Infallible, StoreError>>;
 pub struct LedGroup {
     group: Group,
     turns: Arc<FairQueue>,
-    count: Arc<AtomicUsize>,
+    led_count: Arc<AtomicUsize>,
 }
 
 impl std::ops::Deref for LedGroup {
@@ -47,7 +47,7 @@ impl LedGroup {
     /// Divides a node-wide budget evenly among the groups that this node leads, and returns one group's share, rounded
     /// up.
     pub fn part_of(&self, budget: usize) -> usize {
-        budget.div_ceil(self.count.load(Ordering::Relaxed).max(1))
+        budget.div_ceil(self.led_count.load(Ordering::Relaxed).max(1))
     }
 
     /// Proposes `op`, and returns whether it is known to have taken effect. There is no need to retry, because a later
@@ -57,46 +57,54 @@ impl LedGroup {
     }
 }
 
-/// Starts a loop with `start` whenever this node becomes a group's leader, and cancels it when that leadership ends.
-/// Runs until the future is dropped.
+/// Starts a loop with `start_loop` whenever this node becomes a group's leader, and cancels it when that leadership
+/// ends. Runs until the future is dropped.
 pub async fn supervise(
     name: &'static str,
     groups: &Groups,
     failure: &Failure,
-    start: &(dyn Fn(LedGroup) -> LeaderLoop + Sync),
+    start_loop: &(dyn Fn(LedGroup) -> LeaderLoop + Sync),
 ) {
+    // The loops share one permit for their steps of work, and divide budgets by the number of groups led.
     let turns = Arc::new(FairQueue::new(1));
-    let count = Arc::<AtomicUsize>::default();
+    let led_count = Arc::<AtomicUsize>::default();
     let mut tasks = JoinSet::new();
-    let mut running = BTreeSet::new();
+    let mut led_groups = BTreeSet::new();
 
     loop {
         // Subscribe before looking at the groups, so that a leadership that begins meanwhile is not missed.
         let new_leadership = groups.led_begun();
         for group in groups.with_tasks() {
-            if !running.contains(&group.id())
-                && let Some(own) = group.leads()
+            if !led_groups.contains(&group.id())
+                && let Some(leadership) = group.leads()
             {
-                running.insert(group.id());
-                let work = start(LedGroup {
+                led_groups.insert(group.id());
+                let work = start_loop(LedGroup {
                     group: group.clone(),
                     turns: turns.clone(),
-                    count: count.clone(),
+                    led_count: led_count.clone(),
                 });
-                tasks.spawn(lead(name, group, own, work, failure.clone()));
+                tasks.spawn(run_while_leading(name, group, leadership, work, failure.clone()));
             }
         }
-        count.store(running.len(), Ordering::Relaxed);
+        led_count.store(led_groups.len(), Ordering::Relaxed);
 
         tokio::select! {
             biased;
-            Some(Ok(ended)) = tasks.join_next() => drop(running.remove(&ended)),
+            Some(Ok(ended)) = tasks.join_next() => drop(led_groups.remove(&ended)),
             () = new_leadership => {}
         }
     }
 }
 
-async fn lead(name: &'static str, group: Group, own: Leadership, work: LeaderLoop, failure: Failure) -> GroupId {
+/// Runs `work` until the leadership `own` ends, and returns the group's id. A storage error or a panic stops the node.
+async fn run_while_leading(
+    name: &'static str,
+    group: Group,
+    own: Leadership,
+    work: LeaderLoop,
+    failure: Failure,
+) -> GroupId {
     let _guard = failure.on_panic(name);
     let mut leadership = group.leadership();
 

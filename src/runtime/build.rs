@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::Command;
 
+/// Passes git's commit hash to the compiler as `XCRON_COMMIT`, unless that variable is already set.
 fn main() -> io::Result<()> {
     let mut cargo = io::stdout();
     writeln!(cargo, "cargo::rerun-if-env-changed=XCRON_COMMIT")?;
@@ -16,6 +17,7 @@ fn main() -> io::Result<()> {
         return Ok(());
     }
 
+    // Run again after a checkout or a commit, which change these files.
     for name in ["HEAD", "logs/HEAD"] {
         if let Some(path) = git(&["rev-parse", "--git-path", name])
             && Path::new(&path).exists()

@@ -58,6 +58,8 @@ fn is_ca_used_by_server(error: &Error) -> bool {
 }
 
 impl ServerCertVerifier for Trust {
+    /// Verifies like the platform does, but also accepts a configured self-signed certificate that is marked as a CA,
+    /// as those from `openssl req -x509` are.
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

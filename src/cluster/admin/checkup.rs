@@ -51,6 +51,7 @@ enum Response {
 pub(super) struct DiskProbe(Option<oneshot::Receiver<Duration>>);
 
 impl DiskProbe {
+    /// Starts a disk probe if none is running, and otherwise checks on the running one. Never waits.
     pub fn poll(&mut self, groups: &Groups) -> ProbeState {
         let Some(running) = &mut self.0 else {
             self.0 = Some(groups.probe_disk());
@@ -120,11 +121,15 @@ impl Cluster {
         })
     }
 
+    /// Fetches and stores a peer's vitals (disk latency, CPU delay and lost leases), if there is a reason to ask.
+    ///
+    /// `must_compare` means that this node has trouble of its own, and needs every peer's figures for comparison.
+    /// `is_any_unfit` means that gossip shows some node as unfit to lead.
     async fn poll_peer(&self, peer: &Member, must_compare: bool, is_any_unfit: bool) {
         let node = peer.facts.node;
-        let has_vitals = Feature::Recovery.is_read_by(peer.facts.commands);
+        let supports_vitals = Feature::Recovery.is_read_by(peer.facts.commands);
         let has_symptom = !peer.is_alive || !self.0.routes.links.is_up(peer) || is_any_unfit;
-        let request = if has_vitals && (must_compare || has_symptom) {
+        let request = if supports_vitals && (must_compare || has_symptom) {
             Request::Vitals
         } else if must_compare {
             // An older release has no vitals, but its activity includes the duration of its last log sync.
@@ -139,8 +144,8 @@ impl Cluster {
         let response = match answer {
             Some(Answer::Vitals(json)) => serde_json::from_str(&json).ok().map(Response::Vitals),
             Some(Answer::Activity(activity)) => {
-                let before = responses.get(&node).map(|(_, response)| *response);
-                Some(Response::of_sync(activity.sync_us, before, now))
+                let previous_response = responses.get(&node).map(|(_, response)| *response);
+                Some(Response::of_sync(activity.sync_us, previous_response, now))
             }
             _ => None,
         };
@@ -150,11 +155,11 @@ impl Cluster {
         }
     }
 
-    /// Returns a reading for every running peer, and forgets outdated responses.
+    /// Returns the latest known condition of every running peer, and forgets outdated responses.
     pub(super) fn peer_readings(&self, view: &ClusterView) -> BTreeMap<NodeId, PeerReading> {
         let now = self.0.clock.monotonic();
         let mut responses = self.checkup().responses.lock();
-        responses.retain(|_, (at, _)| now < *at + RESPONSE_KEPT);
+        responses.retain(|_, (received_at, _)| now < *received_at + RESPONSE_KEPT);
 
         let mut readings = BTreeMap::new();
         for peer in self.running_peers(view) {
@@ -197,6 +202,8 @@ impl Cluster {
 }
 
 impl Response {
+    /// Records the duration of a peer's last log sync. A value that differs from the response `before` proves a new
+    /// sync.
     fn of_sync(sync_us: u64, before: Option<Self>, now: Duration) -> Self {
         let changed = match before {
             Some(Self::LastSync {

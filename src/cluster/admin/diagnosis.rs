@@ -60,14 +60,21 @@ pub(super) struct DiskVerdict {
 
 impl DiskVerdict {
     /// Adds a health sample, and returns whether the disk counts as slow.
+    ///
+    /// The disk becomes slow after `OUTLIER_SAMPLES` consecutive samples far above the peers' median latency. It stays
+    /// slow until its latency falls below a threshold that is fixed at that moment.
     pub fn observe(&mut self, own: &Vitals, peers: &BTreeMap<NodeId, PeerReading>) -> bool {
-        if self.well_below_ms.is_some_and(|limit| own.disk_typical_ms >= limit) {
+        if self
+            .well_below_ms
+            .is_some_and(|threshold_ms| own.disk_typical_ms >= threshold_ms)
+        {
             return true;
         }
         self.well_below_ms = None;
 
-        let is_outlier = |peers_ms: &u64| own.disk_typical_ms >= DISK_SLOW_MS && is_much_slower(own, *peers_ms);
-        let Some(peers_ms) = median_disk_ms(peers).filter(is_outlier) else {
+        let is_outlier =
+            |peer_median_ms: &u64| own.disk_typical_ms >= DISK_SLOW_MS && is_much_slower(own, *peer_median_ms);
+        let Some(peer_median_ms) = median_disk_ms(peers).filter(is_outlier) else {
             self.outlier_samples = 0;
             return false;
         };
@@ -78,7 +85,7 @@ impl DiskVerdict {
             return false;
         }
 
-        self.well_below_ms = Some(DISK_WELL_MS.max(2 * peers_ms));
+        self.well_below_ms = Some(DISK_WELL_MS.max(2 * peer_median_ms));
         true
     }
 }

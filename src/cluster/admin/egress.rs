@@ -49,16 +49,18 @@ impl Cluster {
         let Some(suspects) = self.0.observing.own.suspects() else {
             return;
         };
-        let mut running = FuturesUnordered::new();
+        let mut examinations = FuturesUnordered::new();
         let mut busy_namespaces = BTreeSet::new();
 
         loop {
             for suspect in suspects.due(self.0.clock.monotonic()) {
-                if busy_namespaces.len() < NAMESPACES_AT_ONCE && busy_namespaces.insert(suspect.namespace.clone()) {
-                    running.push(async move {
-                        let block = self.examine(&suspect).await;
-                        suspects.conclude(&suspect, block.as_ref(), self.0.clock.monotonic());
-                        if block.is_none() {
+                // A namespace has one target examined at a time. Its other targets stay due for a later pass.
+                let has_capacity = busy_namespaces.len() < NAMESPACES_AT_ONCE;
+                if has_capacity && busy_namespaces.insert(suspect.namespace.clone()) {
+                    examinations.push(async move {
+                        let proof_of_block = self.examine(&suspect).await;
+                        suspects.conclude(&suspect, proof_of_block.as_ref(), self.0.clock.monotonic());
+                        if proof_of_block.is_none() {
                             sleep(COOLDOWN).await;
                         }
                         suspect.namespace
@@ -68,7 +70,7 @@ impl Cluster {
 
             tokio::select! {
                 biased;
-                Some(namespace) = running.next() => {
+                Some(namespace) = examinations.next() => {
                     busy_namespaces.remove(&namespace);
                 }
                 () = sleep(POLL_INTERVAL) => {}
@@ -78,31 +80,34 @@ impl Cluster {
 
     /// Has this node and a peer take turns probing (opening a connection to) a callback target. Returns the evidence if
     /// only the peer can connect, which means that this node is blocked.
+    ///
+    /// That peer is the witness. Returns `None` if this node connects after all, or if the probes prove nothing.
     async fn examine(&self, suspect: &Suspect) -> Option<Block> {
         let Suspect { namespace, origin, .. } = suspect;
-        let known = suspect.block.as_ref().map(|block| block.witness);
+        let earlier_witness = suspect.block.as_ref().map(|block| block.witness);
         let pause = self.probe_pause(namespace);
 
-        let Some((witness, took)) = self.find_witness(namespace, origin, known, pause).await else {
+        let Some((witness, witness_latency)) = self.find_witness(namespace, origin, earlier_witness, pause).await
+        else {
             // An outage of the target does not end a known block. The node would take its groups back, and fail their
             // runs once the target has recovered.
-            let witness = known?;
+            let witness = earlier_witness?;
             sleep(pause).await;
             let is_reached = self.probe(namespace, origin, WITNESS_DEADLINE).await?;
             let reached_by = BTreeSet::new();
             return (!is_reached).then_some(Block { witness, reached_by });
         };
 
-        let deadline = ROUND_ALLOWANCE + 2 * took;
+        let probe_timeout = ROUND_ALLOWANCE + 2 * witness_latency;
         // A block that is already proven needs only the last probe below.
-        let rounds = if known.is_some() { 0 } else { ROUNDS };
+        let rounds = if earlier_witness.is_some() { 0 } else { ROUNDS };
         for _ in 0..rounds {
             sleep(pause).await;
-            if self.probe(namespace, origin, deadline).await? {
+            if self.probe(namespace, origin, probe_timeout).await? {
                 return None;
             }
             sleep(pause).await;
-            if self.probe_from(witness, namespace, origin).await? > deadline {
+            if self.probe_from(witness, namespace, origin).await? > probe_timeout {
                 return None;
             }
         }
@@ -110,7 +115,9 @@ impl Cluster {
         // This node's last probe gets a longer timeout, because its earlier probes may have timed out only because it
         // is further from the target than the peer is.
         sleep(pause).await;
-        let is_reached = self.probe(namespace, origin, deadline.max(WITNESS_DEADLINE)).await?;
+        let is_reached = self
+            .probe(namespace, origin, probe_timeout.max(WITNESS_DEADLINE))
+            .await?;
         if is_reached {
             return None;
         }
@@ -120,16 +127,19 @@ impl Cluster {
     }
 
     /// Returns `witness`, and those other voters of the groups led by this node that can connect to the target too.
+    ///
+    /// The probes start `pause` apart, so that the target does not get them all at once.
     async fn peers_that_reach(&self, suspect: &Suspect, witness: NodeId, pause: Duration) -> BTreeSet<NodeId> {
         let view = self.0.view.borrow().clone();
-        let led = self.0.groups.iter().filter(|group| group.leads().is_some());
-        let mut voters: BTreeSet<NodeId> = led.flat_map(|group| group.members().voters()).collect();
+        let led_groups = self.0.groups.iter().filter(|group| group.leads().is_some());
+        let mut voters: BTreeSet<NodeId> = led_groups.flat_map(|group| group.members().voters()).collect();
         voters.retain(|node| *node != view.me && *node != witness);
 
         let mut probes = Vec::new();
         let mut delay = Duration::ZERO;
         for peer in view.live().map(|member| &member.facts) {
-            if voters.contains(&peer.node) && Feature::Zones.is_read_by(peer.commands) {
+            let supports_probes = Feature::Zones.is_read_by(peer.commands);
+            if voters.contains(&peer.node) && supports_probes {
                 delay += pause;
                 probes.push(async move {
                     sleep(delay).await;
@@ -151,24 +161,26 @@ impl Cluster {
         PROBE_PAUSE.max(Duration::from_secs(nodes) / per_second.max(1))
     }
 
-    /// Finds a peer that can connect to `origin`, and returns it with the duration of its probe. Tries `known` first,
-    /// and prefers peers in other zones, which are less likely to share this node's fault.
+    /// Finds a peer that can connect to `origin`, and returns it with the duration of its probe. Tries
+    /// `earlier_witness` first, and prefers peers in other zones, which are less likely to share this node's fault.
     async fn find_witness(
         &self,
         namespace: &str,
         origin: &str,
-        known: Option<NodeId>,
+        earlier_witness: Option<NodeId>,
         pause: Duration,
     ) -> Option<(NodeId, Duration)> {
         let view = self.0.view.borrow().clone();
         let mut peers: Vec<_> = view.live().map(|member| &member.facts).collect();
+        // Peers on an older release cannot be asked to probe.
         peers.retain(|peer| peer.node != view.me && Feature::Zones.is_read_by(peer.commands));
 
         peers.sort_by_key(|peer| {
-            let is_untried = Some(peer.node) != known;
+            let is_untried = Some(peer.node) != earlier_witness;
             let shares_zone = peer.zone == view.own().facts.zone;
             // The XOR makes different nodes choose different peers, which spreads the load.
             let tie_breaker = peer.node ^ view.me;
+            // `false` sorts first, so each of these flags moves a peer back.
             (is_untried, peer.health.stands_down(), shares_zone, tie_breaker)
         });
         peers.truncate(WITNESSES_MAX);
@@ -198,6 +210,7 @@ impl Cluster {
         }
     }
 
+    /// Whether this node can connect to `origin` within `deadline`. `None` if it could not or may not try.
     async fn probe(&self, namespace: &str, origin: &str, deadline: Duration) -> Option<bool> {
         timeout(deadline, self.0.observing.own.probe(namespace, origin))
             .await
@@ -227,10 +240,12 @@ impl Cluster {
             Some((_, server)) if channel.mail.is_some() => format!("http://{server}"),
             _ => channel.target.clone(),
         };
+        // If this node can connect, a peer would do no better.
         if self.probe(&message.namespace, &origin, WITNESS_DEADLINE).await == Some(true) {
             return None;
         }
 
+        // Any peer that can connect will do: none is preferred, and there is no pause between their probes.
         let (peer, _) = self
             .find_witness(&message.namespace, &origin, None, Duration::ZERO)
             .await?;

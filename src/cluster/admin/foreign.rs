@@ -89,6 +89,7 @@ impl ForeignTraffic {
         (self.clock.monotonic() < at + PROBLEM_LASTS).then(|| describe(cluster, from))
     }
 
+    /// Records the sender of a gossip datagram if it is from outside this node's cluster.
     fn received(&self, datagram: &[u8], from: SocketAddr) {
         let mut state = self.state.lock();
         let Some(sender) = DatagramSender::of(datagram, &state.keys) else {
@@ -98,6 +99,7 @@ impl ForeignTraffic {
         match (state.cluster, sender.cluster) {
             // A new node with the same secret was started to join this one.
             (None, None) if sender.has_known_key => {}
+            // Before this node has a cluster, any other sender may belong to a cluster that it has forgotten.
             (None, _) => state.stranger = Some(from),
             (Some(own), Some(cluster)) if cluster != own => {
                 let now = self.clock.monotonic();
@@ -106,6 +108,7 @@ impl ForeignTraffic {
                     tracing::error!(unlogged, "{}", describe(cluster, from));
                 }
             }
+            // The sender is in this node's cluster, or in none yet.
             (Some(_), _) => {}
         }
     }

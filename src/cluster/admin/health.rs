@@ -50,8 +50,10 @@ pub(super) struct HealthMonitor {
 }
 
 impl HealthMonitor {
+    /// Adds a sample of the store, and returns the node's health. The counters `full`, `stuck` and `calm` count
+    /// consecutive samples, so that a brief backlog or pause is not taken for a fault.
     pub fn observe(&mut self, sample: Sample) -> Health {
-        let has_applied = sample.progress.applied != self.applied;
+        let has_progressed = sample.progress.applied != self.applied;
         self.applied = sample.progress.applied;
 
         // Replicas that have fallen far behind do not report waiting log entries. So once the store is stalled, a full
@@ -59,7 +61,7 @@ impl HealthMonitor {
         let is_full = sample.backlog >= BACKLOG_FULL;
         let is_waiting = sample.progress.is_waiting || (self.health == Health::Stalled && is_full);
         self.full = extend_streak(self.full, is_full);
-        self.stuck = extend_streak(self.stuck, is_waiting && !has_applied);
+        self.stuck = extend_streak(self.stuck, is_waiting && !has_progressed);
 
         let measured = if self.stuck >= STALLED_SAMPLES {
             Health::Stalled
@@ -78,6 +80,7 @@ impl HealthMonitor {
         self.health = if self.calm >= CALM_SAMPLES {
             measured
         } else {
+            // `Health` is ordered from best to worst, so a past fault lingers as `Recovering` at worst.
             let lingering = self.health.min(Health::Recovering);
             measured.max(lingering)
         };
@@ -106,11 +109,11 @@ pub(super) fn election_delay(own: Health, view: &ClusterView) -> Duration {
 
 /// Logs the health changes that matter to an operator. A nearly full disk is logged elsewhere, where free space is
 /// monitored.
-pub(super) fn log_change(before: Health, now: Health, bottleneck: Option<Bottleneck>) {
-    match now {
+pub(super) fn log_change(before: Health, health: Health, bottleneck: Option<Bottleneck>) {
+    match health {
         Health::StoreBehind | Health::LosingLeases | Health::Stalled if bottleneck == Some(Bottleneck::Cpu) => {
             tracing::warn!(
-                health = now.label(),
+                health = health.label(),
                 "short of CPU time: transferring leaderships to healthier voters if there are any"
             );
         }
@@ -123,8 +126,8 @@ pub(super) fn log_change(before: Health, now: Health, bottleneck: Option<Bottlen
         Health::StoreBehind if before.takes_leaderships() => tracing::warn!(
             "the store is behind: rejecting new tasks, transferring leaderships to healthier voters if there are any"
         ),
-        _ if now.stands_down() => tracing::warn!(
-            cause = now.label(),
+        _ if health.stands_down() => tracing::warn!(
+            cause = health.label(),
             "transferring leaderships to other voters; check this node's network"
         ),
         Health::Healthy if !before.takes_leaderships() => {

@@ -35,14 +35,15 @@ impl Links {
     /// Records one round of pings. Each pair is a node and whether it responded.
     pub(super) fn record(&self, view: &ClusterView, pings: impl IntoIterator<Item = (NodeId, bool)>) {
         let mut links = self.pings.lock();
-        let before = std::mem::take(&mut *links);
+        let previous_links = std::mem::take(&mut *links);
 
         for (node, has_answered) in pings {
             let Some(&Member { since_ms, .. }) = view.members.get(&node) else {
                 continue;
             };
 
-            let failures = match before.get(&node) {
+            // `since_ms` changes when the peer dies or comes back. Its failed pings are then counted afresh.
+            let failures = match previous_links.get(&node) {
                 _ if has_answered => 0,
                 Some(link) if link.since_ms == since_ms => link.failures.saturating_add(1),
                 _ => 1,
@@ -51,6 +52,8 @@ impl Links {
         }
     }
 
+    /// Returns the number of consecutive failed pings. `None` if the node was not pinged, or has died or come back
+    /// since they failed.
     fn failures(&self, member: &Member) -> Option<u32> {
         let link = *self.pings.lock().get(&member.facts.node)?;
         (link.failures == 0 || link.since_ms == member.since_ms).then_some(link.failures)

@@ -34,17 +34,18 @@ impl AddressBook for Nodes {
 }
 
 impl LeaderHints for Nodes {
+    /// Returns the live node that claims to lead `group`. If several do, the highest generation is the latest leader.
     fn leader(&self, group: GroupId) -> Option<NodeId> {
         let view = self.0.borrow();
-        let led = view
+        let claims = view
             .members
             .values()
             .filter(|member| member.is_alive)
             .flat_map(|member| {
-                let led = member.facts.led.iter().filter(|(led, _)| *led == group);
-                led.map(|(_, generation)| (*generation, member.facts.node))
+                let leaderships = member.facts.led.iter().filter(|(id, _)| *id == group);
+                leaderships.map(|(_, generation)| (*generation, member.facts.node))
             });
-        led.max().map(|(_, node)| node)
+        claims.max().map(|(_, node)| node)
     }
 
     fn live(&self) -> Vec<NodeId> {
@@ -55,8 +56,8 @@ impl LeaderHints for Nodes {
         let view = self.0.borrow();
         // The cluster's release is the oldest one that any member runs. Include nodes that are down, because they may
         // come back with their old release.
-        let read = view.members.values().map(|member| member.facts.commands);
-        read.min().unwrap_or(RELEASE)
+        let releases = view.members.values().map(|member| member.facts.commands);
+        releases.min().unwrap_or(RELEASE)
     }
 
     fn knows(&self, node: NodeId) -> bool {

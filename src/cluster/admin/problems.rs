@@ -36,11 +36,12 @@ impl Cluster {
 
         // A replica's own list of members counts only while no leader is known, because it may be outdated.
         let leaderless = parts.groups.iter().filter(|group| group.leader().is_none());
-        let members = leaderless
+        let leaderless_members = leaderless
             .flat_map(|group| group.members().members.into_keys())
             .filter(|node| !directory.removed_nodes.contains(node))
             .collect();
-        let unheard = status::unheard_nodes(status, &members, &(parts.remembered)());
+        // Find the nodes that groups depend on but gossip does not know, with their last known addresses.
+        let unheard = status::unheard_nodes(status, &leaderless_members, &(parts.remembered)());
 
         let mut problems = status::problems_of(status, &self.bottlenecks(&view), unheard);
         problems.extend(directory.hold_finding());
@@ -48,6 +49,7 @@ impl Cluster {
         problems
     }
 
+    /// Asks all nodes for the replicas that verification has found damaged or disputed, and returns them as problems.
     async fn faulty_replicas(&self) -> Vec<ClusterProblem> {
         let mut faults_by_node = BTreeMap::new();
         for (node, answer) in self.ask_all(Request::Faults).await {

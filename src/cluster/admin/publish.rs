@@ -46,6 +46,8 @@ impl Cluster {
         );
     }
 
+    /// Gossips this node's health and broken links at every sample. Also reacts to two changes of the cluster's
+    /// settings: the removal of this node, and a lower number of replicas. Runs until the future is dropped.
     async fn sample_health(&self) {
         let mut monitors = Monitors::default();
         let mut last_replicas = None;
@@ -63,8 +65,8 @@ impl Cluster {
                 }
 
                 let replicas = self.wanted_replicas();
-                if let Some(before) = last_replicas
-                    && let Some(warning) = fewer_replicas(before, replicas)
+                if let Some(previous_replicas) = last_replicas
+                    && let Some(warning) = fewer_replicas(previous_replicas, replicas)
                 {
                     tracing::warn!("{warning}");
                 }
@@ -83,11 +85,15 @@ impl Cluster {
         }
 
         let now = parts.clock.monotonic();
-        let due = monitors.due.replace(now + SAMPLE_INTERVAL).unwrap_or(now);
-        let led = parts.groups.led_count().max(lost_leases).max(1);
-        let lost_permille = (1_000 * lost_leases / led) as u64;
+        // The lateness of this sample shows how long the process waits for the CPU.
+        let scheduled_at = monitors.due.replace(now + SAMPLE_INTERVAL).unwrap_or(now);
+        // A group whose lease was lost may no longer be led, but still belongs in the total.
+        let led_groups = parts.groups.led_count().max(lost_leases).max(1);
+        let lost_permille = (1_000 * lost_leases / led_groups) as u64;
         let probe = monitors.probe.poll(&parts.groups);
-        let mut vitals = monitors.history.observe(probe, now.saturating_sub(due), lost_permille);
+        let mut vitals = monitors
+            .history
+            .observe(probe, now.saturating_sub(scheduled_at), lost_permille);
 
         // A stand-down outlasts its fault, and the health report must name the cause until the end.
         vitals.bottleneck = bottleneck(&vitals);
@@ -102,6 +108,9 @@ impl Cluster {
     }
 
     /// Combines the store's health with the reasons to stand down, and tells placement which peers may take over.
+    ///
+    /// To stand down is to give up all leaderships, because of a slow disk, lost leases or an unreachable callback
+    /// target.
     fn diagnose(&self, monitors: &mut Monitors, store_health: Health, view: &ClusterView) -> Symptoms {
         let lost_leases = self.0.groups.take_lost_leases();
         let vitals = self.measure_vitals(monitors, lost_leases);
@@ -111,11 +120,13 @@ impl Cluster {
 
         let signs = Signs {
             has_lost_lease: lost_leases > 0,
+            // The set exists, even if empty, only while this node is cut off from some target.
             is_blocked: unblocked_peers.is_some(),
             is_disk_slow: monitors.disk.observe(&vitals, &peers),
         };
         let stand_down_health = monitors.stand_down.observe(signs, view);
         let symptoms = Symptoms {
+            // The greater health is the worse one.
             health: store_health.max(stand_down_health),
             vitals,
             has_slow_disk: stand_down_health == Health::StoreBehind,
@@ -130,6 +141,8 @@ impl Cluster {
         symptoms
     }
 
+    /// Takes one health sample, and updates the metrics and election timing from it. Logs and gossips a change of
+    /// health.
     fn publish_health(&self, monitors: &mut Monitors, view: &ClusterView) {
         let parts = &self.0;
         let sample = Sample {
@@ -174,38 +187,44 @@ impl Cluster {
             .unwrap_or_default()
     }
 
+    /// Returns the health report's entry for the peers that respond to pings too late, or `None` if there are none.
     pub(super) fn slow_link_finding(&self) -> Option<HealthFinding> {
         let view = self.0.view.borrow().clone();
-        let (slow, _) = self.slow_and_cut_links(&view);
-        if slow.is_empty() {
+        let (slow_peers, _) = self.slow_and_cut_links(&view);
+        if slow_peers.is_empty() {
             return None;
         }
 
-        let ends: Vec<String> = slow.iter().copied().chain([view.me]).map(node_text).collect();
-        let advice = match starved_node(&ends, &self.bottlenecks(&view)) {
+        let link_ends: Vec<String> = slow_peers.iter().copied().chain([view.me]).map(node_text).collect();
+        // A node that is short of CPU time looks like a slow network, so rule that out first.
+        let advice = match starved_node(&link_ends, &self.bottlenecks(&view)) {
             Some(node) => {
                 format!("Node {node} is short of CPU time. Check its CPU limit, other processes and swapping")
             }
             None => "Check the network's latency, packet loss and bandwidth".to_owned(),
         };
-        let message = format!("The link to node {} is open but slow. {advice}", nodes_text(&slow));
+        let message = format!(
+            "The link to node {} is open but slow. {advice}",
+            nodes_text(&slow_peers)
+        );
         Some(HealthFinding::new(FindingKind::Node, None, message))
     }
 
+    /// Gossips which live nodes this one cannot reach over TCP, if that has changed. Warns when a node joins the list.
     fn publish_links(&self, view: &ClusterView) {
         let (_, mut unreachable) = self.slow_and_cut_links(view);
         self.0.metrics.peers_unreachable.set(unreachable.len());
         unreachable.truncate(UNREACHABLE_MAX);
 
-        let before = &view.own().facts.unreachable;
-        if unreachable.iter().any(|node| !before.contains(node)) {
+        let published = &view.own().facts.unreachable;
+        if unreachable.iter().any(|node| !published.contains(node)) {
             tracing::warn!(
                 nodes = nodes_text(&unreachable),
                 "cannot reach these nodes over TCP, although gossip (UDP) shows them alive"
             );
         }
 
-        if unreachable != *before {
+        if unreachable != *published {
             self.tell(|facts| facts.unreachable = unreachable);
         }
     }

@@ -27,15 +27,19 @@ impl Cluster {
     }
 
     /// Returns the number of members that this node can reach, including itself, and the total number of members.
+    ///
+    /// A dead node does not count if it was replaced, drained or removed, unless a local replica still has it as a
+    /// voter.
     pub fn contact(&self) -> (usize, usize) {
         let view = self.0.view.borrow().clone();
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
-        let successions = view.successions();
+        let replaced_by_name = view.successions();
 
         let mut members: BTreeSet<NodeId> = BTreeSet::new();
         for member in view.members.values() {
             let node = member.facts.node;
-            let is_replaced = member.successor.is_some() || successions.contains_key(&node);
+            // A new node replaces an old one by taking over its address or its name.
+            let is_replaced = member.successor.is_some() || replaced_by_name.contains_key(&node);
             let is_retired = is_replaced || member.facts.draining || directory.removed_nodes.contains(&node);
             if member.facts.cluster.is_some() && (member.is_alive || !is_retired) {
                 members.insert(node);
@@ -67,17 +71,23 @@ impl Cluster {
     }
 }
 
+/// Decides whether a dead node is still a Raft voter that must be replaced. A leader that is known only from gossip
+/// counts too, because it has not reported its group's voters.
 fn takeover(status: &ClusterStatus) -> Takeover {
     // Use `responds` instead of gossip, which shows a node as alive for some seconds after its death.
-    let running = || status.nodes.iter().filter(|node| node.responds);
+    let running_nodes = || status.nodes.iter().filter(|node| node.responds);
 
     // A dead voter matters only in a group where a running node could take its place.
-    let has_spare = |group: &&GroupStatus| running().any(|node| !node.draining && !group.voters.contains(&node.id));
-    let replaceable_voters = status.all_groups().filter(has_spare).flat_map(|group| &group.voters);
+    let has_spare_node =
+        |group: &&GroupStatus| running_nodes().any(|node| !node.draining && !group.voters.contains(&node.id));
+    let replaceable_voters = status
+        .all_groups()
+        .filter(has_spare_node)
+        .flat_map(|group| &group.voters);
     let silent_leaders = status.all_groups().filter_map(|group| group.gossiped_leader.as_ref());
     let dead_voter = replaceable_voters
         .chain(silent_leaders)
-        .find(|id| running().all(|node| node.id != **id));
+        .find(|id| running_nodes().all(|node| node.id != **id));
 
     match dead_voter {
         Some(id) => Takeover::Pending(format!(

@@ -50,6 +50,7 @@ impl Routes {
 }
 
 impl Call for Routes {
+    /// Calls `to` directly, or through a third node while the direct link is broken. Raft traffic is never relayed.
     fn call(
         &self,
         to: NodeId,

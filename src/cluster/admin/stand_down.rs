@@ -39,8 +39,8 @@ pub(super) struct Signs {
 pub(super) struct StandDown {
     health: Health,
     /// Number of health samples taken since the last fault or change of `health`.
-    calm: u32,
-    backoff: u32,
+    calm_samples: u32,
+    backoff_samples: u32,
     /// Health samples since this node last lost a Raft leader lease, or `None` if no loss is recent. The count pauses
     /// while the node has given up its leaderships, because it then has no leases to lose.
     since_lost_lease: Option<u32>,
@@ -49,6 +49,10 @@ pub(super) struct StandDown {
 }
 
 impl StandDown {
+    /// Adds a health sample, and returns the node's new state.
+    ///
+    /// A fault makes the node stand down (give up its leaderships), unless too many nodes already do. After a backoff
+    /// without a fault it is `Returning`, which brings the leaderships back gradually, and then `Healthy`.
     pub fn observe(&mut self, signs: Signs, view: &ClusterView) -> Health {
         let Signs {
             has_lost_lease,
@@ -62,17 +66,19 @@ impl StandDown {
         ];
         let fault = faults
             .into_iter()
-            .find(|(holds, cause)| *holds && is_within_limit(*cause, view));
+            .find(|(is_present, cause)| *is_present && is_within_limit(*cause, view));
 
-        self.calm = self.calm.saturating_add(1);
+        self.calm_samples = self.calm_samples.saturating_add(1);
         if let Some((_, cause)) = fault {
-            if !self.is_down() {
-                self.backoff = self.next_backoff();
+            if !self.is_standing_down() {
+                self.backoff_samples = self.next_backoff();
             }
             self.enter(cause);
-        } else if self.is_down() && (self.calm >= self.backoff || !is_within_limit(self.health, view)) {
+        } else if self.is_standing_down()
+            && (self.calm_samples >= self.backoff_samples || !is_within_limit(self.health, view))
+        {
             self.enter(Health::Returning);
-        } else if self.health == Health::Returning && self.calm >= RETURNING_SAMPLES {
+        } else if self.health == Health::Returning && self.calm_samples >= RETURNING_SAMPLES {
             self.enter(Health::Healthy);
         }
         self.health
@@ -80,21 +86,24 @@ impl StandDown {
 
     fn enter(&mut self, health: Health) {
         self.health = health;
-        self.calm = 0;
+        self.calm_samples = 0;
     }
 
     /// Doubles the backoff after a relapse, and starts over after a long time without a fault.
     fn next_backoff(&self) -> u32 {
-        if self.calm >= BACKOFF_SAMPLES_MAX {
+        if self.calm_samples >= BACKOFF_SAMPLES_MAX {
             return BACKOFF_SAMPLES_MIN;
         }
-        (2 * self.backoff).clamp(BACKOFF_SAMPLES_MIN, BACKOFF_SAMPLES_MAX)
+        (2 * self.backoff_samples).clamp(BACKOFF_SAMPLES_MIN, BACKOFF_SAMPLES_MAX)
     }
 
-    fn is_down(&self) -> bool {
+    fn is_standing_down(&self) -> bool {
         self.health > Health::Returning
     }
 
+    /// Records whether this health sample has lost a leader lease, and returns whether that repeats an earlier loss,
+    /// which suggests a faulty network. The earlier loss counts only if its age, in samples, is within
+    /// `REPEAT_SAMPLES`.
     fn keeps_losing_leases(&mut self, has_lost_lease: bool, view: &ClusterView) -> bool {
         // Forget earlier losses when a node starts or dies: a crash or a clean partition explains them, and elections
         // handle those cases.
@@ -105,7 +114,7 @@ impl StandDown {
         }
 
         // The previous loss ages only while the node has leases to lose, and is forgotten once it is too old.
-        let elapsed_samples = u32::from(!self.is_down());
+        let elapsed_samples = u32::from(!self.is_standing_down());
         let loss_age = self
             .since_lost_lease
             .map(|age| age + elapsed_samples)
@@ -134,9 +143,9 @@ fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
     }
 
     let own = &view.own().facts;
-    let precedes =
+    let has_priority =
         |other: &&Member| other.facts.health == cause && (own.health != cause || other.facts.node < own.node);
-    let others: Vec<&Member> = view.live().filter(precedes).collect();
+    let others: Vec<&Member> = view.live().filter(has_priority).collect();
 
     // Count members that are down too. Otherwise a rolling restart would lower the limit, and make a faulty node take
     // its leaderships back.
@@ -151,6 +160,7 @@ fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
         .collect();
 
     let is_one_zone = zones.contains(&own.zone) && others.iter().all(|other| other.facts.zone == own.zone);
+    // Count this node together with those that have priority over it.
     let is_within_a_third = 3 * (others.len() + 1) <= members.count();
     is_within_a_third || (zones.len() >= ZONES_MIN && is_one_zone)
 }

@@ -30,7 +30,7 @@ pub(super) struct Suspect {
     pub origin: String,
     /// `None` until probes have shown that this node is blocked.
     pub block: Option<Block>,
-    failed: Duration,
+    last_failed_at: Duration,
     probe_at: Duration,
 }
 
@@ -53,6 +53,9 @@ pub struct SuspectTargets {
 
 impl SuspectTargets {
     /// Records that an attempt could not resolve or connect to its target.
+    ///
+    /// A new target becomes due for a probe at once. It is ignored if too many namespaces or targets are already
+    /// tracked.
     pub fn note_failure(&self, namespace: &str, url: &str, now: Duration) {
         let Some(origin) = origin_text(url) else { return };
         let mut by_namespace = self.by_namespace.lock();
@@ -63,13 +66,13 @@ impl SuspectTargets {
         self.has_any.store(true, Ordering::Relaxed);
         let suspects = by_namespace.entry(namespace.to_owned()).or_default();
         if let Some(known) = suspects.iter_mut().find(|known| known.origin == origin) {
-            known.failed = now;
+            known.last_failed_at = now;
         } else if suspects.len() < PER_NAMESPACE_MAX {
             suspects.push(Suspect {
                 namespace: namespace.to_owned(),
                 origin,
                 block: None,
-                failed: now,
+                last_failed_at: now,
                 probe_at: now,
             });
         }
@@ -108,13 +111,14 @@ impl SuspectTargets {
     pub(super) fn conclude(&self, probed: &Suspect, block: Option<&Block>, now: Duration) {
         if let Some(suspects) = self.by_namespace.lock().get_mut(&probed.namespace) {
             suspects.retain_mut(|suspect| {
+                // Leave other targets alone. A different `probe_at` means that the target was removed and added again.
                 if suspect.origin != probed.origin || suspect.probe_at != probed.probe_at {
                     return true;
                 }
 
                 suspect.block = block.cloned();
                 suspect.probe_at = now + RECHECK_INTERVAL;
-                block.is_some() && now < suspect.failed + FAILURE_KEPT
+                block.is_some() && now < suspect.last_failed_at + FAILURE_KEPT
             });
         }
     }

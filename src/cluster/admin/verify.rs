@@ -11,7 +11,7 @@ pub use xcron_types::cluster::{ReplicaFinding, ReplicaResult, Verification};
 
 /// Merges the nodes' verification results. Each entry of `nodes` has one node's results and the number of groups that
 /// it has yet to verify.
-pub(super) fn combine(run: u64, count: GroupCount, nodes: Vec<(Vec<Verified>, usize)>) -> Verification {
+pub(super) fn combine(run: u64, group_count: GroupCount, nodes: Vec<(Vec<Verified>, usize)>) -> Verification {
     let pending = nodes.iter().map(|(_, pending)| pending).sum();
 
     let mut by_group: BTreeMap<GroupId, Vec<ReplicaFinding>> = BTreeMap::new();
@@ -28,11 +28,13 @@ pub(super) fn combine(run: u64, count: GroupCount, nodes: Vec<(Vec<Verified>, us
         }
     }
 
-    let unverified = count.with_directory().filter(|group| !by_group.contains_key(group));
+    let unverified = group_count
+        .with_directory()
+        .filter(|group| !by_group.contains_key(group));
     Verification {
         run: format!("{run:016x}"),
         pending,
-        groups: count.with_directory().count(),
+        groups: group_count.with_directory().count(),
         intact: by_group.values().filter(|findings| findings.is_empty()).count(),
         unverified: unverified.map(|group| group.0).collect(),
         findings: by_group.into_values().flatten().collect(),
@@ -46,6 +48,8 @@ fn precedence(findings: &[ReplicaFinding]) -> (bool, bool) {
     (has_fault, findings.is_empty())
 }
 
+/// Describes the result of verifying one replica, or returns `None` if it is intact. `integrity` is `None` if the
+/// replica could not be compared with the others.
 fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option<ReplicaFinding> {
     let (result, cause) = match integrity {
         Some(Integrity::Intact) => return None,
@@ -76,6 +80,7 @@ pub(super) fn problems(node: NodeId, faults: &[(GroupId, Integrity)]) -> Vec<Clu
             _ => None,
         });
 
+        // Name the first faulty replica, and only count the rest.
         if let Some((group, cause)) = causes.next() {
             problems.push(ClusterProblem::FaultyReplicas {
                 node: NodeHex(node).to_string(),

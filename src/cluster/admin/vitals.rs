@@ -59,55 +59,58 @@ pub(super) enum ProbeState {
 /// Computes [`Vitals`] from a series of health samples.
 #[derive(Debug, Default)]
 pub(super) struct VitalsHistory {
-    probes_ms: VecDeque<u64>,
+    disk_probes_ms: VecDeque<u64>,
     /// The age of the unfinished probe. It grows by samples, so that a paused process does not blame its disk.
-    waited: Duration,
-    delays_ms: VecDeque<u64>,
-    losses: VecDeque<u64>,
+    pending_probe_age: Duration,
+    cpu_delays_ms: VecDeque<u64>,
+    lease_losses: VecDeque<u64>,
 }
 
 impl VitalsHistory {
-    /// Adds a sample that was taken `delay` late. `lost_leases` is per thousand groups led.
-    pub fn observe(&mut self, probe: ProbeState, delay: Duration, lost_leases: u64) -> Vitals {
-        match probe {
+    /// Adds a health sample to the sliding windows, and returns the vitals over those windows.
+    ///
+    /// `disk_probe` is the state of a timed log sync. `cpu_delay` is how late the sample was taken, which shows a lack
+    /// of CPU time. `lost_leases` is per thousand groups led. The caller fills in the bottleneck.
+    pub fn observe(&mut self, disk_probe: ProbeState, cpu_delay: Duration, lost_leases: u64) -> Vitals {
+        match disk_probe {
             ProbeState::Idle => {}
-            ProbeState::Waiting => self.waited += SAMPLE_INTERVAL,
+            ProbeState::Waiting => self.pending_probe_age += SAMPLE_INTERVAL,
             ProbeState::Finished(took) => {
-                self.waited = Duration::ZERO;
-                push(&mut self.probes_ms, millis(took), PROBES_KEPT);
+                self.pending_probe_age = Duration::ZERO;
+                push_bounded(&mut self.disk_probes_ms, millis(took), PROBES_KEPT);
             }
         }
-        push(&mut self.delays_ms, millis(delay.min(DELAY_MAX)), DELAYS_KEPT);
-        push(&mut self.losses, lost_leases, LOSSES_KEPT);
+        push_bounded(&mut self.cpu_delays_ms, millis(cpu_delay.min(DELAY_MAX)), DELAYS_KEPT);
+        push_bounded(&mut self.lease_losses, lost_leases, LOSSES_KEPT);
 
-        let finished_ms = self.probes_ms.back().copied().unwrap_or(0);
+        let last_probe_ms = self.disk_probes_ms.back().copied().unwrap_or(0);
         Vitals {
             disk_typical_ms: self.disk_typical_ms(),
-            disk_latest_ms: finished_ms.max(millis(self.waited)),
-            cpu_delay_ms: self.delays_ms.iter().sum::<u64>() / DELAYS_KEPT as u64,
-            lost_leases: self.losses.iter().sum(),
+            disk_latest_ms: last_probe_ms.max(millis(self.pending_probe_age)),
+            cpu_delay_ms: self.cpu_delays_ms.iter().sum::<u64>() / DELAYS_KEPT as u64,
+            lost_leases: self.lease_losses.iter().sum(),
             bottleneck: None,
         }
     }
 
     /// Whether the disk has been measured at all since the node started.
     pub fn has_measured_disk(&self) -> bool {
-        !self.probes_ms.is_empty() || !self.waited.is_zero()
+        !self.disk_probes_ms.is_empty() || !self.pending_probe_age.is_zero()
     }
 
     fn disk_typical_ms(&self) -> u64 {
-        if self.waited >= HUNG_AFTER {
-            return millis(self.waited);
+        if self.pending_probe_age >= HUNG_AFTER {
+            return millis(self.pending_probe_age);
         }
 
         // Count from the slow end, so that a node that has just started needs as many slow probes as any other.
-        let mut sorted = Vec::from(self.probes_ms.clone());
+        let mut sorted = Vec::from(self.disk_probes_ms.clone());
         sorted.sort_unstable();
         sorted.into_iter().nth_back(PROBES_KEPT / 2).unwrap_or(0)
     }
 }
 
-fn push(window: &mut VecDeque<u64>, value: u64, kept: usize) {
+fn push_bounded(window: &mut VecDeque<u64>, value: u64, kept: usize) {
     if window.len() == kept {
         window.pop_front();
     }

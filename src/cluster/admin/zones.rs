@@ -125,7 +125,7 @@ fn has_majority(group: &GroupStatus, nodes: &BTreeSet<&String>) -> bool {
 
 /// Returns a problem for each zone that holds a majority of some group's voters, although there are enough
 /// zones to avoid that.
-fn majorities(status: &ClusterStatus) -> Vec<ClusterProblem> {
+fn zone_majority_problems(status: &ClusterStatus) -> Vec<ClusterProblem> {
     let zones = zones(status);
     if zones.len() < ZONES_MIN {
         return Vec::new();
@@ -163,7 +163,7 @@ impl Cluster {
             return Vec::new();
         }
 
-        let mut problems = majorities(status);
+        let mut problems = zone_majority_problems(status);
         if problems.is_empty() {
             if zones(status).len() >= ZONES_MIN {
                 problems.extend(unclear_zones(status));
@@ -216,6 +216,7 @@ impl Cluster {
         }
         disks.insert(parts.node, self.disk_use());
 
+        // Assume that every new replica has the cluster's average size.
         let total_bytes: u64 = disks.values().map(|disk| disk.table_bytes).sum();
         let total_replicas: u64 = disks.values().map(|disk| disk.replicas).sum();
         let bytes_per_replica = (total_bytes / total_replicas.max(1)).max(1);
@@ -228,9 +229,9 @@ impl Cluster {
         let mut missing = BTreeMap::new();
         for (node, disk) in disks {
             let groups = parts.groups.count().iter();
-            let planned = groups.filter(|group| plan.replicas(*group).contains(&node)).count() as u64;
-            let incoming = planned.saturating_sub(disk.replicas).max(1);
-            let needed_bytes = INSTALL_FACTOR * incoming * bytes_per_replica;
+            let planned_replicas = groups.filter(|group| plan.replicas(*group).contains(&node)).count() as u64;
+            let incoming_replicas = planned_replicas.saturating_sub(disk.replicas).max(1);
+            let needed_bytes = INSTALL_FACTOR * incoming_replicas * bytes_per_replica;
             missing.insert(node, needed_bytes.saturating_sub(disk.spare_bytes));
         }
         missing
@@ -303,11 +304,11 @@ mod tests {
     #[test]
     fn a_majority_is_a_problem_only_with_three_zones_and_three_voters() {
         assert!(
-            majorities(&status("a1 a2 b1 c1", "a1 a2 b1"))[0]
+            zone_majority_problems(&status("a1 a2 b1 c1", "a1 a2 b1"))[0]
                 .to_string()
                 .starts_with("Losing zone a would stop 1 of 1")
         );
-        assert!(majorities(&status("a1 a2 b1", "a1 a2 b1")).is_empty());
-        assert!(majorities(&status("a1 b1 c1", "a1")).is_empty());
+        assert!(zone_majority_problems(&status("a1 a2 b1", "a1 a2 b1")).is_empty());
+        assert!(zone_majority_problems(&status("a1 b1 c1", "a1")).is_empty());
     }
 }

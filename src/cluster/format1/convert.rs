@@ -31,16 +31,18 @@ pub(super) fn rows(rows: &old::Rows) -> NewRows {
     let old = &rows.state;
     let live = live_runs(old);
     let outcomes = outcomes(old);
-    let can_be_redriven = |outcome: &&Outcome| outcome.verdict == Verdict::Failed && old.life != Life::Deleted;
+    let is_retryable_failure = |outcome: &&Outcome| outcome.verdict == Verdict::Failed && old.life != Life::Deleted;
     let state = TaskState {
         revision: old.revision,
         life: old.life,
         next_due_ms: old.next_due_ms,
         dues_past: old.dues_past,
+        // Format 1 does not count the runs that have begun, so derive their number.
         begun: old.counts.delivered + old.counts.failed + live.len() as u64,
         counts: old.counts,
+        // The state keeps a copy of some fields of the definition. A deleted task has no definition.
         extract: task.as_deref().map(stored::extract_of).unwrap_or_default(),
-        failed: outcomes.iter().filter(can_be_redriven).copied().collect(),
+        failed: outcomes.iter().filter(is_retryable_failure).copied().collect(),
         repeated: old.repeated,
         live,
         outcomes,
@@ -95,6 +97,8 @@ fn task(spec: &old::Spec) -> Task {
 }
 
 /// Merges a task's retrying runs and its claimed run into one list, ordered by due time.
+///
+/// A claimed run is an at-most-once run that was logged before its only attempt, and has no result yet.
 fn live_runs(state: &old::State) -> Vec<LiveFire> {
     let retries = state.open.iter().map(|open| LiveFire {
         fire: FireKey::scheduled(open.due_ms),
@@ -130,6 +134,7 @@ fn outcomes(state: &old::State) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
 
     for simultaneous in state.outcomes.chunk_by(|one, next| one.at_ms == next.at_ms).rev() {
+        // Runs are cancelled by HTTP 410, by a delete, which can only be the newest operation, or else by an update.
         let cancelled_by = if simultaneous.iter().any(|outcome| outcome.status == GONE) {
             Reason::Gone
         } else if state.life == Life::Deleted && outcomes.is_empty() {

@@ -92,18 +92,27 @@ struct ReplayState<'a> {
 
 impl GroupMigration<'_> {
     /// Migrates the replica, and adds its tasks to `fingerprint`.
+    ///
+    /// The votes come first, then the rows of the store, and last the log entries that the store has not applied yet.
     pub async fn run(&self, writer: &mut Writer, fingerprint: &mut Fingerprint) -> Result<(), MigrationError> {
-        let stored = self.old_log.group(self.source.0);
-        let vote = stored.vote.as_deref().map(|vote| old::read("vote", vote)).transpose()?;
+        let stored_log = self.old_log.group(self.source.0);
+        let vote = stored_log
+            .vote
+            .as_deref()
+            .map(|vote| old::read("vote", vote))
+            .transpose()?;
         let vote = vote.map(convert::vote);
-        let purged = stored.purged.as_ref().map(|(_, mark)| old::read("purge mark", mark));
+        let purged = stored_log
+            .purged
+            .as_ref()
+            .map(|(_, mark)| old::read("purge mark", mark));
         let purged = purged.transpose()?.map(convert::log_id).unwrap_or_default();
-        let last = match stored.last_index {
-            Some(index) => self.id_at(index)?,
+        let last_entry = match stored_log.last_index {
+            Some(index) => self.id_at_old_index(index)?,
             None => purged,
         };
 
-        let keeps_replica = self.migrate_votes(writer, vote, last).await?;
+        let keeps_replica = self.migrate_votes(writer, vote, last_entry).await?;
         if !keeps_replica {
             return Ok(());
         }
@@ -116,10 +125,10 @@ impl GroupMigration<'_> {
 
         // The log must connect to the state. It may end before the state only if a leader can send the rest.
         let is_alone = position.members.is_only_voter(self.identity.node);
-        if applied.index < purged.index || (is_alone && last.index < applied.index) {
+        if applied.index < purged.index || (is_alone && last_entry.index < applied.index) {
             return Err(MigrationError::Damaged(format!(
                 "group {}: the state is at entry {}, but the log covers the entries after {} up to {}",
-                self.source, applied.index, purged.index, last.index
+                self.source, applied.index, purged.index, last_entry.index
             )));
         }
 
@@ -131,20 +140,27 @@ impl GroupMigration<'_> {
 
         // Keep the unapplied entries only if the log contains the last applied entry, or starts right after it. After a
         // snapshot is installed, the log may still hold entries that another leader has replaced.
-        if applied.index < last.index && (applied == purged || self.id_at(applied.index - 1)? == applied) {
-            let committed = stored.committed.as_deref().map(|id| old::read("commit index", id));
+        if applied.index < last_entry.index
+            && (applied == purged || self.id_at_old_index(applied.index - 1)? == applied)
+        {
+            // The new indexes are the old ones plus 1, so `applied.index` is the old index of the first unapplied
+            // entry.
+            let committed = stored_log.committed.as_deref().map(|id| old::read("commit index", id));
             let committed: Option<old::LogId> = committed.transpose()?.flatten();
             let replay = ReplayState {
                 generation: meta.generation,
                 tasks: BTreeMap::new(),
                 fingerprint,
             };
-            self.write_entries(writer, applied.index..last.index, committed, replay)?;
+            self.write_entries(writer, applied.index..last_entry.index, committed, replay)?;
         }
         Ok(())
     }
 
     /// Carries over the votes of this replica and of a removed one. Returns whether the replica itself is kept.
+    ///
+    /// Raft forbids voting twice in a term, so a node remembers its vote even for a replica that it no longer has.
+    /// `last` is the id of this replica's last log entry.
     async fn migrate_votes(
         &self,
         writer: &mut Writer,
@@ -152,19 +168,21 @@ impl GroupMigration<'_> {
         last: LogId,
     ) -> Result<bool, MigrationError> {
         let departure = self.old_state.departure(self.source)?;
-        let is_leaving = departure.as_ref().is_some_and(|(_, is_done)| !is_done);
-        let promised = departure.map(|(promised, _)| promised);
+        let is_being_removed = departure.as_ref().is_some_and(|(_, is_done)| !is_done);
+        let removed_replica = departure.map(|(promised, _)| promised);
 
         // A replica that was being removed or installing a snapshot has incomplete rows, so it is dropped. The leader
         // sends the rows again if the node is still a member.
-        let is_dropped = is_leaving || self.old_state.is_installing(self.source)?;
+        let is_dropped = is_being_removed || self.old_state.is_installing(self.source)?;
         if is_dropped {
-            self.store_last_vote(&promised.unwrap_or_default(), vote, last).await?;
-        } else if let Some(promised) = promised {
-            self.store_last_vote(&promised, None, LogId::default()).await?;
+            self.store_last_vote(&removed_replica.unwrap_or_default(), vote, last)
+                .await?;
+        } else if let Some(removed_replica) = removed_replica {
+            // The current replica keeps its own vote and log, so store only those of the removed one.
+            self.store_last_vote(&removed_replica, None, LogId::default()).await?;
         }
 
-        if !is_leaving && let Some(vote) = vote {
+        if !is_being_removed && let Some(vote) = vote {
             self.write_to_log(writer, |done| {
                 self.log.save_vote(self.group.0, records::encode(&vote), done);
             })?;
@@ -173,7 +191,7 @@ impl GroupMigration<'_> {
     }
 
     /// Reads the log entry at a format 1 index, and returns its id in the current format.
-    fn id_at(&self, index: u64) -> Result<LogId, MigrationError> {
+    fn id_at_old_index(&self, index: u64) -> Result<LogId, MigrationError> {
         let entries = self.old_log.read(self.source.0, index, index + 1, BATCH_BYTES_MAX)?;
         let entry = entries.first().ok_or_else(|| self.missing(index))?;
         let (id, _): (old::LogId, Payload<'_>) = old::read("log entry", entry)?;
@@ -211,32 +229,35 @@ impl GroupMigration<'_> {
     /// Converts the group's tasks, and writes them to the new store in batches.
     fn write_rows(
         &self,
-        old: &Meta,
+        old_meta: &Meta,
         position: &AppliedPosition,
         fingerprint: &mut Fingerprint,
     ) -> Result<(), MigrationError> {
         let (store, mut meta) = GroupStore::open(self.kv.clone(), self.identity.groups, self.group)?;
         meta.applied = records::encode(position).into();
-        meta.state.generation = old.generation;
-        meta.state.leader = old.leader;
+        meta.state.generation = old_meta.generation;
+        meta.state.leader = old_meta.leader;
 
         let mut batch = Vec::new();
-        let mut bytes = 0;
+        let mut batch_bytes = 0;
+        // The directory group is built from another group's Raft state, and takes none of that group's tasks.
         if self.source == self.group {
             let groups = self.identity.groups;
-            self.old_state.each_task(groups, self.group, old.digest, |key, rows| {
-                let rows = convert::rows(rows);
-                fingerprint.replace(key, None, Some(&rows));
+            self.old_state
+                .each_task(groups, self.group, old_meta.digest, |key, rows| {
+                    let rows = convert::rows(rows);
+                    // The task is new to the checksum, so there are no earlier rows to subtract.
+                    fingerprint.replace(key, None, Some(&rows));
 
-                bytes += rows.state.len() + rows.task.as_ref().map_or(0, Bytes::len);
-                batch.extend(rows.task.map(|task| BackupRow::Task(key, task)));
-                batch.push(BackupRow::State(key, rows.state));
-                if bytes >= BATCH_BYTES_MAX {
-                    bytes = 0;
-                    store.restore(&mut meta, std::mem::take(&mut batch))?;
-                }
-                Ok(())
-            })?;
+                    batch_bytes += rows.state.len() + rows.task.as_ref().map_or(0, Bytes::len);
+                    batch.extend(rows.task.map(|task| BackupRow::Task(key, task)));
+                    batch.push(BackupRow::State(key, rows.state));
+                    if batch_bytes >= BATCH_BYTES_MAX {
+                        batch_bytes = 0;
+                        store.restore(&mut meta, std::mem::take(&mut batch))?;
+                    }
+                    Ok(())
+                })?;
         }
 
         // Even an empty last batch is written, because it stores the group's log position.
@@ -254,30 +275,36 @@ impl GroupMigration<'_> {
         committed: Option<old::LogId>,
         mut replay: ReplayState<'_>,
     ) -> Result<(), MigrationError> {
-        let Range { start: mut next, end } = indexes;
-        let mut commit = next;
+        let Range {
+            start: mut next_old_index,
+            end,
+        } = indexes;
+        // The entries before the range are applied, and so committed. This is the new index of the last of them.
+        let mut commit_index = next_old_index;
         let mut voter_change_index = None;
 
-        while next < end {
+        while next_old_index < end {
             // An entry's new index is its old one plus 1.
-            let first = next + 1;
+            let first_new_index = next_old_index + 1;
             let mut entries = Vec::new();
-            for bytes in self.old_log.read(self.source.0, next, end, BATCH_BYTES_MAX)? {
+            for bytes in self.old_log.read(self.source.0, next_old_index, end, BATCH_BYTES_MAX)? {
                 let (id, payload): (old::LogId, Payload<'_>) = old::read("log entry", &bytes)?;
-                if id.index != next {
-                    return Err(self.missing(next));
+                if id.index != next_old_index {
+                    return Err(self.missing(next_old_index));
                 }
-                next += 1;
+                next_old_index += 1;
+                let new_index = id.index + 1;
 
                 let ops;
                 let content = match payload {
                     Payload::Blank => Content::Blank,
-                    Payload::Operations(old) => {
-                        ops = self.translate(old, &mut replay)?;
+                    Payload::Operations(old_ops) => {
+                        ops = self.translate(old_ops, &mut replay)?;
                         Content::Operations(&ops)
                     }
                     Payload::Members(members) => {
-                        voter_change_index = (members.voters.len() > 1).then_some(next);
+                        // Two sets of voters mean that a change of voters is under way.
+                        voter_change_index = (members.voters.len() > 1).then_some(new_index);
                         Content::Members(convert::members(&members))
                     }
                 };
@@ -285,23 +312,25 @@ impl GroupMigration<'_> {
                 let term = convert::log_id(id).term;
                 entries.push(records::encode(&EntryRecord { term, content }));
                 if Some(id) == committed {
-                    commit = next;
+                    commit_index = new_index;
                 }
             }
 
             if entries.is_empty() {
-                return Err(self.missing(next));
+                return Err(self.missing(next_old_index));
             }
-            self.write_to_log(writer, |done| self.log.append(self.group.0, first, entries, done))?;
+            self.write_to_log(writer, |done| {
+                self.log.append(self.group.0, first_new_index, entries, done);
+            })?;
         }
 
         // Refuse to migrate a log with an uncommitted membership change. In format 1 such a change takes effect once it
         // is in the log, but in the current format only once it is committed. After a migration, this replica could
         // therefore elect a leader among the old voters, while the new voters may have continued without them.
-        if voter_change_index.is_some_and(|index| index > commit) {
+        if voter_change_index.is_some_and(|index| index > commit_index) {
             return Err(MigrationError::ChangingVoters(self.source));
         }
-        self.log.save_committed(self.group.0, records::encode(&commit));
+        self.log.save_committed(self.group.0, records::encode(&commit_index));
         Ok(())
     }
 
@@ -327,12 +356,13 @@ impl GroupMigration<'_> {
             };
 
             let before = rows.as_ref().map(convert::rows);
-            let has_new_spec = machine::apply(&op, rows)?;
+            let has_new_definition = machine::apply(&op, rows)?;
             let after = rows.as_ref().map(convert::rows);
             replay.fingerprint.replace(key, before.as_ref(), after.as_ref());
 
+            // The definition is logged only if it has changed. Without a state, the task does not exist any more.
             let (task, state) = match after {
-                Some(rows) if has_new_spec => (rows.task, Some(rows.state)),
+                Some(rows) if has_new_definition => (rows.task, Some(rows.state)),
                 Some(rows) => (None, Some(rows.state)),
                 None => (None, None),
             };

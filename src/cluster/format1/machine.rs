@@ -22,8 +22,14 @@ pub(super) fn task_of(op: &Op<'_>, generation: u64) -> Option<TaskKey> {
 }
 
 /// Applies an operation to its task. Returns whether it has stored a new task definition (`Spec`).
+///
+/// `task` is `None` while the task does not exist, and only `Create` has an effect then.
 pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, RecordError> {
-    let Some(Rows { spec: stored, state }) = task else {
+    let Some(Rows {
+        spec: stored_spec,
+        state,
+    }) = task
+    else {
         if let Op::Create { spec, due_ms, .. } = *op {
             *task = Some(Rows {
                 spec: Some(Spec::decode(spec)?),
@@ -48,14 +54,14 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
             state.life = Life::Pending;
             state.next_due_ms = Some(due_ms);
             state.expire_ms = None;
-            *stored = Some(Spec::decode(spec)?);
+            *stored_spec = Some(Spec::decode(spec)?);
             return Ok(true);
         }
         Op::Delete { at_ms, expire_ms, .. } if state.life != Life::Deleted => {
             cancel_all(state, at_ms);
             state.life = Life::Deleted;
             state.expire_ms = Some(expire_ms);
-            *stored = None;
+            *stored_spec = None;
         }
         Op::Expire { at_ms, .. } if state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms) => *task = None,
         Op::Settle(ref fire, ref report) if is_current(fire) => settle(state, fire, report),
@@ -64,6 +70,7 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
             at_ms,
             next_due_ms,
         } if is_current(fire) && state.claim.is_none() => {
+            // A claim announces the only attempt of an at-most-once run, which is attempt 1.
             state.claim = take_run(state, fire, 1, at_ms, next_due_ms).map(|run| Claim {
                 due_ms: fire.due_ms,
                 run,
@@ -80,6 +87,7 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
 fn settle(state: &mut State, fire: &FireRef, report: &Settle) {
     let is_claimed = state.claim.is_some_and(|claim| claim.due_ms == fire.due_ms);
     let Some(run) = take_run(state, fire, report.attempt, report.at_ms, report.next_due_ms) else {
+        // The report is a duplicate, and is only counted.
         state.repeated += 1;
         return;
     };
@@ -101,8 +109,9 @@ fn settle(state: &mut State, fire: &FireRef, report: &Settle) {
                 attempts: report.attempt,
                 retry_ms: at_ms,
             };
-            let at = state.open.partition_point(|open| open.due_ms < fire.due_ms);
-            state.open.insert(at, retrying);
+            let index = state.open.partition_point(|open| open.due_ms < fire.due_ms);
+            state.open.insert(index, retrying);
+            // `open` has the runs that wait for a retry. If there are too many, the oldest fails.
             if state.open.len() > OPEN_FIRES_MAX {
                 let oldest = state.open.remove(0);
                 record_outcome(state, outcome(oldest.due_ms, oldest.attempts, Verdict::Failed));
@@ -134,11 +143,11 @@ fn take_run(state: &mut State, fire: &FireRef, attempt: u16, at_ms: u64, next_du
         return Some(claim.run);
     }
 
-    if let Some(at) = state.open.iter().position(|open| open.due_ms == fire.due_ms) {
-        if attempt <= state.open[at].attempts {
+    if let Some(index) = state.open.iter().position(|open| open.due_ms == fire.due_ms) {
+        if attempt <= state.open[index].attempts {
             return None;
         }
-        return Some(state.open.remove(at).run);
+        return Some(state.open.remove(index).run);
     }
 
     // Otherwise this is the first attempt of the task's next due time.
@@ -157,6 +166,7 @@ fn take_run(state: &mut State, fire: &FireRef, attempt: u16, at_ms: u64, next_du
         record_outcome(state, skipped);
     }
 
+    // A run's number is the count of due times so far, including the skipped ones.
     state.dues_past += fire.skipped + 1;
     state.next_due_ms = next_due_ms;
     Some(state.dues_past)
@@ -172,13 +182,15 @@ fn record_outcome(state: &mut State, outcome: Outcome) {
 
 /// Records the task's retrying runs, its claimed run and its next due time as cancelled.
 fn cancel_all(state: &mut State, at_ms: u64) {
-    let open = std::mem::take(&mut state.open).into_iter();
-    let open = open.map(|open| (open.due_ms, open.attempts));
-    let claim = state.claim.take().map(|claim| (claim.due_ms, 1));
+    // Each run becomes a pair of its due time and its number of attempts.
+    let retrying = std::mem::take(&mut state.open)
+        .into_iter()
+        .map(|run| (run.due_ms, run.attempts));
+    let claimed = state.claim.take().map(|claimed| (claimed.due_ms, 1));
     let next = state.next_due_ms.take().map(|due_ms| (due_ms, 0));
     state.dues_past += u64::from(next.is_some());
 
-    for (due_ms, attempts) in open.chain(claim).chain(next) {
+    for (due_ms, attempts) in retrying.chain(claimed).chain(next) {
         let cancelled = Outcome {
             due_ms,
             count: 1,

@@ -46,15 +46,15 @@ impl OldState {
             error => damaged(error),
         })?;
 
-        let table = |name| {
+        let open_table = |name| {
             if !database.keyspace_exists(name) {
                 return Err(damaged(format!("the table `{name}` is missing")));
             }
             database.keyspace(name, KeyspaceCreateOptions::default).map_err(damaged)
         };
         Ok(Self {
-            specs: table("spec")?,
-            states: table("state")?,
+            specs: open_table("spec")?,
+            states: open_table("state")?,
             _database: database,
         })
     }

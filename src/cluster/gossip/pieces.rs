@@ -33,13 +33,13 @@ pub(super) fn split(message: &[u8]) -> Option<Vec<Vec<u8>>> {
     if chunks.len() > PIECES_MAX {
         return None;
     }
-    let count = u8::try_from(chunks.len()).ok()?;
+    let piece_count = u8::try_from(chunks.len()).ok()?;
 
     // The message id is a hash rather than a counter. A counter would reset on a restart, and pieces of different
     // messages could then be joined.
     let id = Sha256::digest(message);
-    let piece = |(index, bytes)| [&EMPTY_ACK, &id[..ID_BYTES], &[index, count], bytes].concat();
-    Some((0..count).zip(chunks).map(piece).collect())
+    let encode_piece = |(index, bytes)| [&EMPTY_ACK, &id[..ID_BYTES], &[index, piece_count], bytes].concat();
+    Some((0..piece_count).zip(chunks).map(encode_piece).collect())
 }
 
 pub(super) struct Piece<'a> {

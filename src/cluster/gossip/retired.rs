@@ -24,29 +24,35 @@ const NUMBERS_BYTES: usize = 24;
 pub(super) struct Retired(BTreeSet<ChitchatId>);
 
 impl Retired {
+    /// Finds the dead processes whose node has restarted since. A restart counts once the new process, which has a
+    /// higher `generation_id`, has gossiped some state.
     pub fn of(chitchat: &Chitchat) -> Self {
-        let mut newest = BTreeMap::new();
+        let mut newest_generations = BTreeMap::new();
         for (id, _) in chitchat
             .node_states()
             .iter()
             .filter(|(_, state)| state.max_version() > 0)
         {
-            let generation = newest.entry(&id.node_id).or_insert(0);
+            let generation = newest_generations.entry(&id.node_id).or_insert(0);
             *generation = id.generation_id.max(*generation);
         }
 
-        let is_replaced = |id: &&ChitchatId| newest.get(&id.node_id) > Some(&id.generation_id);
+        let is_replaced = |id: &&ChitchatId| {
+            newest_generations
+                .get(&id.node_id)
+                .is_some_and(|newest| *newest > id.generation_id)
+        };
         Self(chitchat.dead_nodes().filter(is_replaced).cloned().collect())
     }
 
     /// Removes the retired incarnations (dead earlier processes of restarted nodes) from the list of nodes in an
     /// outgoing gossip message. Returns `None` if the message should be sent unchanged.
     pub fn remove_from(&self, message: &[u8]) -> Option<Vec<u8>> {
-        let (header, count, mut rest) = self.digest_of(message)?;
+        let (header, entry_count, mut rest) = self.digest_of(message)?;
 
         let mut entries = Vec::new();
-        let mut kept = 0_u16;
-        for _ in 0..count {
+        let mut kept_count = 0_u16;
+        for _ in 0..entry_count {
             // Entries vary in length, so an entry's end is known only after its id is decoded.
             let entry = rest;
             let id = ChitchatId::deserialize(&mut rest).ok()?;
@@ -54,11 +60,11 @@ impl Retired {
 
             if !self.0.contains(&id) {
                 entries.extend_from_slice(&entry[..entry.len() - rest.len()]);
-                kept += 1;
+                kept_count += 1;
             }
         }
 
-        Some([header, &kept.to_le_bytes(), &entries, rest].concat())
+        Some([header, &kept_count.to_le_bytes(), &entries, rest].concat())
     }
 
     /// Adds the retired incarnations (dead earlier processes of restarted nodes) to the list of nodes in an incoming
@@ -73,6 +79,7 @@ impl Retired {
         let mut entries = Vec::new();
         for id in &self.0 {
             id.serialize(&mut entries);
+            // The heartbeat, the collected version and the newest version. No state is newer than `u64::MAX`.
             entries.extend([0, 0, u64::MAX].map(u64::to_le_bytes).as_flattened());
         }
         Some([header, &count.to_le_bytes(), &entries, rest].concat())

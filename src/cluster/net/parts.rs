@@ -38,7 +38,7 @@ pub(super) struct Outgoing {
     is_older_peer: bool,
     /// The ids of the messages for which an empty part must be sent. An empty part announces a queued message to the
     /// peer, or withdraws a partly sent one.
-    marks: Vec<u64>,
+    empty_part_ids: Vec<u64>,
     /// The queued messages: a frame with the unsent rest of the body, and the body's original size. The full size
     /// counts against the limit, because the memory is freed only after the last part.
     messages: VecDeque<(PeerFrame, usize)>,
@@ -53,7 +53,7 @@ impl Outgoing {
             return Vec::new();
         }
 
-        self.marks.clear();
+        self.empty_part_ids.clear();
         let refused = self.messages.drain(..);
         refused
             .map(|(frame, bytes)| (frame.id, MultipartError::OlderPeer(bytes)))
@@ -69,7 +69,7 @@ impl Outgoing {
             return Err(MultipartError::Full(bytes));
         }
 
-        self.marks.push(frame.id);
+        self.empty_part_ids.push(frame.id);
         self.messages.push_back((frame, bytes));
         Ok(())
     }
@@ -78,28 +78,28 @@ impl Outgoing {
     pub(super) fn remove(&mut self, id: u64) -> Option<PeerFrame> {
         let at = self.messages.iter().position(|(frame, _)| frame.id == id)?;
         let (frame, bytes) = self.messages.remove(at)?;
-        self.marks.retain(|marked| *marked != id);
+        self.empty_part_ids.retain(|marked| *marked != id);
         if frame.body.len() < bytes {
-            self.marks.push(id);
+            self.empty_part_ids.push(id);
         }
         Some(frame)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.marks.is_empty() && self.messages.is_empty()
+        self.empty_part_ids.is_empty() && self.messages.is_empty()
     }
 
     /// Appends the pending announcements and withdrawals to `frames`, and then the next part of the first message.
     /// Returns the kind of that part's frame, or `None` if no message is queued.
     pub(super) fn take(&mut self, stamp: Stamp, frames: &mut Vec<PeerFrame>) -> Option<Kind> {
-        let marks = self.marks.drain(..);
-        frames.extend(marks.map(|id| PeerFrame::bare(Kind::Part, id).stamped(stamp)));
+        let empty_part_ids = self.empty_part_ids.drain(..);
+        frames.extend(empty_part_ids.map(|id| PeerFrame::bare(Kind::Part, id).stamped(stamp)));
 
-        let (first, _) = self.messages.front_mut()?;
-        let frame = if first.body.len() > PART_BYTES {
+        let (message, _) = self.messages.front_mut()?;
+        let frame = if message.body.len() > PART_BYTES {
             PeerFrame {
-                body: first.body.split_to(PART_BYTES),
-                ..PeerFrame::bare(Kind::Part, first.id)
+                body: message.body.split_to(PART_BYTES),
+                ..PeerFrame::bare(Kind::Part, message.id)
             }
         } else {
             // The last bytes travel in the message's own frame.
@@ -123,16 +123,16 @@ pub(super) struct Incoming {
 impl Incoming {
     /// Processes a received frame. Buffers a part and returns `None`; returns any other frame with its complete body.
     pub(super) fn take(&mut self, frame: PeerFrame) -> Result<Option<PeerFrame>, Breach> {
-        let is_begun = frame.id == self.id && !self.body.is_empty();
+        let continues_message = frame.id == self.id && !self.body.is_empty();
         match frame.kind {
             // An empty part announces a message, or withdraws the one that has begun.
             Kind::Part if frame.body.is_empty() => {
-                if is_begun {
+                if continues_message {
                     self.body = Vec::new();
                 }
                 Ok(None)
             }
-            Kind::Part if is_begun || self.body.is_empty() => {
+            Kind::Part if continues_message || self.body.is_empty() => {
                 self.id = frame.id;
                 self.add(&frame.body)?;
                 Ok(None)
@@ -140,7 +140,7 @@ impl Incoming {
             // The parts of two messages must not interleave.
             Kind::Part => Err(Breach::Garbage),
             // The message's ordinary frame carries its last bytes.
-            Kind::Request | Kind::Response if is_begun => {
+            Kind::Request | Kind::Response if continues_message => {
                 self.add(&frame.body)?;
                 let body = std::mem::take(&mut self.body).into();
                 Ok(Some(PeerFrame { body, ..frame }))

@@ -41,14 +41,14 @@ impl RoomCheck {
         }
     }
 
-    /// Replaces each node in `places` (the nodes planned to hold the group's replicas) that lacks disk space for a new
-    /// replica. A current member of the group is preferred as the substitute, so that nothing is copied.
+    /// Replaces each node in `planned_nodes` (the nodes planned to hold the group's replicas) that lacks disk space for
+    /// a new replica. A current member of the group is preferred as the substitute, so that nothing is copied.
     ///
     /// Returns whether a replica may be added now, which requires that the next new node is known to have space.
     pub fn adjust(
         &mut self,
         group: GroupId,
-        places: &mut [NodeId],
+        planned_nodes: &mut [NodeId],
         members: &Members,
         view: &ClusterView,
         standing: &Standing,
@@ -56,10 +56,11 @@ impl RoomCheck {
         let is_new = |node: &NodeId| !members.members.contains_key(node);
         let has_room = |node: &NodeId| self.has_room.get(node).copied();
         let zone = |node: &NodeId| view.members.get(node).map(|member| &member.facts.zone);
-        self.is_needed |= places.iter().any(is_new);
+        // Have the next refresh ask the nodes for their space. `has_room` is `None` for a node that has not answered.
+        self.is_needed |= planned_nodes.iter().any(is_new);
 
-        for index in 0..places.len() {
-            let planned = places[index];
+        for index in 0..planned_nodes.len() {
+            let planned = planned_nodes[index];
             let lacks_room = is_new(&planned) && has_room(&planned) == Some(false);
             if !lacks_room {
                 continue;
@@ -68,7 +69,7 @@ impl RoomCheck {
             let candidates = standing
                 .alive
                 .difference(&standing.draining)
-                .filter(|node| !places.contains(node))
+                .filter(|node| !planned_nodes.contains(node))
                 .filter(|node| !is_new(node) || has_room(node) == Some(true));
             let substitute = candidates.min_by_key(|node| {
                 let changes_zone = zone(node) != zone(&planned);
@@ -77,11 +78,12 @@ impl RoomCheck {
                 (is_new(node), changes_zone, tie_breaker)
             });
             if let Some(&substitute) = substitute {
-                places[index] = substitute;
+                planned_nodes[index] = substitute;
             }
         }
 
-        let next_new_node = places.iter().find(|node| is_new(node));
+        let next_new_node = planned_nodes.iter().find(|node| is_new(node));
+        // Without a way to ask for disk space, every node is assumed to have enough.
         self.ask.is_none() || next_new_node.and_then(has_room) == Some(true)
     }
 }

@@ -41,16 +41,16 @@ pub(super) fn sort_by_fitness(view: &ClusterView, nodes: &mut [NodeId]) {
     nodes.sort_by_key(|node| fitness(view, *node).map_or(Health::Stalled, |health| health.max(Health::Busy)));
 }
 
-/// Returns the healthiest of the candidates in `able`, if this node is unhealthy enough to transfer a leadership to it.
+/// Returns the healthiest of the `candidates`, if this node is unhealthy enough to transfer a leadership to it.
 pub(super) fn healthier(
     view: &ClusterView,
     hand_over: &HandOver,
-    able: impl Iterator<Item = NodeId>,
+    candidates: impl Iterator<Item = NodeId>,
 ) -> Option<NodeId> {
-    let own = view.own().facts.health;
-    let fit = able.filter_map(|node| Some((node, fitness(view, node)?)));
-    let fittest = fit
-        .filter(|(node, health)| hand_over.allows(own, *node, *health))
+    let own_health = view.own().facts.health;
+    let with_health = candidates.filter_map(|node| Some((node, fitness(view, node)?)));
+    let fittest = with_health
+        .filter(|(node, health)| hand_over.allows(own_health, *node, *health))
         .min_by_key(|(_, health)| *health);
     fittest.map(|(node, _)| node)
 }

@@ -51,6 +51,9 @@ impl Default for Phase {
 
 impl Phase {
     /// Returns the phase after one more heartbeat interval. `is_busy` says whether many runs began in that interval.
+    ///
+    /// The phases cycle from `Calm` through `Burst`, which defers background work, to `Recovery`, which catches up on
+    /// it. All fields count intervals: `age` since the phase began, `busy` and `idle` in a row.
     fn next(self, is_busy: bool) -> Self {
         match self {
             Self::Calm { .. } if !is_busy => Self::default(),
@@ -59,6 +62,7 @@ impl Phase {
 
             Self::Burst { age, idle } if idle >= END_BEATS || age >= BURST_BEATS_MAX => Self::Recovery {
                 age: 0,
+                // The groups resume in waves, one per interval, and every wave needs its turn.
                 length: age.max(WAVES.into()),
             },
             Self::Burst { age, idle } => Self::Burst {

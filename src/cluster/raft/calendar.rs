@@ -28,6 +28,7 @@ impl Group {
                 at_ms: clock.wall_ms() + CALENDAR_DELAY_MS,
             };
 
+            // Forget the proposals of this node's earlier leaderships.
             changes.retain(|other| other.generation == generation);
             // Deleting a calendar reschedules no run, so runs need not wait for it.
             if update.days.is_some() {
@@ -44,9 +45,11 @@ impl Group {
 
         let mut changes = self.0.calendar_changes.lock();
         match result {
+            // Runs need no longer wait for this version of the calendar, or for an older one.
             Ok(_) => changes.retain(|other| other.id != change.id || other.version > change.version),
             // The change may still be committed, so runs must keep waiting for it.
             Err(ProposeError::Unknown) => {}
+            // The change was refused, so nothing must wait for it.
             Err(ProposeError::NotLeader | ProposeError::Overloaded) => {
                 if let Some(index) = changes.iter().position(|other| *other == change) {
                     changes.swap_remove(index);

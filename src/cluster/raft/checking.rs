@@ -64,7 +64,8 @@ impl Groups {
         };
 
         let done = progress.wait_for(|progress| matches!(progress, Progress::Done(_)));
-        if timeout(REPORT_EVERY, done).await.is_ok_and(|done| done.is_err()) {
+        let is_abandoned = timeout(REPORT_EVERY, done).await.is_ok_and(|waited| waited.is_err());
+        if is_abandoned {
             return Err("the check ended without a result".into());
         }
 
@@ -75,14 +76,15 @@ impl Groups {
     }
 }
 
-/// Waits for the snapshot in `view`, reads it chunk by chunk at the given pace, and publishes its digest.
+/// Checks a snapshot of this replica chunk by chunk at the given pace, and publishes its digest, which the leader
+/// compares with those of the other replicas. Publishes nothing if the snapshot does not arrive in time.
 async fn check(
     group: Group,
-    view: oneshot::Receiver<(Snapshot, LogId)>,
+    pending_snapshot: oneshot::Receiver<(Snapshot, LogId)>,
     pace: CheckPace,
     publish: watch::Sender<Progress>,
 ) {
-    let Ok(Ok((snapshot, position))) = timeout(POSITION_TIMEOUT, view).await else {
+    let Ok(Ok((snapshot, position))) = timeout(POSITION_TIMEOUT, pending_snapshot).await else {
         return;
     };
     let shared = &group.0.shared;
@@ -94,18 +96,19 @@ async fn check(
 
         // The reader moves to a blocking thread for each chunk, and comes back with the result.
         let clock = shared.parts.clock.clone();
-        let step = move || {
+        let check_chunk = move || {
             let began = clock.monotonic();
-            let read = chunks.skip_chunk();
-            let worked = clock.monotonic().saturating_sub(began);
-            (read, worked, chunks)
+            // Skipping a chunk checks its rows without returning them.
+            let bytes_read = chunks.skip_chunk();
+            let work_time = clock.monotonic().saturating_sub(began);
+            (bytes_read, work_time, chunks)
         };
-        let (read, worked, rest) = shared.parts.blocking.run(step).await;
-        chunks = rest;
-        shared.parts.metrics.check_step.observe(worked);
+        let (bytes_read, work_time, remaining_chunks) = shared.parts.blocking.run(check_chunk).await;
+        chunks = remaining_chunks;
+        shared.parts.metrics.check_step.observe(work_time);
 
-        match read {
-            Ok(Some(bytes)) => sleep(pace.pause(worked, bytes)).await,
+        match bytes_read {
+            Ok(Some(bytes)) => sleep(pace.pause(work_time, bytes)).await,
             Ok(None) => break,
             Err(error) => return shared.parts.failure.report(error.to_string()),
         }

@@ -23,7 +23,7 @@ pub(super) struct VerifyQueue {
 struct VerifyQueueState {
     /// Each verification's id and its results by group, least recently polled first. `None` means that the group is
     /// queued or being verified.
-    runs: VecDeque<(u64, BTreeMap<GroupId, Option<Verified>>)>,
+    verifications: VecDeque<(u64, BTreeMap<GroupId, Option<Verified>>)>,
     /// The groups that are waiting to be verified.
     queue: BTreeSet<GroupId>,
 }
@@ -35,28 +35,29 @@ impl VerifyQueue {
         self.wake.notify_one();
     }
 
-    /// Queues each group in `led` once for the verification with the id `run`. Returns the results so far, and the
-    /// number of groups still pending.
-    pub fn poll(&self, run: u64, led: Vec<GroupId>) -> (Vec<Verified>, usize) {
-        let VerifyQueueState { runs, queue } = &mut *self.state.lock();
-        let index = runs.iter().position(|(id, _)| *id == run);
-        let (_, mut groups) = index.and_then(|index| runs.remove(index)).unwrap_or_default();
+    /// Queues each group in `led_groups` once for the verification with the id `verification_id`. Returns the results
+    /// so far, and the number of groups still pending.
+    pub fn poll(&self, verification_id: u64, led_groups: Vec<GroupId>) -> (Vec<Verified>, usize) {
+        let VerifyQueueState { verifications, queue } = &mut *self.state.lock();
+        let index = verifications.iter().position(|(id, _)| *id == verification_id);
+        let (_, mut results_by_group) = index.and_then(|index| verifications.remove(index)).unwrap_or_default();
 
-        for group in led {
-            if let Entry::Vacant(entry) = groups.entry(group) {
+        for group in led_groups {
+            if let Entry::Vacant(entry) = results_by_group.entry(group) {
+                // `None` marks the group as pending.
                 entry.insert(None);
                 queue.insert(group);
                 self.wake.notify_one();
             }
         }
 
-        let results: Vec<Verified> = groups.values().flatten().cloned().collect();
-        let waiting = groups.len() - results.len();
+        let results: Vec<Verified> = results_by_group.values().flatten().cloned().collect();
+        let waiting = results_by_group.len() - results.len();
 
         // The verification moves to the back, so that the least recently polled one is evicted.
-        runs.push_back((run, groups));
-        if runs.len() > RUNS_MAX {
-            runs.pop_front();
+        verifications.push_back((verification_id, results_by_group));
+        if verifications.len() > RUNS_MAX {
+            verifications.pop_front();
         }
         (results, waiting)
     }
@@ -67,14 +68,22 @@ impl VerifyQueue {
         let mut state = self.state.lock();
         let group = state.queue.pop_first()?;
         let waiting = state
-            .runs
+            .verifications
             .iter()
             .filter(|(_, groups)| groups.get(&group) == Some(&None));
-        Some((group, waiting.map(|(run, _)| *run).collect()))
+        Some((group, waiting.map(|(verification_id, _)| *verification_id).collect()))
     }
 
-    pub fn finish(&self, group: GroupId, runs: &[u64], verified: Option<&Verified>) {
-        for (_, groups) in self.state.lock().runs.iter_mut().filter(|(run, _)| runs.contains(run)) {
+    /// Stores a group's result in the verifications `ids`. Without a result, the group is removed from them, so that a
+    /// later poll can queue it again.
+    pub fn finish(&self, group: GroupId, ids: &[u64], verified: Option<&Verified>) {
+        for (_, groups) in self
+            .state
+            .lock()
+            .verifications
+            .iter_mut()
+            .filter(|(id, _)| ids.contains(id))
+        {
             match verified {
                 Some(verified) => groups.insert(group, Some(verified.clone())),
                 None => groups.remove(&group),

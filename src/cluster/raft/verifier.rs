@@ -38,10 +38,14 @@ impl Groups {
 
     /// Verifies the replicas of each Raft group that this node leads, one group after the other. A full round takes
     /// `interval`, plus the time of the checks themselves. Runs until the future is dropped.
+    ///
+    /// A verification on demand interrupts the round. Meanwhile, this node's damaged replicas keep asking for their
+    /// repair.
     pub async fn keep_verified(self, interval: Duration) {
         let verify = async {
             // Start at a random group, so that a node that restarts often does not always verify the same ones.
-            let mut last = self.random_group();
+            let mut last_verified = self.random_group();
+            // Only the pause before the first verification is capped.
             let mut pause_max = FIRST_PAUSE_MAX;
 
             loop {
@@ -49,7 +53,7 @@ impl Groups {
                 tokio::select! {
                     biased;
                     () = self.0.shared.demand.wake.notified() => self.serve_demand().await,
-                    () = self.verify_next(pause, &mut last) => pause_max = Duration::MAX,
+                    () = self.verify_next(pause, &mut last_verified) => pause_max = Duration::MAX,
                 }
             }
         };
@@ -93,6 +97,7 @@ impl Groups {
         }
     }
 
+    /// Keeps asking the leader of each damaged replica on this node for a snapshot. Runs until the future is dropped.
     async fn ask_for_repairs(&self) {
         loop {
             sleep(REPAIR_INTERVAL).await;

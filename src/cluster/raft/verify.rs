@@ -28,14 +28,17 @@ const REPORTS_WITHOUT_PROGRESS_MAX: u32 = 120;
 impl Groups {
     /// Checks that the replicas of a Raft group are intact and equal. Returns `None` if this node does not lead the
     /// group.
+    ///
+    /// All replicas must check the same state, so the leader marks a log position with a blank entry. A replica that
+    /// lags or does not respond gets no verdict.
     pub(super) async fn verify(&self, group: &Group, pace: CheckPace) -> Option<Verified> {
         let (after, members) = group.with(|replica| Some((replica.verifies_after()?, replica.members())))?;
         let nodes = || members.members.keys().copied();
 
         // Ask the replicas to check their rows at the next blank entry, and then append that entry.
         let is_caught_up = |node: &NodeId| members.members[node].lag.is_some_and(|lag| lag <= LAG_MAX);
-        let begin = async |node| (node, self.ask(group, node, RaftRequest::Check { after, pace }).await);
-        let first_answers = join_all(nodes().filter(is_caught_up).map(begin)).await;
+        let begin_check = async |node| (node, self.ask(group, node, RaftRequest::Check { after, pace }).await);
+        let first_answers = join_all(nodes().filter(is_caught_up).map(begin_check)).await;
         group.with(Replica::append_blank)?;
 
         let checking = first_answers
@@ -88,9 +91,15 @@ impl Groups {
                 // A damaged leader transfers its leadership first, which gives the successor the whole log. Otherwise
                 // this replica, which may no longer lead, could refuse to vote for a successor with a shorter log.
                 let voters = group.members().voters();
-                let mut others = voters.into_iter().filter(|voter| !is_damaged(voter));
-                if let Some(to) = others.find(|voter| group.with(|replica| replica.is_in_touch(*voter))) {
-                    drop(group.transfer_leadership(to, DRAIN_TIMEOUT, TransferMode::Forced).await);
+                let mut undamaged_voters = voters.into_iter().filter(|voter| !is_damaged(voter));
+                if let Some(successor) =
+                    undamaged_voters.find(|voter| group.with(|replica| replica.is_in_touch(*voter)))
+                {
+                    drop(
+                        group
+                            .transfer_leadership(successor, DRAIN_TIMEOUT, TransferMode::Forced)
+                            .await,
+                    );
                 }
             }
 

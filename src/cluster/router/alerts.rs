@@ -161,11 +161,12 @@ async fn deliveries(store: &GroupStore, namespace: &str) -> Result<Vec<Delivery>
     Ok(deliveries.collect())
 }
 
-fn messages(store: &GroupStore, namespace: &str, rule: &str) -> Result<Vec<KeptMessage>, StoreError> {
+/// Returns an alert rule's unsent messages, followed by its latest sent ones. Empty if the rule does not exist.
+fn messages(store: &GroupStore, namespace: &str, rule_name: &str) -> Result<Vec<KeptMessage>, StoreError> {
     let RuleSet { rules, .. } = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
     let rule = rules
         .iter()
-        .find(|stored| stored.namespace == *namespace && stored.name == *rule);
+        .find(|stored| stored.namespace == *namespace && stored.name == *rule_name);
     let Some(rule) = rule else {
         return Ok(Vec::new());
     };
@@ -179,7 +180,8 @@ fn messages(store: &GroupStore, namespace: &str, rule: &str) -> Result<Vec<KeptM
             rule: rule.id,
         };
         let mailbox: Option<Mailbox> = store.row(&id.row())?;
-        messages.extend(mailbox.and_then(|mailbox| KeptMessage::of(&mailbox, None)));
+        let sent_ms = None;
+        messages.extend(mailbox.and_then(|mailbox| KeptMessage::of(&mailbox, sent_ms)));
     }
 
     let SentMessages(sent) = store.row(&SentMessages::row(namespace, rule.id))?.unwrap_or_default();
@@ -192,6 +194,7 @@ impl Replicas {
     /// rules that the Raft group already stores, because most rules belong to other namespaces and are unchanged.
     async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
         let store = group.store();
+        // Use a diff only for an ordinary update, which names no version to replace, in a group past release 0.2.0.
         if let AlertOp::SetRules { rules, replaces: None } = op
             && store.has_started_tracking()
         {
@@ -209,6 +212,7 @@ impl Replicas {
             }
         }
 
+        // Propose the operation unchanged. A rule set also gets here if every diff met a conflict.
         let reply = self.propose(group, &Op::Alert(Box::new(op.clone()))).await?;
         Ok(reply == Reply::Done)
     }

@@ -68,19 +68,23 @@ requests! { |replicas, group|
 }
 
 impl Replicas {
+    /// Freezes or unfreezes one group, and returns the stage that it has reached. A frozen group refuses writes and
+    /// starts no callbacks. It is `Draining` until those in flight have finished, and then `Settled`.
+    ///
+    /// `epoch` is the revision of the cluster's settings at the time of the request, which orders competing requests.
     async fn freeze(&self, group: &Group, epoch: u64, is_frozen: bool) -> Result<FreezeStage, Refusal> {
-        let enter = |stage| Op::Tracking(Box::new(TrackingOp::Freeze(Freeze { epoch, stage })));
+        let op_to_enter = |stage| Op::Tracking(Box::new(TrackingOp::Freeze(Freeze { epoch, stage })));
 
         let stage = if is_frozen {
             FreezeStage::Draining
         } else {
             FreezeStage::Ended
         };
-        self.propose(group, &enter(stage)).await?;
+        self.propose(group, &op_to_enter(stage)).await?;
 
         // If callbacks are still in flight after a short wait, the group stays `Draining` until the caller asks again.
         if is_frozen && tokio::time::timeout(DRAIN_WAIT, group.fires_settled()).await.is_ok() {
-            self.propose(group, &enter(FreezeStage::Settled)).await?;
+            self.propose(group, &op_to_enter(FreezeStage::Settled)).await?;
         }
 
         if group.is_frozen() != is_frozen {
@@ -93,9 +97,12 @@ impl Replicas {
 }
 
 /// Reads one page of a group's overdue runs. After the group's last page, the cursor points to the next group.
+///
+/// Each run says whether it is withheld: it must not run twice, and the old cluster may have sent it after the
+/// `restored` backup was taken.
 fn overdue(group: &Group, cursor: OverdueCursor, restored: &Restored, now_ms: u64) -> Result<OverdueRuns, Refusal> {
     const FIRST_KEY: TaskKey = TaskKey([0; 16]);
-    let (id, from_ms, from_key) = cursor;
+    let (group_id, from_ms, from_key) = cursor;
     let store = group.store();
 
     // Read one extra row, which is where the next page begins.
@@ -113,30 +120,34 @@ fn overdue(group: &Group, cursor: OverdueCursor, restored: &Restored, now_ms: u6
             && let Some(task) = store.task_without_calendar(key)?
         {
             let must_not_repeat = task.definition.delivery == Delivery::AtMostOnce || task.definition.period.is_some();
+            // `false` has one-shot tasks judged by their due time too, like recurring ones.
             let is_withheld = must_not_repeat && restored.marks(task.created_ms, false, at_ms).is_some();
             runs.push((task.id, at_ms, is_withheld));
         }
     }
 
     let next = match next_row {
-        Some((at_ms, key)) => Some((id, at_ms, key)),
-        None if id.0 + 1 < store.groups().get() => Some((GroupId(id.0 + 1), 0, FIRST_KEY)),
+        Some((at_ms, key)) => Some((group_id, at_ms, key)),
+        None if group_id.0 + 1 < store.groups().get() => Some((GroupId(group_id.0 + 1), 0, FIRST_KEY)),
         None => None,
     };
     Ok((runs, next))
 }
 
 impl ContinuityCalls for Router {
+    /// Reads each group's new log entries for the continuous backup. `positions` has the log index after which to read,
+    /// for each group in order.
     fn read_logs<'r>(&'r self, positions: &'r [u64]) -> BoxFuture<'r, CallResult<LogRead>> {
         Box::pin(async move {
             self.require(Feature::Continuity)?;
-            let count = self.groups().count();
-            let bytes_per_group = READ_BYTES_MAX / count.with_directory().count();
+            let group_count = self.groups().count();
+            let bytes_per_group = READ_BYTES_MAX / group_count.with_directory().count();
 
             // Each group starts with an empty slice, which stays if the group does not respond.
             let mut slices = Vec::new();
             let mut requests = Vec::new();
-            for (index, group) in count.with_directory().enumerate() {
+            for (index, group) in group_count.with_directory().enumerate() {
+                // A group without a position returns no entries, because none follows `u64::MAX`.
                 let after = positions.get(index).copied().unwrap_or(u64::MAX);
                 slices.push(LogSlice {
                     after,
@@ -149,7 +160,7 @@ impl ContinuityCalls for Router {
             let mut total_bytes = 0;
             let gather = |group, slice: LogSlice| {
                 if total_bytes < READ_BYTES_MAX
-                    && let Some(index) = count.position(group)
+                    && let Some(index) = group_count.position(group)
                 {
                     total_bytes += slice.entries.iter().map(bytes::Bytes::len).sum::<usize>();
                     slices[index] = slice;

@@ -85,39 +85,42 @@ impl History {
         let mut matcher = DetailMatcher {
             state,
             stored,
-            taken: Vec::new(),
+            attached: Vec::new(),
         };
         matcher.add_heartbeats();
 
         // Only the first page shows the runs in progress. They take their details on every page, so that no finished
         // run with the same due time gets them.
-        let mut open = open_fires(state);
+        let mut open = runs_in_progress(state);
         for fire in &mut open {
-            matcher.take(fire.live.fire, &mut fire.attempts);
+            matcher.attach_details(fire.live.fire, &mut fire.attempts);
         }
         if before != NEWEST {
             open.clear();
-            matcher.taken.clear();
+            matcher.attached.clear();
         }
 
+        // A cursor counts outcomes from the task's first. Older outcomes are in full pages, and the newest in the
+        // state.
         let total_outcomes = u64::from(state.pages.end) * HISTORY_PAGE_OUTCOMES as u64 + state.outcomes.len() as u64;
-        let mut kept = 0;
+        let mut kept_runs = 0;
         for fire in &mut ended.fires {
-            if kept > 0 && matcher.bytes() >= HISTORY_DETAIL_BYTES_MAX {
-                ended.next = Some(before.min(total_outcomes).saturating_sub(kept as u64));
+            // Keep at least one run, so that paging always advances.
+            if kept_runs > 0 && matcher.bytes() >= HISTORY_DETAIL_BYTES_MAX {
+                ended.next = Some(before.min(total_outcomes).saturating_sub(kept_runs as u64));
                 break;
             }
             if fire.outcome.attempts > 0 {
-                matcher.take(fire.outcome.fire, &mut fire.attempts);
+                matcher.attach_details(fire.outcome.fire, &mut fire.attempts);
             }
-            kept += 1;
+            kept_runs += 1;
         }
-        ended.fires.truncate(kept);
+        ended.fires.truncate(kept_runs);
 
         Self {
             ended,
             open,
-            details: matcher.taken,
+            details: matcher.attached,
         }
     }
 }
@@ -130,35 +133,35 @@ fn key_of(attempt: &AttemptRecord) -> AttemptKey {
 }
 
 /// Returns the task's runs that have started and have no outcome yet, newest first.
-fn open_fires(state: &TaskState) -> Vec<OpenFire> {
-    let mut open = Vec::new();
+fn runs_in_progress(state: &TaskState) -> Vec<OpenFire> {
+    let mut runs = Vec::new();
     for live in state.live.iter().rev() {
         if live.attempts == 0 && !live.is_running() {
             continue;
         }
 
         // If this due time already has an outcome, the attempts up to that outcome belong to an earlier revision's run.
-        let earlier = state.outcomes.iter().rfind(|outcome| outcome.fire == live.fire);
+        let earlier_outcome = state.outcomes.iter().rfind(|outcome| outcome.fire == live.fire);
         let attempts = state
             .attempts
             .iter()
             .filter(|attempt| attempt.fire == live.fire)
-            .filter(|attempt| earlier.is_none_or(|outcome| attempt.at_ms > outcome.at_ms));
+            .filter(|attempt| earlier_outcome.is_none_or(|outcome| attempt.at_ms > outcome.at_ms));
 
-        open.push(OpenFire {
+        runs.push(OpenFire {
             live: *live,
             revision: state.id_revision(live.fire),
             attempts: attempts.copied().collect(),
         });
     }
-    open
+    runs
 }
 
 /// Matches a task's stored responses and job reports to its attempts. Runs are processed newest first.
 struct DetailMatcher<'a> {
     state: &'a TaskState,
     stored: Vec<(AttemptKey, AttemptDetail)>,
-    taken: Vec<(AttemptKey, u64, AttemptDetail)>,
+    attached: Vec<(AttemptKey, u64, AttemptDetail)>,
 }
 
 impl DetailMatcher<'_> {
@@ -179,9 +182,9 @@ impl DetailMatcher<'_> {
         }
     }
 
-    /// Moves the details of one run from `stored` to `taken`. An attempt that is known only from its job's reports is
-    /// added to `attempts`; this happens when the leader died before it could record the response.
-    fn take(&mut self, fire: FireKey, attempts: &mut Vec<AttemptRecord>) {
+    /// Moves the details of one run from `stored` to `attached`. An attempt that is known only from its job's reports
+    /// is added to `attempts`; this happens when the leader died before it could record the response.
+    fn attach_details(&mut self, fire: FireKey, attempts: &mut Vec<AttemptRecord>) {
         for (key, detail) in self.stored.extract_if(.., |(key, _)| key.fire == fire) {
             let recorded = attempts.iter().rfind(|attempt| attempt.number == key.number);
             let recorded_ms = recorded.map(|attempt| attempt.at_ms);
@@ -193,18 +196,18 @@ impl DetailMatcher<'_> {
             }
 
             if let Some(at_ms) = recorded_ms {
-                self.taken.push((key, at_ms, detail));
+                self.attached.push((key, at_ms, detail));
             } else if let Some(report) = detail.report.as_ref().or(detail.late_report.as_ref()) {
                 let at_ms = report.at_ms;
                 let index = attempts.partition_point(|attempt| attempt.number < key.number);
                 attempts.insert(index, unrecorded(key, at_ms));
-                self.taken.push((key, at_ms, detail));
+                self.attached.push((key, at_ms, detail));
             }
         }
     }
 
     fn bytes(&self) -> usize {
-        self.taken.iter().map(|(.., detail)| detail.bytes()).sum()
+        self.attached.iter().map(|(.., detail)| detail.bytes()).sum()
     }
 }
 

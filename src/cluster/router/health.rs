@@ -39,8 +39,8 @@ const DEADLINE: Duration = Duration::from_secs(3);
 
 /// The API's access to the overdue and failed runs that the health report lists.
 pub trait HealthCalls: Send + Sync + 'static {
-    /// Collects the overdue and failed work of the namespace `only`, or of all namespaces if it is `None`.
-    fn work<'a>(&'a self, only: Option<&'a str>) -> BoxFuture<'a, WorkReport>;
+    /// Collects the overdue and failed work of `only_namespace`, or of all namespaces if it is `None`.
+    fn work<'a>(&'a self, only_namespace: Option<&'a str>) -> BoxFuture<'a, WorkReport>;
 
     /// Marks as resolved the namespace's open failures (failed runs that still need attention) whose tasks have
     /// expired, and returns their number.
@@ -88,7 +88,8 @@ impl Router {
         &self.0.replicas.2
     }
 
-    /// Returns the findings of those `parents` that do not exist, or have no `period`. Reads each parent once.
+    /// Checks that the parent tasks, which other tasks wait for, still exist and have a `period`. Each pair is a
+    /// parent's id and the finding to return if it does not. Reads each parent once.
     async fn find_gone_parents(&self, parents: Vec<(String, HealthFinding)>) -> CallResult<Vec<HealthFinding>> {
         let mut by_parent = BTreeMap::<TaskKey, (TaskId, Vec<HealthFinding>)>::new();
         for (parent, finding) in parents {
@@ -102,8 +103,8 @@ impl Router {
 
         let reads = by_parent.into_values().map(async |(id, findings)| {
             let state = Tasks::stored_state(self, id).await?;
-            let exists = state.is_some_and(|state| state.life != Life::Deleted && state.ledger.is_some());
-            Ok(if exists { Vec::new() } else { findings })
+            let is_valid_parent = state.is_some_and(|state| state.life != Life::Deleted && state.ledger.is_some());
+            Ok(if is_valid_parent { Vec::new() } else { findings })
         });
         let reads: Vec<_> = reads.collect();
         stream::iter(reads).buffered(PARENTS_AT_ONCE).try_concat().await
@@ -111,7 +112,8 @@ impl Router {
 }
 
 impl HealthCalls for Router {
-    fn work<'a>(&'a self, only: Option<&'a str>) -> BoxFuture<'a, WorkReport> {
+    /// Asks every group for its overdue and failed work, and merges the reports that arrive within `DEADLINE`.
+    fn work<'a>(&'a self, only_namespace: Option<&'a str>) -> BoxFuture<'a, WorkReport> {
         Box::pin(async move {
             // Every group counts as unknown until it has sent a complete report.
             let groups = self.groups().count();
@@ -121,27 +123,31 @@ impl HealthCalls for Router {
             };
             let mut summary = WorkSummary::default();
 
-            let requests = groups.iter().map(|group| ReadWork(group, only.map(str::to_owned)));
+            let requests = groups
+                .iter()
+                .map(|group| ReadWork(group, only_namespace.map(str::to_owned)));
             let gathering = self.scatter(requests, groups.get().into(), |_, json: String| {
-                let Ok(part) = serde_json::from_str::<WorkReport>(&json) else {
+                let Ok(group_report) = serde_json::from_str::<WorkReport>(&json) else {
                     return;
                 };
-                if part.unknown_groups == 0 {
+                if group_report.unknown_groups == 0 {
                     report.unknown_groups -= 1;
                 }
-                report.namespaces.extend(part.namespaces);
-                report.parents.extend(part.parents);
-                for finding in part.findings {
+                report.namespaces.extend(group_report.namespaces);
+                report.parents.extend(group_report.parents);
+                for finding in group_report.findings {
                     summary.add(finding);
                 }
             });
+            // A timeout is no error: the groups that have not responded remain unknown.
             drop(tokio::time::timeout(DEADLINE, gathering).await);
-            report.findings = summary.findings(only);
+            report.findings = summary.findings(only_namespace);
 
             // A task's parent may be in another group, so no group could check its parents by itself.
             let parents = std::mem::take(&mut report.parents);
             match tokio::time::timeout(DEADLINE, self.find_gone_parents(parents)).await {
                 Ok(Ok(findings)) => report.findings.extend(findings),
+                // The parents could not be checked, so mark the report as incomplete.
                 _ => report.unknown_groups = report.unknown_groups.max(1),
             }
             report
@@ -169,13 +175,13 @@ impl HealthCalls for Router {
 #[derive(Default)]
 struct GroupWork<'a> {
     /// The only namespace to report, if any.
-    only: Option<&'a str>,
+    only_namespace: Option<&'a str>,
     /// The findings from the indexes that were short enough to read now.
     summary: WorkSummary,
     /// The findings from the last finished scans of the longer indexes.
     scanned: Vec<HealthFinding>,
     /// Findings that `summary` or `scanned` may already count.
-    sighted: Vec<HealthFinding>,
+    possibly_counted: Vec<HealthFinding>,
     parents: Vec<(String, HealthFinding)>,
     /// Whether a long index has no finished scan yet, so that the totals are unknown.
     awaits_first_scan: bool,
@@ -183,19 +189,20 @@ struct GroupWork<'a> {
 
 impl GroupWork<'_> {
     fn add_background_scans(&mut self, surveys: &Surveys, group: GroupId, index: WorkIndex) {
-        match surveys.findings(group, self.only, |survey| survey.complete.get(&index)) {
+        match surveys.findings(group, self.only_namespace, |survey| survey.complete.get(&index)) {
             Some(findings) => self.scanned.extend(findings),
             None => self.awaits_first_scan = true,
         }
 
-        if let Some(findings) = surveys.findings(group, self.only, |survey| survey.partial.get(&index)) {
-            self.sighted.extend(findings);
+        if let Some(findings) = surveys.findings(group, self.only_namespace, |survey| survey.partial.get(&index)) {
+            self.possibly_counted.extend(findings);
         }
     }
 
-    /// Adds the findings of a task from `index`. `counts` is false if another index entry or a scan counts the task.
-    fn add_task(&mut self, task: &SurveyedTask, index: WorkIndex, context: &OverdueContext, counts: bool) {
-        if self.only.is_some() && task.namespace() != self.only {
+    /// Adds the findings of a task from `index`. `is_counted_here` is false if another index entry or a scan counts the
+    /// task.
+    fn add_task(&mut self, task: &SurveyedTask, index: WorkIndex, context: &OverdueContext, is_counted_here: bool) {
+        if self.only_namespace.is_some() && task.namespace() != self.only_namespace {
             return;
         }
 
@@ -205,10 +212,10 @@ impl GroupWork<'_> {
         }
 
         for finding in assessment.findings() {
-            if counts {
+            if is_counted_here {
                 self.summary.add(finding);
             } else {
-                self.sighted.push(finding);
+                self.possibly_counted.push(finding);
             }
         }
     }
@@ -216,33 +223,38 @@ impl GroupWork<'_> {
     /// Puts the tasks that the leader has noticed in this minute and the last before all other sightings.
     fn add_recent_sightings(&mut self, surveys: &Surveys, group: GroupId) {
         for minute in 0..2 {
-            if let Some(mut findings) = surveys.findings(group, self.only, |survey| survey.sighted.get(minute)) {
+            if let Some(mut findings) =
+                surveys.findings(group, self.only_namespace, |survey| survey.sighted.get(minute))
+            {
                 findings.retain(|finding| finding.task.is_some());
-                self.sighted.splice(0..0, findings);
+                self.possibly_counted.splice(0..0, findings);
             }
         }
     }
 }
 
 impl Replicas {
-    /// Reports the unfinished work in one group, of the namespace `only` or of all.
-    async fn work(&self, group: &Group, only: Option<&str>) -> Result<WorkReport, Refusal> {
+    /// Reports the overdue and failed work in one group, of `only_namespace` or of all namespaces.
+    ///
+    /// A short index of unfinished tasks is read now. Of a long one only the first page is read, and the totals come
+    /// from the leader's background scans.
+    async fn work(&self, group: &Group, only_namespace: Option<&str>) -> Result<WorkReport, Refusal> {
         let surveys = &self.2;
         let store = group.store();
-        let limit = FRESH_TASKS.div_ceil(self.count());
-        let _permit = surveys.readers.acquire(only.unwrap_or_default(), 1).await;
+        let tasks_max = FRESH_TASKS.div_ceil(self.count());
+        let _permit = surveys.readers.acquire(only_namespace.unwrap_or_default(), 1).await;
         let context = surveys
             .overdue_context(self.0.clock.wall_ms())
             .ok_or(Refusal::Unknown)?;
 
         let mut work = GroupWork {
-            only,
+            only_namespace,
             ..GroupWork::default()
         };
         for index in WorkIndex::ALL {
             // Read up to and including `now_ms`. While a failed run is being retried, its task may be found only
             // through the retry's entry in the due index, and that entry can be due right now.
-            let (candidates, next) = index.read(store, &IndexPosition::default(), context.now_ms + 1, limit)?;
+            let (candidates, next) = index.read(store, &IndexPosition::default(), context.now_ms + 1, tasks_max)?;
             let is_whole_index = next.is_none();
             if !is_whole_index {
                 work.add_background_scans(surveys, group.id(), index);
@@ -250,26 +262,28 @@ impl Replicas {
 
             for candidate in candidates {
                 if let Some(task) = SurveyedTask::read(store, candidate.key, context.now_ms).await? {
-                    let counts = is_whole_index && index.counts(candidate, &task);
-                    work.add_task(&task, index, &context, counts);
+                    // A task may have several index entries, but counts at only one.
+                    let is_counted_here = is_whole_index && index.counts(candidate, &task);
+                    work.add_task(&task, index, &context, is_counted_here);
                 }
             }
         }
         work.add_recent_sightings(surveys, group.id());
 
+        // Reread the tasks of earlier findings, which may have been fixed since.
         let mut summary = work.summary;
-        for finding in refresh(store, &context, work.scanned, limit).await? {
+        for finding in refresh(store, &context, work.scanned, tasks_max).await? {
             summary.add(finding);
         }
-        for finding in refresh(store, &context, work.sighted, limit).await? {
+        for finding in refresh(store, &context, work.possibly_counted, tasks_max).await? {
             summary.add_sighting(finding);
         }
-        add_expired_failures(store, only, &mut summary).await?;
+        add_expired_failures(store, only_namespace, &mut summary).await?;
 
         tokio::task::yield_now().await;
         Ok(WorkReport {
-            findings: summary.findings(only),
-            namespaces: namespaces(store, only)?,
+            findings: summary.findings(only_namespace),
+            namespaces: namespaces(store, only_namespace)?,
             unknown_groups: work.awaits_first_scan.into(),
             parents: work.parents,
         })
@@ -281,6 +295,7 @@ impl Replicas {
         unless_frozen(group)?;
         let mut total = 0;
         for (row, expired) in alert_rows::<ExpiredFailures>(group.store(), namespace.as_bytes()).await? {
+            // The scan is by prefix, so it also finds namespaces with longer names.
             if row.order == namespace.as_bytes() {
                 self.propose(group, &Op::Alert(Box::new(AlertOp::ResolveExpired(row, expired.count))))
                     .await?;
@@ -294,10 +309,10 @@ impl Replicas {
 /// Adds the open failures of tasks that have expired, which no index of tasks lists.
 async fn add_expired_failures(
     store: &GroupStore,
-    only: Option<&str>,
+    only_namespace: Option<&str>,
     summary: &mut WorkSummary,
 ) -> Result<(), StoreError> {
-    for (row, expired) in alert_rows::<ExpiredFailures>(store, only.unwrap_or_default().as_bytes()).await? {
+    for (row, expired) in alert_rows::<ExpiredFailures>(store, only_namespace.unwrap_or_default().as_bytes()).await? {
         let mut finding = HealthFinding::new(FindingKind::ExpiredFailures, str::from_utf8(&row.order).ok(), "");
         finding.count = expired.count;
         summary.add(finding);
@@ -335,10 +350,11 @@ fn task_key_of(finding: &HealthFinding) -> Option<TaskKey> {
 
 /// The namespaces with pending tasks. The index of ids is sorted by namespace, so the search reads only one row per
 /// namespace.
-fn namespaces(store: &GroupStore, only: Option<&str>) -> Result<BTreeSet<String>, StoreError> {
-    let mut names = vec![only.unwrap_or(DEFAULT).to_owned()];
+fn namespaces(store: &GroupStore, only_namespace: Option<&str>) -> Result<BTreeSet<String>, StoreError> {
+    let mut names = vec![only_namespace.unwrap_or(DEFAULT).to_owned()];
     let mut from = Vec::new();
-    while only.is_none() && names.len() < NAMESPACES_MAX {
+    while only_namespace.is_none() && names.len() < NAMESPACES_MAX {
+        // Read the first id at or after `from`, whatever its prefix.
         let rows = store.with_ids_bounded("", &from, 1)?;
         let first_id = rows.found.into_iter().next().map(|(id, _)| id);
         let Some(id) = first_id.or(rows.stopped_at) else {

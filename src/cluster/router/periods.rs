@@ -64,7 +64,8 @@ fn has_left_ledger(state: &TaskState) -> bool {
     state.life == Life::Deleted && state.any_ledger().is_some()
 }
 
-/// Reads up to `limit` of a group's retired ledgers. Returns them as JSON, with the cursor of the next page.
+/// Reads up to `limit` retired ledgers: the records of done periods that remain after a task was deleted or lost its
+/// `period`. `label` selects the index that lists them. Returns them as JSON, with the cursor of the next page.
 fn read_retired(
     store: &GroupStore,
     label: u64,
@@ -78,11 +79,11 @@ fn read_retired(
     if let Some(rows) = store.with_facet_bounded(Facet::Label(label), from, limit + 1)? {
         for (_, key) in rows.found.iter().take(limit) {
             let Some(state) = store.state(*key)? else { continue };
-            let copy = match retired_calendar_key(&state) {
+            let stored_calendar = match retired_calendar_key(&state) {
                 Some(calendar_key) => CalendarCopy::read(store, CalendarId::of_key(&calendar_key))?,
                 None => None,
             };
-            let calendar = copy.as_ref().map(|copy| &copy.calendar);
+            let calendar = stored_calendar.as_ref().map(|stored| &stored.calendar);
             ledgers.extend(show_retired(&state, calendar));
         }
         next = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
@@ -92,16 +93,17 @@ fn read_retired(
     Ok((json, next))
 }
 
-/// Lists a page of a task's periods. `query` and the result are JSON.
+/// Lists a page of a task's periods (the days, weeks or months that it processes) from its ledger, which records those
+/// that are done. `query` and the result are JSON.
 fn read_periods(group: &Group, id: &TaskId, query: &str, now_ms: u64) -> Result<String, Refusal> {
     let query = serde_json::from_str(query).map_err(|_| rpc::undecodable())?;
-    let detail = |row: &_| group.store().row(row).ok()?;
+    let read_attempt_detail = |row: &_| group.store().row(row).ok()?;
 
     let page = match look_up(group, id)? {
-        Some(view) if view.state.retired_ledger.is_none() => list_periods(&view, &query, now_ms, &detail),
+        Some(view) if view.state.retired_ledger.is_none() => list_periods(&view, &query, now_ms, &read_attempt_detail),
         // A task that was deleted, or has lost its `period`, may have left its ledger behind.
         _ => match group.store().state(id.key())? {
-            Some(state) => list_retired((id.key(), &state), &query, &detail),
+            Some(state) => list_retired((id.key(), &state), &query, &read_attempt_detail),
             None => Err(Rejection::NotFound),
         },
     };
@@ -166,7 +168,7 @@ impl Router {
     pub(super) async fn retired_ledgers(
         &self,
         namespace: Option<Namespace>,
-        mut from: Cursor,
+        mut cursor: Cursor,
         limit: usize,
     ) -> CallResult<(Vec<RetiredLedger>, Option<Cursor>)> {
         let may_have_any = self.supports(Feature::Ledgers)
@@ -181,19 +183,23 @@ impl Router {
         let label = retired_ledgers(namespace.as_ref().map(Namespace::as_str));
         let page_size = limit.min(4 * LEDGERS_AT_ONCE);
         let mut ledgers = Vec::new();
-        while from.group.0 < self.groups().count().get() {
+        // Read the groups one after the other, until the page is full.
+        while cursor.group.0 < self.groups().count().get() {
             if ledgers.len() >= page_size {
-                return Ok((ledgers, Some(from)));
+                return Ok((ledgers, Some(cursor)));
             }
 
-            let request = ListRetired(from.group, label, from.row.clone(), limit - ledgers.len());
+            let request = ListRetired(cursor.group, label, cursor.row.clone(), limit - ledgers.len());
             let (json, next_row) = self.call(request).await?;
             let received: Vec<RetiredLedger> = serde_json::from_str(&json).map_err(|_| Failed::Unknown)?;
             ledgers.extend(received);
 
-            from = match next_row {
-                Some(row) => Cursor { group: from.group, row },
-                None => from.next_group(),
+            cursor = match next_row {
+                Some(row) => Cursor {
+                    group: cursor.group,
+                    row,
+                },
+                None => cursor.next_group(),
             };
         }
         Ok((ledgers, None))
@@ -242,20 +248,21 @@ impl Router {
         parents_by_task: &mut BTreeMap<TaskKey, Option<Vec<String>>>,
     ) -> CallResult<()> {
         // Check only newly added parents, so that a task whose parent was deleted can still be edited.
-        let mut added = parents_in(request).unwrap_or_default();
+        let mut added_parents = parents_in(request).unwrap_or_default();
         if !matches!(request.intent, Intent::Create(_))
             && let Some(existing) = self.parents_of(request.id.clone()).await?
         {
-            added.retain(|parent| !existing.contains(parent));
+            added_parents.retain(|parent| !existing.contains(parent));
         }
 
-        let mut ancestors = Ancestors::new(request.id.id(), added.into_iter());
-        while let Some(id) = ancestors.wanted().and_then(|name| sibling(&request.id, name)) {
+        // The walk names the next ancestor to read, and is then given that task's parents. All are in one namespace.
+        let mut walk = Ancestors::new(request.id.id(), added_parents.into_iter());
+        while let Some(id) = walk.wanted().and_then(|name| sibling(&request.id, name)) {
             let parents = match parents_by_task.entry(id.key()) {
                 btree_map::Entry::Occupied(entry) => entry.into_mut(),
                 btree_map::Entry::Vacant(entry) => entry.insert(self.parents_of(id).await?),
             };
-            if let Err(reason) = ancestors.found(parents.clone()) {
+            if let Err(reason) = walk.found(parents.clone()) {
                 return Err(Failed::Rejected(Rejection::BadNeeds(reason)));
             }
         }

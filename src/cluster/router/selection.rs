@@ -109,9 +109,10 @@ fn has_few_tasks(store: &GroupStore, namespace: &str) -> Result<bool, StoreError
 type MatchingRows = (Vec<TaskRow>, Option<Vec<u8>>);
 
 impl PageOf {
-    /// Reads the page from whichever index is cheapest. An empty page with a cursor means that the scan has reached its
-    /// limit without a match.
+    /// Reads a page of the namespace's tasks from whichever index is cheapest. An empty page with a cursor means that
+    /// the scan has reached its limit without a match.
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Rows, Refusal> {
+        // If the filter's index has only a few tasks left, they make the last page, which has no next cursor.
         if let Some(keys) = self.few_keys(store)? {
             let (matches, _) = self.read_matching(store, keys, None).await?;
             return Rows::of_states(store, matches, None);
@@ -129,6 +130,7 @@ impl PageOf {
                 None => self.scan_shared_index(store, &from, rows_max).await?,
             };
 
+            // Go on with a larger scan only if this one found nothing, and rows remain.
             match next {
                 Some(next) if matches.is_empty() => from = next,
                 next => return Rows::of_states(store, matches, next),
@@ -150,28 +152,32 @@ impl PageOf {
         Ok(all.map(|all| all.found.into_iter().map(|(_, key)| key).collect()))
     }
 
-    fn wants(&self, state: &TaskState) -> bool {
+    fn matches_filter(&self, state: &TaskState) -> bool {
         is_in(state, &self.namespace) && (self.facet).is_none_or(|facet| facets_of(state).any(|own| own == facet))
     }
 
-    /// Scans up to `rows` rows for matching tasks. Uses the requested facet's index if there is one, else the
+    /// Scans up to `rows_max` rows for matching tasks. Uses the requested facet's index if there is one, else the
     /// namespace's, else the table of all task states.
+    ///
+    /// A facet is a property by which tasks are indexed, such as a label.
     async fn scan_shared_index(
         &self,
         store: &GroupStore,
         from: &[u8],
-        rows: usize,
+        rows_max: usize,
     ) -> Result<MatchingRows, StoreError> {
         for facet in [self.facet, facet_of(&self.namespace)].into_iter().flatten() {
-            if let Some(Scanned { mut found, stopped_at }) = store.with_facet_bounded(facet, from, rows + 1)? {
-                let next = found.split_off(found.len().min(rows)).pop().map(|(row, _)| row);
+            if let Some(Scanned { mut found, stopped_at }) = store.with_facet_bounded(facet, from, rows_max + 1)? {
+                // The extra row is where the next scan begins.
+                let extra_row = found.split_off(found.len().min(rows_max)).pop();
+                let next = extra_row.map(|(row, _)| row);
                 let keys = found.into_iter().map(|(_, key)| key).collect();
                 return self.read_matching(store, keys, next.or(stopped_at)).await;
             }
         }
 
-        let (mut states, next) = store.states_bounded(from, rows)?;
-        states.retain(|(_, _, state)| self.wants(state));
+        let (mut states, next) = store.states_bounded(from, rows_max)?;
+        states.retain(|(_, _, state)| self.matches_filter(state));
         Ok((states, next))
     }
 
@@ -183,20 +189,23 @@ impl PageOf {
         keys: Vec<TaskKey>,
         next: Option<Vec<u8>>,
     ) -> Result<MatchingRows, StoreError> {
-        let mut wanted = Vec::new();
-        for (number, key) in keys.into_iter().enumerate() {
-            if wanted.len() == PAGE_ROWS_MAX {
-                return Ok((wanted, Some(key::task(key).to_vec())));
+        let mut matches = Vec::new();
+        for (tasks_read, key) in keys.into_iter().enumerate() {
+            if matches.len() == PAGE_ROWS_MAX {
+                return Ok((matches, Some(key::task(key).to_vec())));
             }
-            let state = state_of(store, number, key).await?.filter(|state| self.wants(state));
-            wanted.extend(state.map(|state| (key::task(key).to_vec(), key, state)));
+            let state = state_of(store, tasks_read, key)
+                .await?
+                .filter(|state| self.matches_filter(state));
+            matches.extend(state.map(|state| (key::task(key).to_vec(), key, state)));
         }
-        Ok((wanted, next))
+        Ok((matches, next))
     }
 }
 
 impl PlacesOf {
-    /// Reads the page from whichever index is cheapest. The result is complete up to its `known_to`.
+    /// Reads a page of the namespace's next due times or failure times, in time order, from whichever index is
+    /// cheapest. The result's `known_to` is where the next page begins, or `None` if there is nothing more.
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Dues, Refusal> {
         let limit = self.limit.min(LIST_TASKS_MAX);
         let mut from = self.from;
@@ -212,18 +221,19 @@ impl PlacesOf {
         // Start with a small scan: if the namespace owns nearly all tasks, the first rows of the index fill the page.
         let scan_sizes = [ROUNDS[0].min(limit + 1), ROUNDS[0], ROUNDS[1]];
         let mut dues = Vec::new();
-        for rows in scan_sizes {
+        for rows_max in scan_sizes {
             // If the namespace has no more tasks than the scan would read, read those tasks instead.
-            if let Some(keys) = namespace_keys(store, &self.namespace, rows)? {
+            if let Some(keys) = namespace_keys(store, &self.namespace, rows_max)? {
                 dues.extend(self.positions_of(store, keys, from).await?);
                 let known_to = dues.get(limit).copied();
                 dues.truncate(limit);
                 return Ok(Dues { dues, known_to });
             }
 
-            let (positions, known_to) = self.scan_shared_index(store, from, rows)?;
-            for (number, position) in positions.into_iter().enumerate() {
-                let state = state_of(store, number, position.key).await?;
+            // Otherwise scan the index of all namespaces, and keep this namespace's entries.
+            let (positions, known_to) = self.scan_shared_index(store, from, rows_max)?;
+            for (tasks_read, position) in positions.into_iter().enumerate() {
+                let state = state_of(store, tasks_read, position.key).await?;
                 if !state.is_some_and(|state| is_in(&state, &self.namespace)) {
                     continue;
                 }
@@ -263,8 +273,8 @@ impl PlacesOf {
             match self.timeline {
                 Timeline::Dues => {
                     let timers = timers_of(&state).into_iter();
-                    let fires = timers.filter(|(_, entry)| entry.kind == TimerKind::Fire);
-                    positions.extend(fires.map(|(at_ms, _)| position(at_ms)));
+                    let run_starts = timers.filter(|(_, entry)| entry.kind == TimerKind::Fire);
+                    positions.extend(run_starts.map(|(at_ms, _)| position(at_ms)));
                 }
                 Timeline::Failures => positions.extend(state.listed_failures().map(|outcome| position(outcome.at_ms))),
             }
@@ -276,26 +286,27 @@ impl PlacesOf {
         Ok(positions)
     }
 
-    /// Scans up to `rows` rows of the due index or the failure index (as `self.timeline` selects), which cover all
+    /// Scans up to `rows_max` rows of the due index or the failure index (as `self.timeline` selects), which cover all
     /// namespaces. Returns their positions, and the cursor to continue from.
     fn scan_shared_index(
         &self,
         store: &GroupStore,
         from: DueCursor,
-        rows: usize,
+        rows_max: usize,
     ) -> Result<(Vec<DueCursor>, Option<DueCursor>), StoreError> {
         // Each scan reads one extra row, which is where the next scan begins.
         let cursor = |(at_ms, key)| DueCursor { at_ms, key };
         match self.timeline {
             Timeline::Dues => {
+                // The due index has no timer below its low-water mark.
                 let from = from.max(DueCursor::at(store.low_water_ms()));
-                let scanned = store.dues_bounded((from.at_ms, from.key), self.before_ms, rows + 1)?;
-                let extra_row = scanned.found.get(rows).map(|&(at_ms, key, _)| (at_ms, key));
+                let scanned = store.dues_bounded((from.at_ms, from.key), self.before_ms, rows_max + 1)?;
+                let extra_row = scanned.found.get(rows_max).map(|&(at_ms, key, _)| (at_ms, key));
                 let next = extra_row.or(scanned.stopped_at).map(cursor);
 
                 // The index also has other timers, such as those of retries.
                 let mut positions = Vec::new();
-                for (at_ms, key, entry) in scanned.found.into_iter().take(rows) {
+                for (at_ms, key, entry) in scanned.found.into_iter().take(rows_max) {
                     if entry.kind == TimerKind::Fire {
                         positions.push(DueCursor { at_ms, key });
                     }
@@ -303,11 +314,11 @@ impl PlacesOf {
                 Ok((positions, next))
             }
             Timeline::Failures => {
-                let scanned = store.failed_fires_bounded((from.at_ms, from.key), self.before_ms, rows + 1)?;
-                let extra_row = scanned.found.get(rows).copied();
+                let scanned = store.failed_fires_bounded((from.at_ms, from.key), self.before_ms, rows_max + 1)?;
+                let extra_row = scanned.found.get(rows_max).copied();
                 let next = extra_row.or(scanned.stopped_at).map(cursor);
 
-                let positions = scanned.found.into_iter().take(rows).map(cursor).collect();
+                let positions = scanned.found.into_iter().take(rows_max).map(cursor).collect();
                 Ok((positions, next))
             }
         }

@@ -175,7 +175,8 @@ impl SurveyedTask {
             tokio::task::yield_now().await;
         }
 
-        if !may_owe(&state, now_ms) && state.failed.is_empty() {
+        let may_be_overdue = may_owe(&state, now_ms);
+        if !may_be_overdue && state.failed.is_empty() {
             return Ok(None);
         }
         let task = store.task(key)?;

@@ -41,6 +41,8 @@ impl Tasks for Router {
         Duration::from_micros((1 << self.0.replicas.groups().kv().backlog()) / 2)
     }
 
+    /// Validates the parent tasks that a write names in `needs`, and sends the write to its group. An "unknown
+    /// calendar" rejection becomes a retryable error if the group may just not have received the calendar yet.
     fn write(&self, request: Request) -> BoxFuture<'_, CallResult<Written>> {
         Box::pin(async move {
             if has_needs(&request) {
@@ -58,15 +60,16 @@ impl Tasks for Router {
         })
     }
 
+    /// Like `write`, for a batch. Returns one result per request.
     fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(async move {
-            let checked = if requests.iter().any(has_needs) {
+            let parent_checks = if requests.iter().any(has_needs) {
                 Box::pin(self.check_all_needs(requests)).await
             } else {
                 Vec::new()
             };
 
-            let mut results = self.write_all(requests, &checked).await;
+            let mut results = self.write_all(requests, &parent_checks).await;
             if results.iter().any(calendars::lacks_calendar) {
                 Box::pin(self.check_unknown_calendars(requests, &mut results)).await;
             }
@@ -114,6 +117,7 @@ impl Tasks for Router {
         Box::pin(self.next_dues(None, from, before_ms, limit))
     }
 
+    /// Lists a page of a namespace's tasks. `facet` limits the list to tasks with an indexed property, such as a label.
     fn page_of<'r>(
         &'r self,
         namespace: &'r Namespace,

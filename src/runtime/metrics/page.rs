@@ -66,26 +66,27 @@ impl PageFormat {
     }
 
     /// Converts `encoded`, the output of a [`Registry`](crate::metrics::Registry), to this format. With
-    /// `has_deprecated`, renamed metrics also appear under their old names.
-    pub fn page(self, encoded: &str, has_deprecated: bool) -> String {
+    /// `include_deprecated`, renamed metrics also appear under their old names.
+    pub fn page(self, encoded: &str, include_deprecated: bool) -> String {
         let mut page = String::with_capacity(encoded.len());
 
         for family in families(encoded) {
             let renamed = RENAMED.iter().find(|(old_name, ..)| *old_name == family.name);
-            let Some(&(old_name, unit, per_second, new_name)) = renamed else {
+            let Some(&(old_name, unit, units_per_second, new_name)) = renamed else {
                 self.write(&mut page, family.name, family.help, family.kind, &family.series);
                 continue;
             };
 
+            // The renamed metrics are recorded in milliseconds or microseconds, and exported in seconds.
             let help = family.help.replace(unit, "seconds");
             let series: Vec<_> = family
                 .series
                 .iter()
-                .filter_map(|line| line_in_seconds(line, old_name, new_name, per_second))
+                .filter_map(|line| line_in_seconds(line, old_name, new_name, units_per_second))
                 .collect();
             self.write(&mut page, new_name, &help, family.kind, &series);
 
-            if has_deprecated {
+            if include_deprecated {
                 let help = format!("{} Deprecated: use {new_name}.", family.help);
                 self.write(&mut page, old_name, &help, family.kind, &family.series);
             }
@@ -97,6 +98,7 @@ impl PageFormat {
         page
     }
 
+    /// Appends one metric to `page`: its `HELP` and `TYPE` lines, unless it has no name, and then its series.
     fn write(self, page: &mut String, name: &str, help: &str, kind: &str, series: &[impl AsRef<str>]) {
         // In the Prometheus format, HELP and TYPE lines use the series name with its suffix, and there is no `info`
         // type.

@@ -23,10 +23,11 @@ impl ClusterSecret {
     /// Returns the value of a callback's `webhook-signature` header. It has one signature for each key, so that a
     /// receiver accepts both the old and the new key during a rotation.
     pub fn sign_callback(&self, namespace: &str, name: &str, id: &str, timestamp: &str, body: &[u8]) -> String {
-        LAST_DERIVED.with_borrow_mut(|last| {
+        LAST_DERIVED.with_borrow_mut(|cached| {
             let keys = self.keys.borrow();
-            if last.keys != keys.signing || last.namespace != namespace || last.name != name {
-                *last = DerivedSecrets {
+            // Deriving the secrets costs more than signing, so each thread keeps those that it used last.
+            if cached.keys != keys.signing || cached.namespace != namespace || cached.name != name {
+                *cached = DerivedSecrets {
                     keys: keys.signing.clone(),
                     namespace: namespace.to_owned(),
                     name: name.to_owned(),
@@ -35,7 +36,7 @@ impl ClusterSecret {
             }
             drop(keys);
 
-            let signatures = last.secrets.iter().map(|secret| secret.sign(id, timestamp, body));
+            let signatures = cached.secrets.iter().map(|secret| secret.sign(id, timestamp, body));
             signatures.reduce(|all, next| all + " " + &next).unwrap_or_default()
         })
     }

@@ -86,6 +86,8 @@ impl GroupStore {
         self.scan_rows(&[&start[..], from].concat(), &[&start[..], to].concat(), limit)
     }
 
+    /// Reads and decodes up to `limit` auxiliary rows (replicated data outside the tasks) with keys in `first..end`.
+    /// These rows share the table of the secondary indexes. Fails if a row cannot be decoded.
     fn scan_rows<R: AuxRow>(
         &self,
         first: &[u8],

@@ -181,6 +181,7 @@ impl Prepared {
     /// Evicts the entries that expired before `now_ms`, and releases unused memory.
     pub(super) fn expire(&self, now_ms: u64) {
         let mut entries = self.entries.lock();
+        // Count this as a commit, so that rows that are being read now are not cached afterwards.
         self.commits.fetch_add(1, Ordering::SeqCst);
 
         let expired: Vec<_> = entries
@@ -193,9 +194,9 @@ impl Prepared {
             entries.remove(key);
         }
 
-        let count = entries.tasks.len();
-        entries.tasks.shrink_to(2 * count);
-        self.has_any.store(count > 0, Ordering::SeqCst);
+        let remaining = entries.tasks.len();
+        entries.tasks.shrink_to(2 * remaining);
+        self.has_any.store(remaining > 0, Ordering::SeqCst);
     }
 }
 

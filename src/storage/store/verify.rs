@@ -38,7 +38,7 @@ pub(super) struct RowCheck {
     pending: u64,
     unreadable: Option<Table>,
     digest: u64,
-    common: BTreeMap<Facet, bool>,
+    common_targets: BTreeMap<Facet, bool>,
 }
 
 fn add(sum: &mut u64, part: u64) {
@@ -60,11 +60,15 @@ impl RowCheck {
             pending: state.pending,
             unreadable: None,
             digest: hash(&state.generation.to_be_bytes(), &[]),
-            common: BTreeMap::new(),
+            common_targets: BTreeMap::new(),
         }
     }
 
     /// Adds one row to the check. `view` is the snapshot that the row comes from.
+    ///
+    /// The row's hash goes into `digest`, by which replicas are compared, and into its table's sum in `found`. In the
+    /// end each sum must equal the one that the task states predict. So only the predictable part of a row is summed: a
+    /// definition's revision, a whole timer, and just the key of a history or index row.
     pub fn take(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<(), KvError> {
         // Leave the index of tasks by callback target out of the digest. That index can differ between healthy
         // replicas, depending on how each has batched the log entries.
@@ -87,7 +91,7 @@ impl RowCheck {
             Table::Task => stored::decode_task(value)
                 .ok()
                 .map(|task| hash(key, &task.revision.to_be_bytes())),
-            Table::State => self.state(view, key, value)?,
+            Table::State => self.add_state(view, key, value)?,
             Table::Due => Some(hash(key, value)),
             Table::Facet if key::is_facet_count(key) => FacetCount::decode(value).map(|count| {
                 // Each counted task adds the hash of its counter's key to the expected sum once.
@@ -106,7 +110,7 @@ impl RowCheck {
 
     /// Records which rows a task's state requires in the other tables, and returns the state's contribution to the
     /// digest. Returns `None` if the row cannot be decoded.
-    fn state(&mut self, view: &dyn ReadKv, row: &[u8], value: &[u8]) -> Result<Option<u64>, KvError> {
+    fn add_state(&mut self, view: &dyn ReadKv, row: &[u8], value: &[u8]) -> Result<Option<u64>, KvError> {
         let Some(key) = key::parse_task(row) else {
             return Ok(None);
         };
@@ -124,6 +128,8 @@ impl RowCheck {
         add(&mut self.expected[table as usize], hash(key, value));
     }
 
+    /// Records the rows that a task's state requires in the other tables: its definition, its timers and its history
+    /// pages. Also counts a pending task off the group's stored total.
     fn expect_rows(&mut self, key: TaskKey, state: &TaskState) {
         self.pending = self.pending.wrapping_sub(u64::from(state.life == Life::Pending));
         if state.life != Life::Deleted {
@@ -133,12 +139,15 @@ impl RowCheck {
             self.expect(Table::Due, &key::due(self.group, at_ms, key), &key::due_entry(entry));
         }
         for number in state.pages.first..state.pages.end {
+            // The state does not determine a page's content, so only its key is checked.
             self.expect(Table::History, &key::page(key, number), &[]);
         }
     }
 
     /// Records the index rows and counters that a task's state requires. A facet is a property by which tasks are
     /// listed or counted.
+    ///
+    /// Only the keys are checked, so the expected values are empty.
     fn expect_facets(&mut self, view: &dyn ReadKv, key: TaskKey, state: &TaskState) -> Result<(), KvError> {
         if let Some(id) = listed_id(state) {
             self.expect(Table::Facet, &key::id(self.group, id), &[]);
@@ -166,8 +175,10 @@ impl RowCheck {
         Ok(())
     }
 
+    /// Whether so many tasks share the callback target `facet` that the store no longer indexes them. Caches the
+    /// result.
     fn is_common(&mut self, view: &dyn ReadKv, facet: Facet) -> Result<bool, KvError> {
-        if let Some(is_common) = self.common.get(&facet) {
+        if let Some(is_common) = self.common_targets.get(&facet) {
             return Ok(*is_common);
         }
 
@@ -175,10 +186,10 @@ impl RowCheck {
         let count = row.and_then(|row| FacetCount::decode(&row));
         let is_common = count.is_some_and(|count| count.is_common);
 
-        if self.common.len() == TARGETS_KEPT {
-            self.common.clear();
+        if self.common_targets.len() == TARGETS_KEPT {
+            self.common_targets.clear();
         }
-        self.common.insert(facet, is_common);
+        self.common_targets.insert(facet, is_common);
         Ok(is_common)
     }
 

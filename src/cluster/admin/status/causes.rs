@@ -53,6 +53,8 @@ fn of_cut_links(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlen
 }
 
 /// Reports a node that is heard over only one of TCP and UDP.
+///
+/// `responds` says that the node has answered a call (TCP), and `alive` that its gossip (UDP) arrives.
 fn of_half_silent_node(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlenecks) -> Option<ClusterProblem> {
     let starved = starved_node([&node.id], bottlenecks).is_some();
     if node.responds && !node.alive {
@@ -63,6 +65,7 @@ fn of_half_silent_node(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &
         });
     }
 
+    // A node that only gossips is reported here if it leads a group, and no broken link already explains its silence.
     let is_reported_as_cut = status
         .nodes
         .iter()
@@ -94,6 +97,8 @@ pub(super) fn of_unfit_nodes(status: &ClusterStatus, bottlenecks: &Bottlenecks) 
     problems
 }
 
+/// Returns the problem that explains a node's bad `health`, naming its `bottleneck` as the cause if that fits. Returns
+/// `None` for the states that are not reported here.
 fn of_unfit_node(node: &str, health: Health, bottleneck: Option<Bottleneck>) -> Option<ClusterProblem> {
     let node = node.to_owned();
     let starved = bottleneck == Some(Bottleneck::Cpu);

@@ -22,6 +22,8 @@ requests! { |replicas, group|
 }
 
 impl Router {
+    /// Fetches the page of a group's backup at `cursor`, or starts a backup if there is no cursor. Returns `None` if
+    /// the group does not exist, or if a later page cannot be fetched, in which case the group must be read again.
     pub(in crate::router) async fn backup(
         &self,
         group: GroupId,

@@ -43,27 +43,35 @@ requests! { |replicas, group|
     ReadOpenFailure(id: TaskId, run: FireId) -> Option<History> {
         wire: ([25, 4], [15, 0], Feature::JobOutput),
         to: (Route::Linearizable, id.key()),
-        serve: open_failure(group, id, *run)?,
+        serve: read_open_failure(group, id, *run)?,
     }
 }
 
-fn open_failure(group: &Group, id: &TaskId, run: FireId) -> Result<Option<History>, Refusal> {
+/// Reads an open failure (a failed run that still needs attention) as a history page with that one run.
+///
+/// Returns `None` if the task does not exist, and an empty page if `run_id` is not among its open failures.
+fn read_open_failure(group: &Group, id: &TaskId, run_id: FireId) -> Result<Option<History>, Refusal> {
     let Some(TaskView { state, .. }) = look_up(group, id)? else {
         return Ok(None);
     };
-    let Some(&failed) = state.listed_failures().find(|failed| failed.run().id(id.key()) == run) else {
+    let Some(&failure) = state
+        .listed_failures()
+        .find(|failure| failure.run().id(id.key()) == run_id)
+    else {
         return Ok(Some(History::default()));
     };
 
+    // The cause is the response or job report of the run's last attempt that has one stored.
     let mut cause = None;
-    if let Some(attempt) = state.last_detail_of(failed.fire)
+    if let Some(attempt) = state.last_detail_of(failure.fire)
         && let Some(detail) = group.store().row(&attempt.row(id.key()))?
     {
         cause = Some((attempt, detail));
     }
-    Ok(Some(History::of_open_failure(failed, cause)))
+    Ok(Some(History::of_open_failure(failure, cause)))
 }
 
+/// Returns when the task was deleted, and whether its callback had been sent. `None` if the task is not deleted.
 fn deletion(state: &TaskState, retention_ms: u64) -> Option<DeletedAt> {
     // Deleting a finished task records no outcome that would give the time of the delete. A deleted task's id stays
     // reserved for `retention_ms`, so in that case count back from the end of the reservation.
@@ -73,23 +81,26 @@ fn deletion(state: &TaskState, retention_ms: u64) -> Option<DeletedAt> {
     (state.life == Life::Deleted).then(|| (at_ms, state.lifecycle.fired(state.revision)))
 }
 
+/// Reads up to `limit` finished runs before the cursor `before`, with the responses and job reports of their attempts.
+/// The first page also has the runs in progress. Returns `None` if the task does not exist.
 fn history(group: &Group, id: &TaskId, before: u64, limit: usize) -> Result<Option<History>, Refusal> {
     let Some(TaskView { state, .. }) = look_up(group, id)? else {
         return Ok(None);
     };
 
-    let mut stored = Vec::new();
+    let mut details = Vec::new();
     for attempt in &state.details {
         // The detail row may have been removed since the state was read.
         let detail = group.store().row(&attempt.row(id.key()))?;
-        stored.extend(detail.map(|detail| (*attempt, detail)));
+        details.extend(detail.map(|detail| (*attempt, detail)));
     }
 
-    let ended = fires_of(group, id, state.clone(), before, limit)?;
-    Ok(Some(History::new(ended, &state, before, stored)))
+    let finished_runs = fires_of(group, id, state.clone(), before, limit)?;
+    Ok(Some(History::new(finished_runs, &state, before, details)))
 }
 
 impl Router {
+    /// Fetches a page of a task's history from its leader: up to `limit` finished runs before the cursor `before`.
     pub(in crate::router) async fn history(&self, id: TaskId, before: u64, limit: usize) -> CallResult<History> {
         if self.supports(Feature::Responses) {
             return self.call(ReadHistory(id, before, limit)).await?.ok_or(NOT_FOUND);
@@ -97,14 +108,15 @@ impl Router {
 
         // An older release has no request for the whole history, so combine two of its reads.
         let mut state = self.read(id.clone(), Consistency::Linearizable).await?.state;
-        let ended = self.fires(id, before, limit).await?;
+        let finished_runs = self.fires(id, before, limit).await?;
 
         // A run may have ended between the two reads. Do not list it as both finished and in progress.
-        for run in &ended.fires {
+        for run in &finished_runs.fires {
             if !state.outcomes.contains(&run.outcome) {
                 state.live.retain(|live| live.fire != run.outcome.fire);
             }
         }
-        Ok(History::new(ended, &state, before, Vec::new()))
+        let no_details = Vec::new();
+        Ok(History::new(finished_runs, &state, before, no_details))
     }
 }

@@ -54,32 +54,37 @@ impl Router {
 }
 
 impl Replicas {
-    /// Commits an edit, and returns `None`. If its entry has changed since revision `seen`, returns the current directory
-    /// instead.
-    async fn edit(&self, edit: &Edit, seen: Option<u64>) -> Result<Option<Directory>, Refusal> {
+    /// Commits an edit of the directory (the cluster's settings), and returns `None`. If the edited entry has changed
+    /// since revision `seen_revision`, commits nothing and returns the current directory. Without `seen_revision`, the
+    /// current revision is assumed.
+    async fn edit(&self, edit: &Edit, seen_revision: Option<u64>) -> Result<Option<Directory>, Refusal> {
         // Edits run one at a time. Each waits behind those of its own namespace first, and then competes with the others.
+        let editing = &self.1;
         let queueing = async {
-            let turn = self.1.turns.take(edit.namespace(), edit).await;
-            let log = self.1.log.lock().await;
-            (turn, log)
+            let turn = editing.turns.take(edit.namespace(), edit).await;
+            let recent_edits = editing.log.lock().await;
+            (turn, recent_edits)
         };
-        let Ok((_turn, mut log)) = tokio::time::timeout(self.0.deadline, queueing).await else {
+        let Ok((_turn, mut recent_edits)) = tokio::time::timeout(self.0.deadline, queueing).await else {
             return Err(Refusal::Failed("too many pending changes".to_owned()));
         };
 
         // The revision is current only if this node has led without interruption since before the barrier.
         let group = self.led(GroupId::DIRECTORY)?;
-        let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
+        let leadership = group.leads().ok_or(Refusal::NotLeader(None))?;
         self.barrier(&group).await?;
         let revision = group.store().directory_revision()?;
-        if group.leads().is_none_or(|now| now.generation != lead.generation) {
+        if group
+            .leads()
+            .is_none_or(|current| current.generation != leadership.generation)
+        {
             return Err(Refusal::NotLeader(None));
         }
 
         if !edit.passes_freeze() && group.store().directory()?.is_frozen() {
             return Err(Refusal::Frozen);
         }
-        if !log.admit(edit, seen.unwrap_or(revision), lead.generation, revision) {
+        if !recent_edits.admit(edit, seen_revision.unwrap_or(revision), leadership.generation, revision) {
             return Ok(Some(group.store().directory()?));
         }
 

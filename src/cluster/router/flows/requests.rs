@@ -55,10 +55,11 @@ impl Replicas {
     ) -> Result<Grant, Refusal> {
         let request = SlotRequest { asked, oldest_due_ms };
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
-        let home = (group.id(), lead.generation);
+        let leadership_id = (group.id(), lead.generation);
         let clock = self.0.clock.as_ref();
         if !FlowLedger::needs_record(asked.pace) || !self.0.hints.supports(Feature::FlowTurns) {
-            return Ok(self.0.flows.grant(home, flow, request, None, clock));
+            // Grant from memory alone. No slot is recorded, so there is no time since the last one to pass.
+            return Ok(self.0.flows.grant(leadership_id, flow, request, None, clock));
         }
 
         let store = group.store();
@@ -66,11 +67,12 @@ impl Replicas {
         let since_last_ms = used_slots
             .last_ms(flow)
             .map(|last_ms| clock.wall_ms().saturating_sub(last_ms));
-        let grant = self.0.flows.grant(home, flow, request, since_last_ms, clock);
+        let grant = self.0.flows.grant(leadership_id, flow, request, since_last_ms, clock);
         if grant.count == 0 {
             return Ok(grant);
         }
 
+        // Record when the slot begins, and when the next one may.
         let at_ms = clock.wall_ms() + grant.after_us.div_ceil(1_000);
         let until_ms = at_ms + grant.interval_us / 1_000;
         let slot = RateLimitSlot { flow, at_ms, until_ms };

@@ -58,37 +58,41 @@ impl Sample {
 }
 
 /// Counts the runs of a namespace's tasks in one Raft group that are due in the day that begins at `from_ms`.
+///
+/// A namespace with more than `FORECAST_TASKS_MAX` pending tasks is sampled, and the count is scaled up.
 pub(in crate::router) async fn count_of(
     store: &GroupStore,
     namespace: &str,
     from_ms: u64,
 ) -> Result<Forecast, Refusal> {
-    let pending = store.facet_count(Facet::pending(namespace))?.tasks;
-    if pending == 0 {
+    let pending_tasks = store.facet_count(Facet::pending(namespace))?.tasks;
+    if pending_tasks == 0 {
         return Ok(Forecast::default());
     }
 
     // A sample could miss the few recurring tasks that make most of the runs, so they are counted exactly.
-    if pending > FORECAST_TASKS_MAX
+    if pending_tasks > FORECAST_TASKS_MAX
         && let Some(recurring_keys) = recurring(store)?
     {
-        let recurring = Sample::of(store, namespace, recurring_keys.iter().copied().collect(), u64::MAX).await?;
+        let no_limit = u64::MAX;
+        let recurring = Sample::of(store, namespace, recurring_keys.iter().copied().collect(), no_limit).await?;
         let one_shots = sample_one_shots(store, namespace, &recurring_keys).await?;
 
         let mut forecast = count_one_shots(&one_shots, from_ms)?;
-        forecast.scale(one_shots.tasks, pending.saturating_sub(recurring.tasks));
+        forecast.scale(one_shots.tasks, pending_tasks.saturating_sub(recurring.tasks));
         forecast.add(count_listed(store, from_ms, &recurring.dues).await?);
         return Ok(forecast);
     }
 
+    // The namespace is small, or the recurring tasks are too many to list. Take one sample of all its tasks.
     let (mut keys, has_all_keys) = task_keys(store, namespace).await?;
     shuffle(&mut keys);
     let sample = Sample::of(store, namespace, keys, FORECAST_TASKS_MAX).await?;
 
     let mut forecast = count_listed(store, from_ms, &sample.dues).await?;
     let is_partial = !has_all_keys || sample.tasks == FORECAST_TASKS_MAX;
-    if is_partial && sample.tasks < pending {
-        forecast.scale(sample.tasks, pending);
+    if is_partial && sample.tasks < pending_tasks {
+        forecast.scale(sample.tasks, pending_tasks);
     }
     Ok(forecast)
 }
@@ -164,6 +168,7 @@ async fn task_keys(store: &GroupStore, namespace: &str) -> Result<(Vec<TaskKey>,
         };
         let rows = match indexed {
             Some(rows) => rows,
+            // With an empty id, `id_text` gives the prefix of all ids in the namespace.
             None => store.with_ids_bounded(&id_text(named_namespace, ""), &from, INDEX_ROWS)?,
         };
         keys.extend(rows.found.iter().map(|(_, key)| *key));

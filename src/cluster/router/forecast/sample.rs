@@ -55,10 +55,11 @@ pub(super) fn recurring(store: &GroupStore) -> Result<Option<BTreeSet<TaskKey>>,
 async fn count_cheaply(store: &GroupStore, from_ms: u64) -> Result<(Forecast, bool), Refusal> {
     let day = DayCount::new(from_ms);
     let first_page = store.dues_bounded(day.next(), day.end_ms(), SMALL_DAY_ROWS)?;
-    let has_rest = first_page.found.len() == SMALL_DAY_ROWS || first_page.stopped_at.is_some();
+    let has_many_runs = first_page.found.len() == SMALL_DAY_ROWS || first_page.stopped_at.is_some();
 
     let mut dues = BTreeMap::new();
-    if has_rest {
+    if has_many_runs {
+        // If the recurring tasks are too many to list, they are left uncounted too.
         for key in recurring(store)?.unwrap_or_default() {
             if let Some(state) = store.state(key)? {
                 for (at_ms, entry) in timers_of(&state) {
@@ -74,7 +75,7 @@ async fn count_cheaply(store: &GroupStore, from_ms: u64) -> Result<(Forecast, bo
     }
 
     let forecast = count_listed(store, from_ms, &dues).await?;
-    Ok((forecast, has_rest))
+    Ok((forecast, has_many_runs))
 }
 
 /// Counts the runs that [`count_cheaply`] has left out. Also returns the number of rows read.
@@ -82,12 +83,13 @@ async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize
     // The recurring tasks are already counted, unless there were too many to list.
     let recurring_keys = recurring(store)?;
     let may_recur = recurring_keys.is_none();
-    let counted = recurring_keys.unwrap_or_default();
+    let counted_tasks = recurring_keys.unwrap_or_default();
 
-    let mut rows = 0;
+    let mut rows_read = 0;
     let forecast = count_dues(store, from_ms, may_recur, |from, end_ms| {
         let mut dues = store.dues_bounded(from, end_ms, SCAN_ROWS)?;
-        rows += if dues.stopped_at.is_some() {
+        // A scan that stopped early has spent its effort on deleted rows, so charge it as a full page.
+        rows_read += if dues.stopped_at.is_some() {
             SCAN_ROWS
         } else {
             dues.found.len()
@@ -95,17 +97,20 @@ async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize
 
         // Avoid counting a task twice: relabel the entries of already counted tasks as retries, which the forecast
         // ignores.
-        for (.., entry) in dues.found.iter_mut().filter(|(_, key, _)| counted.contains(key)) {
+        for (.., entry) in dues.found.iter_mut().filter(|(_, key, _)| counted_tasks.contains(key)) {
             entry.kind = xcron_core::apply::TimerKind::Retry;
         }
         Ok(dues)
     })
     .await?;
-    Ok((forecast, rows))
+    Ok((forecast, rows_read))
 }
 
 impl Router {
     /// Forecasts the cluster's runs in the day that begins at `from_ms`. Also returns the groups that did not respond.
+    ///
+    /// A small group counts all its runs. A large one first counts only its recurring tasks; its other runs are
+    /// estimated from a sample of the large groups.
     pub(in crate::router) async fn sample_day(&self, from_ms: u64) -> (Forecast, Vec<Missing>) {
         let mut forecast = Forecast::default();
         let mut large_groups = BTreeSet::new();

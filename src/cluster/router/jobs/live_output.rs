@@ -56,6 +56,7 @@ struct NamespaceUsage {
 }
 
 impl LiveOutputs {
+    /// Replaces a running job's output, and evicts stored output until the node is within its memory limit.
     pub(super) fn put(&self, namespace: &str, task: TaskKey, job: &LongJob, text: LiveText) {
         let mut texts = self.0.lock();
         texts.updates += 1;

@@ -64,6 +64,8 @@ impl JobCalls for Router {
         })
     }
 
+    /// Sends a worker's report or claim (its request to be the only one that runs the job) to the task's leader.
+    /// Returns `None` if the cluster does not support claims yet.
     fn report_by(
         &self,
         sender: ReportSender,
@@ -85,6 +87,7 @@ impl JobCalls for Router {
 
             let (cancel, late, fence) = match self.call(ReportJobBy(sender, ticket, report)).await? {
                 JobsReply::Reported { cancel, late } => (cancel, late, None),
+                // The worker has won the claim, so it gets a fencing token and is not told to cancel.
                 JobsReply::Fenced { late, fence } => (false, late, Some(fence)),
                 JobsReply::Untracked => return Ok(None),
                 _ => return Err(Failed::Unknown),

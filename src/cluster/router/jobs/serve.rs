@@ -29,29 +29,33 @@ const DRAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 const TOO_MANY_RACES: &str = "too many concurrent updates; retry";
 
 impl Replicas {
-    /// Makes the group's generation (its leader's fencing token) at least `least`.
-    pub(super) async fn raise_generation(&self, group: &Group, least: u64) -> Result<JobsReply, Refusal> {
-        if group.generation() >= least {
+    /// Makes the group's generation (its leader's fencing token) at least `minimum`.
+    pub(super) async fn raise_generation(&self, group: &Group, minimum: u64) -> Result<JobsReply, Refusal> {
+        if group.generation() >= minimum {
             return Ok(JobsReply::Raised);
         }
-        if !group.store().has_started_tracking() && !self.0.hints.must_start_tracking(group) {
+        let is_supported = group.store().has_started_tracking() || self.0.hints.must_start_tracking(group);
+        if !is_supported {
             return Err(Refusal::Failed(OLDER_RELEASE.into()));
         }
 
-        let raise = Op::Tracking(Box::new(TrackingOp::RaiseGeneration(least)));
+        let raise = Op::Tracking(Box::new(TrackingOp::RaiseGeneration(minimum)));
         self.propose(group, &raise).await?;
 
         // The new minimum takes effect with the next leadership, so begin one.
         if let Err(error) = group.lead_anew(DRAIN_TIMEOUT).await {
             return Err(Refusal::Failed(error.to_string()));
         }
-        if group.generation() < least {
+        if group.generation() < minimum {
             return Err(Refusal::Unknown);
         }
         Ok(JobsReply::Raised)
     }
 
     /// Records a job's claim, heartbeat or result, and returns the reply for its worker.
+    ///
+    /// Each round decides from the task's current state, and commits the decision. A concurrent change of the task
+    /// voids the operation, and the next round decides again.
     pub(super) async fn report(
         &self,
         group: &Group,
@@ -59,8 +63,9 @@ impl Replicas {
         ticket: &JobTicket,
         report: &StoredReport,
     ) -> Result<JobsReply, Refusal> {
-        let is_tracked = group.store().has_started_tracking() || self.0.hints.must_start_tracking(group);
-        if !is_tracked && sender != ReportSender::default() {
+        let supports_claims = group.store().has_started_tracking() || self.0.hints.must_start_tracking(group);
+        let is_plain_report = sender == ReportSender::default();
+        if !supports_claims && !is_plain_report {
             return Ok(JobsReply::Untracked);
         }
 
@@ -73,7 +78,8 @@ impl Replicas {
 
             let (op, response) = self.report_op(group, *ticket, sender, report)?;
             let is_confirmed = match op {
-                Some(op) if is_tracked => self.propose_report(group, op).await?,
+                Some(op) if supports_claims => self.propose_report(group, op).await?,
+                // A group with an older member can log only the report's content.
                 Some(RuledReport { job: Some(job), .. }) => self.propose_job(group, job).await?,
                 // With nothing to commit, the first decision may rest on stale state. Catch up, and decide again.
                 _ if round == 0 => {
@@ -103,9 +109,11 @@ impl Replicas {
         ticket: &JobTicket,
         report: &StoredReport,
     ) -> Result<Option<Op<'static>>, Refusal> {
+        // A heartbeat has no result to record.
         let Some(has_succeeded) = report.has_succeeded else {
             return Ok(None);
         };
+        // A failure that is in doubt may have done its work after all.
         let is_certain = has_succeeded || !sender.is_in_doubt;
         if !is_certain || ticket.fire.trigger.period().is_none() {
             return Ok(None);
@@ -136,7 +144,7 @@ impl Replicas {
         group: &Group,
         ticket: JobTicket,
         sender: ReportSender,
-        given: &StoredReport,
+        received: &StoredReport,
     ) -> Result<(Option<RuledReport>, Option<ClaimResponse>), Refusal> {
         let host = &self.0.jobs;
         let store = group.store();
@@ -146,35 +154,37 @@ impl Replicas {
             // The job's task was created after the restored backup was taken. Do not cancel the job, because its work
             // may still be wanted.
             (None, _) if sender.is_from_before_restore => {
-                if let Some(has_succeeded) = given.has_succeeded {
+                if let Some(has_succeeded) = received.has_succeeded {
                     tracing::warn!(fire = %ticket.fire_id(), has_succeeded, "a job has ended whose task is not in the restored backup");
                 }
                 return Ok((None, Some(ClaimResponse::default())));
             }
+            // The task is deleted or unknown, so there is nothing to store, and no claim to win.
             (state, _) => {
-                let response = response(state.as_ref(), &ticket, given);
+                let response = response(state.as_ref(), &ticket, received);
                 return Ok((None, Some(ClaimResponse::new(response, None))));
             }
         };
         let view = TaskView { task, state };
 
         // A final report without output keeps what the job has sent while it ran.
-        let lacks_output = given.has_succeeded.is_some() && given.output.is_empty();
+        let lacks_output = received.has_succeeded.is_some() && received.output.is_empty();
         let live_output = if lacks_output {
             self.last_output_of(&view, ticket, sender)
         } else {
             None
         };
-        let mut output = live_output.as_deref().unwrap_or(&given.output);
+        let mut output = live_output.as_deref().unwrap_or(&received.output);
         if !output.is_empty() && !self.0.space.takes_more() {
+            // The disk is nearly full, so store a short note instead.
             output = NO_ROOM;
         }
 
         let report = StoredReport {
             at_ms: self.0.clock.wall_ms(),
-            message: host.redact(&view.task, &given.message, JOB_MESSAGE_BYTES_MAX),
+            message: host.redact(&view.task, &received.message, JOB_MESSAGE_BYTES_MAX),
             output: host.redact(&view.task, output, JOB_OUTPUT_BYTES_MAX),
-            ..*given
+            ..*received
         };
 
         let late_report_of = |attempt: AttemptKey| {
@@ -207,9 +217,11 @@ impl Replicas {
             };
 
             if let JobOp::Cancel { fires, .. } = &op {
+                // A running job's output is only in memory, and would be lost with the job.
                 self.save_output(group, &view, fires).await?;
             }
             if self.propose_job(group, op).await? {
+                // If the group has been frozen meanwhile, its backup could lack this write, so it is not acknowledged.
                 return before_freeze(group, Some(view.state.revision));
             }
         }

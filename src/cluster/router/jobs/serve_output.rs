@@ -41,7 +41,10 @@ impl From<RunningOutput> for LiveOutput {
 }
 
 impl Replicas {
-    /// Replaces a job's live output. Returns whether it was kept.
+    /// Replaces the output that this leader holds in memory for a running job, with the task's secrets redacted.
+    ///
+    /// Returns `false` if the task is gone, the job is not running, another worker has claimed it, or this node keeps
+    /// no output.
     pub(super) fn put_output(
         &self,
         group: &Group,
@@ -74,17 +77,19 @@ impl Replicas {
         Ok(true)
     }
 
-    /// The running jobs of a task with their output. `None` if the task does not exist.
+    /// Lists a task's running jobs (runs that the receiver has accepted, and will report on later), each with its
+    /// latest output if this node has any. Returns `None` if the task does not exist.
     pub(super) fn read_output(&self, group: &Group, id: &TaskId) -> Result<Option<Vec<RunningOutput>>, Refusal> {
         let Some(TaskView { state, .. }) = look_up(group, id)? else {
             return Ok(None);
         };
 
         let mut jobs = Vec::new();
-        for (live, job) in state.running_jobs().take(LIVE_OUTPUTS_LISTED) {
+        for (unfinished_run, job) in state.running_jobs().take(LIVE_OUTPUTS_LISTED) {
+            let run_id = state.run(unfinished_run.fire).id(id.key());
             jobs.push(RunningOutput {
-                run: state.run(live.fire).id(id.key()),
-                attempt: live.attempts,
+                run: run_id,
+                attempt: unfinished_run.attempts,
                 text: self.live_text(id.key(), job),
             });
         }
@@ -97,17 +102,18 @@ impl Replicas {
         Some(self.live_text(ticket.key, job)?.output)
     }
 
-    /// Stores the live output of the jobs among `fires`, before they are cancelled.
-    pub(super) async fn save_output(&self, group: &Group, view: &TaskView, fires: &[FireKey]) -> Result<(), Refusal> {
+    /// Commits the in-memory output of the running jobs among `runs`, so that it outlasts their cancellation.
+    pub(super) async fn save_output(&self, group: &Group, view: &TaskView, runs: &[FireKey]) -> Result<(), Refusal> {
         let Some(outputs) = self.0.jobs.live_outputs() else {
             return Ok(());
         };
+        // Save nothing while the group must stay readable by release 0.4.0, or while the disk is nearly full.
         if !group.store().keeps_causes() || !self.0.space.takes_more() {
             return Ok(());
         }
 
-        for fire in fires {
-            if let Some(job) = view.state.jobs.get(*fire)
+        for run in runs {
+            if let Some(job) = view.state.jobs.get(*run)
                 && let Some(op) = outputs.save_op(view.task.id.key(), job)
             {
                 self.propose(group, &op).await?;

@@ -50,6 +50,9 @@ impl Replicas {
     /// their in-flight attempts. Only the writes whose index satisfies `is_open` count.
     ///
     /// All writes share the deadline `waits_until`, which is set when the call first has to wait.
+    ///
+    /// The guard that blocks a task's callbacks is a fence. It lets the response say reliably whether a callback was
+    /// sent, and holds only for one generation (one leader's time in office).
     pub(super) async fn bar(
         &self,
         group: &Group,
@@ -58,14 +61,15 @@ impl Replicas {
         waits_until: &mut Option<Duration>,
     ) -> SendFences {
         let mut fences = Vec::new();
-        let mut waiting: Vec<usize> = (0..writes.len())
+        let mut waiting_writes: Vec<usize> = (0..writes.len())
             .filter(|&index| needs_fence(writes[index].1) && is_open(index))
             .collect();
-        if waiting.is_empty() {
+        if waiting_writes.is_empty() {
             // Without a fence, it matters only whether there is a generation, and not which.
             let generation = self.0.hints.supports(Feature::Lifecycle).then_some(0);
             return SendFences { generation, fences };
         }
+        // A member of the group may still run release 0.1.0, which cannot read what a fenced write logs.
         if !self.0.hints.may_record(group) {
             return SendFences {
                 generation: None,
@@ -79,12 +83,16 @@ impl Replicas {
 
         let mut is_last_check = false;
         loop {
-            waiting.retain(|&index| {
+            waiting_writes.retain(|&index| {
                 // The assignment sets the new fence before it drops the old one, so no attempt can start in between.
                 fences[index] = group.bar(generation, writes[index].0);
+                // Keep waiting if the fence could not be set, or an attempt is still in flight.
                 fences[index].as_ref().is_none_or(SendFence::is_in_flight)
             });
-            if waiting.is_empty() || is_last_check || group.leads().is_none_or(|lead| lead.generation != generation) {
+            if waiting_writes.is_empty()
+                || is_last_check
+                || group.leads().is_none_or(|lead| lead.generation != generation)
+            {
                 break;
             }
 

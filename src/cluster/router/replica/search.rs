@@ -80,17 +80,19 @@ impl Replicas {
         group: &Group,
         request: &Request,
         sends: Option<Sends>,
-        spent: &mut SearchBudget,
+        budget: &mut SearchBudget,
     ) -> Result<Decided, Refusal> {
         let now = self.0.clock.monotonic();
-        let waited = now.saturating_sub(*spent.waits_since.get_or_insert(now));
-        let turn = match WAIT_MAX.checked_sub(waited) {
-            Some(wait) if !spent.is_over() => self.0.searches.turn_within(request.id.namespace(), wait).await,
+        let waited = now.saturating_sub(*budget.waits_since.get_or_insert(now));
+        let permit = match WAIT_MAX.checked_sub(waited) {
+            Some(time_left) if !budget.is_over() => {
+                self.0.searches.turn_within(request.id.namespace(), time_left).await
+            }
             _ => None,
         };
-        let Some(turn) = turn else {
+        let Some(permit) = permit else {
             // Mark the budget as used up, so that the batch's remaining expensive writes fail quickly too.
-            spent.steps = spent.steps.max(BATCH_STEPS_MAX);
+            budget.steps = budget.steps.max(BATCH_STEPS_MAX);
             return Err(self.too_many_searches());
         };
 
@@ -99,8 +101,8 @@ impl Replicas {
         let moment = self.moment();
         let search = move || steps::counted(|| decide_with(&request, store.as_ref(), moment, sends));
 
-        let (decided, steps_taken) = turn.run(search).await;
-        spent.steps += steps_taken;
+        let (decided, steps_taken) = permit.run(search).await;
+        budget.steps += steps_taken;
         Ok(decided)
     }
 

@@ -49,26 +49,29 @@ async fn keep(group: LedGroup, share: u64) -> Result<Infallible, StoreError> {
     }
 }
 
-/// Drops the oldest output of each namespace that has more than `share` bytes in the group.
-async fn prune(group: &LedGroup, share: u64) -> Result<(), StoreError> {
+/// Drops the oldest output of each namespace that has more than `bytes_max` of it in the group.
+///
+/// Output that explains an open failure (a failed run that still needs attention) is spared, up to half of that limit.
+async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
     let store = group.store();
+    // `alert_rows` reads auxiliary rows of any type. With an empty prefix, it returns the usage of every namespace.
     for (namespace_key, OutputUsage(bytes)) in alert_rows(store, &[]).await? {
-        let mut surplus = bytes.saturating_sub(share);
+        let mut surplus_bytes = bytes.saturating_sub(bytes_max);
         let mut spared = SparedCauses::default();
         let mut next = Some(Vec::new());
 
         for _ in 0..SCANS_MAX {
             let from = match next {
-                Some(from) if surplus > 0 => from,
+                Some(from) if surplus_bytes > 0 => from,
                 _ => break,
             };
             let rows = store.rows_bounded::<KeptOutput>(&namespace_key.order, &from, RUNS_REMOVED_AT_ONCE)?;
-            next = match (rows.stopped_at, rows.found.last()) {
-                (None, Some((last, _))) => Some(key::auxiliary_position(last)),
-                (stopped_at, _) => stopped_at,
-            };
+            let last_row = rows.found.last();
+            next = rows
+                .stopped_at
+                .or_else(|| last_row.map(|(row, _)| key::auxiliary_position(row)));
 
-            let dropped = choose_dropped(store, rows.found, &mut surplus, &mut spared, share / 2)?;
+            let dropped = choose_dropped(store, rows.found, &mut surplus_bytes, &mut spared, bytes_max / 2)?;
             if !dropped.is_empty() && !group.commit(Op::Runs(RunsOp::DropOutput(dropped))).await {
                 return Ok(());
             }
@@ -78,18 +81,18 @@ async fn prune(group: &LedGroup, share: u64) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Chooses the attempts among `rows` that lose their output, until `surplus` bytes are freed. Output that explains an
+/// Chooses the attempts among `rows` that lose their output, until `surplus_bytes` are freed. Output that explains an
 /// open failure goes to `spared` instead, where it may displace older output.
 fn choose_dropped(
     store: &GroupStore,
     rows: Vec<(AuxKey, KeptOutput)>,
-    surplus: &mut u64,
+    surplus_bytes: &mut u64,
     spared: &mut SparedCauses,
     spared_bytes_max: u64,
 ) -> Result<Vec<(TaskKey, AttemptKey)>, StoreError> {
     let mut dropped = Vec::new();
     for (row, output) in rows {
-        if *surplus == 0 {
+        if *surplus_bytes == 0 {
             break;
         }
         // A scan begins with the last row of the previous scan, if that row was spared.
@@ -97,6 +100,7 @@ fn choose_dropped(
             continue;
         }
 
+        // A row's `home` is the key of its task.
         let state = store.state(row.home)?;
         let evicted = if state.is_some_and(|state| state.explains_open_failure(output.attempt)) {
             spared.add(row, output, spared_bytes_max)
@@ -106,7 +110,7 @@ fn choose_dropped(
 
         for (row, output) in evicted {
             dropped.push((row.home, output.attempt));
-            *surplus = surplus.saturating_sub(output.bytes);
+            *surplus_bytes = surplus_bytes.saturating_sub(output.bytes);
         }
     }
     Ok(dropped)

@@ -115,10 +115,11 @@ async fn keep_pruned(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<I
 
     loop {
         tokio::time::sleep(poll_interval).await;
-        if let Some(start) = parts.hints.start_op(&group)
+        // After an upgrade, switch the group to the newest behaviour that all of its members support.
+        if let Some(upgrade_op) = parts.hints.start_op(&group)
             && group.may_act()
         {
-            group.commit(start).await;
+            group.commit(upgrade_op).await;
         }
         if parts.clock.monotonic() < next_pass || !group.may_act() || !parts.hints.may_record(&group) {
             continue;
@@ -130,10 +131,11 @@ async fn keep_pruned(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<I
             continue;
         }
 
-        let bound = Bound::of_group(parts.groups.count(), parts.clock.wall_ms());
-        prune(&group, |_| bound).await?;
+        let retention = Bound::of_group(parts.groups.count(), parts.clock.wall_ms());
+        prune(&group, |_| retention).await?;
 
         next_pass = parts.clock.monotonic() + PRUNE_INTERVAL;
+        // The frequent polls serve to notice an upgrade. A group that is past release 0.3.0 sleeps until its next pass.
         if group.store().has_started_ledgers() {
             tokio::time::sleep(PRUNE_INTERVAL).await;
         }
@@ -160,6 +162,7 @@ pub(super) async fn prune(
     let mut next = Some(Vec::new());
     while let Some(from) = next {
         let store = group.store();
+        // The empty prefix selects all namespaces. The extra row is where the next page begins.
         let mut rows = store.rows_bounded::<RunUsage>(&[], &from, NAMESPACES_AT_ONCE + 1)?;
         next = match rows.found.get(NAMESPACES_AT_ONCE) {
             Some((first_unread, _)) => Some(key::auxiliary_position(first_unread)),
@@ -193,7 +196,7 @@ async fn prune_list(
     bound: Bound,
 ) -> Result<(), StoreError> {
     let store = group.store();
-    let mut span_ms = 1;
+    let mut search_span_ms = 1;
 
     // Bound the rounds by the list's current size, so that a list that keeps growing cannot starve the others.
     let rounds_max = list.runs.div_ceil(RUNS_REMOVED_AT_ONCE as u64) * 4 + 4;
@@ -205,22 +208,24 @@ async fn prune_list(
         }
 
         // Expired runs go first. After them, only as many go as the limits of size demand.
-        let (wanted, before_ms) = if has_expired_runs {
+        let (wanted, cutoff_ms) = if has_expired_runs {
             (RUNS_REMOVED_AT_ONCE, bound.since_ms)
         } else {
             (surplus.min(RUNS_REMOVED_AT_ONCE), u64::MAX)
         };
+        // Wait for this namespace's turn, so that it cannot hold up the pruning of the others.
         let _turn = group.turn(namespace).await;
-        let oldest = OldestRunSearch {
+        let search = OldestRunSearch {
             store,
             prefix: RunRow::prefix(namespace, verdict),
             wanted,
         };
-        let (keys, before_ms) = oldest.find(list.oldest_ms, before_ms, &mut span_ms).await?;
+        let (keys, before_ms) = search.find(list.oldest_ms, cutoff_ms, &mut search_span_ms).await?;
 
         let remove = RemoveRuns {
             namespace: namespace.to_owned(),
             verdict,
+            // The operation does nothing if another removal has changed this counter meanwhile.
             removals: list.removals,
             keys,
             before_ms,
@@ -257,11 +262,11 @@ impl OldestRunSearch<'_> {
     ) -> Result<(Vec<AuxKey>, u64), StoreError> {
         let mut keys = Vec::new();
         while since_ms < before_ms && keys.len() < self.wanted {
-            let room = self.wanted - keys.len();
+            let still_wanted = self.wanted - keys.len();
             let end_ms = before_ms.min(since_ms.saturating_add(*span_ms));
-            let mut in_range = self.between(since_ms, end_ms, room + 1).await?;
+            let mut in_range = self.between(since_ms, end_ms, still_wanted + 1).await?;
 
-            if in_range.len() <= room {
+            if in_range.len() <= still_wanted {
                 // The whole range fits. Go on after it, with a longer one.
                 keys.append(&mut in_range);
                 since_ms = end_ms;
@@ -272,7 +277,7 @@ impl OldestRunSearch<'_> {
                 *span_ms = (end_ms - since_ms) / 2;
             } else {
                 // These runs all ended in the same millisecond, so the range cannot be narrowed further.
-                keys.extend(in_range.into_iter().take(room));
+                keys.extend(in_range.into_iter().take(still_wanted));
                 *span_ms = 1;
             }
 
@@ -323,8 +328,8 @@ async fn prune_counts(group: &impl PrunableGroup, namespace: String, first_hour:
         tokio::task::yield_now().await;
     }
 
-    let expired = rows.partition_point(|(_, hour)| *hour < first_hour);
-    let kept = rows.split_off(expired.min(RUNS_REMOVED_AT_ONCE));
+    let expired_count = rows.partition_point(|(_, hour)| *hour < first_hour);
+    let kept = rows.split_off(expired_count.min(RUNS_REMOVED_AT_ONCE));
     let remove = RemoveCounts {
         namespace,
         keys: rows.into_iter().map(|(key, _)| key).collect(),

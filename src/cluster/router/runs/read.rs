@@ -35,36 +35,37 @@ impl RunSelection {
 pub(in crate::router) async fn runs(store: &GroupStore, request: &RunsOf) -> Result<FoundRuns, StoreError> {
     let mut page = FoundRuns::default();
     let limit = request.limit.clamp(1, LIST_TASKS_MAX);
-    let rows = request.rows.clamp(1, ROWS_PER_YIELD);
+    let rows_max = request.rows.clamp(1, ROWS_PER_YIELD);
 
     match request.selection.kind {
-        RunKind::Finished(wanted) => {
+        RunKind::Finished(wanted_verdict) => {
             let usage: Option<RunUsage> = store.row(&RunUsage::key_of(&request.selection.namespace, store.home()))?;
-            let rows = if request.selection.is_sparse() { rows } else { limit };
+            // Without a filter every row matches, so one page of rows is enough.
+            let rows_per_list = if request.selection.is_sparse() { rows_max } else { limit };
 
             // Each verdict has its own stored list.
             for ((_, verdict), list) in Verdict::ALL.into_iter().zip(usage.unwrap_or_default().lists) {
-                if wanted.is_none_or(|wanted| wanted == verdict) {
+                if wanted_verdict.is_none_or(|wanted| wanted == verdict) {
                     page.truncated_ms = page.truncated_ms.max(list.truncated_ms);
-                    add_finished(store, request, verdict, list, rows, &mut page).await?;
+                    add_finished(store, request, verdict, list, rows_per_list, &mut page).await?;
                 }
             }
         }
-        RunKind::Running => add_in_progress(store, request, Facet::Running, limit, rows, &mut page).await?,
-        RunKind::Retrying => add_in_progress(store, request, Facet::Retrying, limit, rows, &mut page).await?,
+        RunKind::Running => add_in_progress(store, request, Facet::Running, limit, rows_max, &mut page).await?,
+        RunKind::Retrying => add_in_progress(store, request, Facet::Retrying, limit, rows_max, &mut page).await?,
     }
 
     page.cut(limit);
     Ok(page)
 }
 
-/// Scans up to `rows` finished runs with one verdict, and adds those that match the filter to `page`.
+/// Scans up to `rows_max` finished runs with one verdict, and adds those that match the filter to `page`.
 async fn add_finished(
     store: &GroupStore,
     request: &RunsOf,
     verdict: Verdict,
     list: ListUsage,
-    rows: usize,
+    rows_max: usize,
     page: &mut FoundRuns,
 ) -> Result<(), StoreError> {
     if list.runs == 0 {
@@ -76,18 +77,19 @@ async fn add_finished(
     let prefix = RunRow::prefix(&selection.namespace, verdict);
     let first = [&prefix[..], from.max(&RunRow::boundary(selection.until_ms))].concat();
     let end = [&prefix[..], &RunRow::boundary(selection.since_ms.max(list.oldest_ms))].concat();
-    let mut scanned = store.rows_between::<RunRow>(&first, &end, rows + 1)?;
+    let mut scanned = store.rows_between::<RunRow>(&first, &end, rows_max + 1)?;
 
     // Positions omit the list's prefix, so that the runs of all verdicts can be merged.
-    let position = |key: &AuxKey| key::auxiliary_position(key).split_off(prefix.len());
-    let unread = scanned.found.split_off(scanned.found.len().min(rows));
-    page.stop_at(unread.first().map(|(key, _)| position(key)));
+    let position_of = |key: &AuxKey| key::auxiliary_position(key).split_off(prefix.len());
+    let unread = scanned.found.split_off(scanned.found.len().min(rows_max));
+    // The page must end at the first row that was not examined, or it would have gaps.
+    page.stop_at(unread.first().map(|(key, _)| position_of(key)));
     page.stop_at(scanned.stopped_at.map(|mut at| at.split_off(prefix.len())));
 
     for (key, RunRow { outcome, summary }) in scanned.found {
         if selection.includes(&summary.task, &summary.labels, summary.target) {
             page.runs.push(ListedRun {
-                position: position(&key),
+                position: position_of(&key),
                 summary,
                 stage: RunStage::Finished(outcome),
             });
@@ -103,27 +105,28 @@ async fn add_in_progress(
     store: &GroupStore,
     request: &RunsOf,
     facet: Facet,
-    limit: usize,
-    rows: usize,
+    runs_max: usize,
+    tasks_max: usize,
     page: &mut FoundRuns,
 ) -> Result<(), StoreError> {
     let tasks = if let Some(task) = &request.selection.task {
         vec![task.key()]
     } else {
+        // A cursor begins with the key of its task's state. The first page has an empty cursor.
         let from = request.from.get(..STATE_KEY_BYTES).unwrap_or_default();
-        let Some(scanned) = store.with_facet_bounded(facet, from, rows + 1)? else {
+        let Some(scanned) = store.with_facet_bounded(facet, from, tasks_max + 1)? else {
             return Ok(());
         };
         page.stop_at(scanned.stopped_at);
         scanned.found.into_iter().map(|(_, key)| key).collect()
     };
 
-    for (number, task) in tasks.into_iter().enumerate() {
-        if number == rows || page.runs.len() >= limit {
+    for (tasks_read, task) in tasks.into_iter().enumerate() {
+        if tasks_read == tasks_max || page.runs.len() >= runs_max {
             page.stop_at(Some(key::task(task).to_vec()));
             break;
         }
-        if (number + 1).is_multiple_of(STATES_PER_YIELD) {
+        if (tasks_read + 1).is_multiple_of(STATES_PER_YIELD) {
             tokio::task::yield_now().await;
         }
 
@@ -142,6 +145,7 @@ fn live_runs(
     state: &TaskState,
 ) -> Result<Vec<ListedRun>, StoreError> {
     let selection = &request.selection;
+    // The state has a copy of the task's id and labels, so filtering needs no read of the definition.
     let id = state.extract.id.as_ref();
     if !id.is_some_and(|id| selection.includes(id, &state.extract.labels, state.target)) {
         return Ok(Vec::new());
@@ -156,6 +160,7 @@ fn live_runs(
     let mut runs = Vec::new();
     for live in candidates {
         let fire = live.fire;
+        // The position is the run's sort key and cursor. Big-endian numbers sort correctly as bytes.
         let position = [
             &key::task(key)[..],
             &fire.due_ms.to_be_bytes(),
@@ -206,6 +211,7 @@ pub(in crate::router) async fn counts(store: &GroupStore, period: &Period) -> Re
 
     let mut buckets = Buckets::new();
     while let Some(from) = next {
+        // Read one extra row, which is where the next page begins.
         let mut rows = store.rows_between::<HourCounts>(&from, &end, STATES_PER_YIELD + 1)?;
         next = match rows.found.get(STATES_PER_YIELD) {
             Some((first_unread, _)) => Some(key::auxiliary_position(first_unread)),

@@ -74,6 +74,7 @@ impl Router {
             let missing = self.scatter(requests, GROUPS_AT_ONCE, gather).await;
             list.missing.extend(missing);
 
+            // Trim to one page. A group whose cursor is past the page's end has nothing more to add.
             list.found.cut(limit);
             if let Some(page_end) = &list.found.next {
                 cursors.retain(|_, cursor| *cursor < *page_end);

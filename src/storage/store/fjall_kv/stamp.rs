@@ -62,6 +62,7 @@ fn of_files(layers: &Layers) -> Result<Stamp, KvError> {
 pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvError> {
     let belongs = match checkpoint.get(TABLE, &RowKey::new(&key::STAMP)) {
         Some(Some(stamps)) => stamps.as_chunks().0.contains(&of_files(layers)?),
+        // A checkpoint of release 0.1.0 has no stamp.
         _ => !has_older_commit(checkpoint, layers)?,
     };
     if belongs {
@@ -75,8 +76,9 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
 /// Whether the checkpoint is stale, because the table files have a later commit for one of its groups. Used for
 /// checkpoints of release 0.1.0, which have no stamp.
 fn has_older_commit(checkpoint: &Memtable, layers: &Layers) -> Result<bool, KvError> {
-    let facts = checkpoint.rows(Table::State, &RowKey::new(&key::RESERVED.to_be_bytes()));
-    for (key, row) in facts {
+    let metadata_rows = checkpoint.rows(Table::State, &RowKey::new(&key::RESERVED.to_be_bytes()));
+    for (key, row) in metadata_rows {
+        // Each group's `Applied` row has the number of its last commit.
         let Some(group) = key::parse_fact(Fact::Applied, &key.bytes) else {
             continue;
         };

@@ -82,6 +82,9 @@ fn lock(state: &Path) -> Result<File, KvError> {
     Err(translate(state, fjall::Error::Locked))
 }
 
+/// Verifies the format marker, manifests and table files of the store in the directory `state`, and returns each
+/// table's manifest version. Up to `whole_bytes_max` of files are checksummed in full. The caller holds the store's
+/// lock.
 fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
     let marker = state.join("version");
     if read_small(&marker)? != MARKER {
@@ -90,12 +93,13 @@ fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
 
     // fjall deletes every table that its own table does not name, so always checksum that one in full.
     let (meta_version, meta_files) = read_manifest(&directory(state, META))?;
-    meta_files.iter().try_for_each(check_whole)?;
+    meta_files.iter().try_for_each(verify_checksum)?;
 
     let mut versions = Lists::new();
     versions.insert(META, meta_version);
     let mut files = Vec::new();
-    for table in numbers(&state.join("keyspaces"), "")? {
+    // A table's directory is named by its number, without a prefix.
+    for table in entry_numbers(&state.join("keyspaces"), "")? {
         if table != META {
             let (version, table_files) = read_manifest(&directory(state, table))?;
             versions.insert(table, version);
@@ -109,7 +113,7 @@ fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
     for file in &files {
         total_bytes += file.bytes;
         if total_bytes <= whole_bytes_max {
-            check_whole(file)?;
+            verify_checksum(file)?;
         } else {
             table_of_contents(&file.path)?;
         }
@@ -126,7 +130,7 @@ fn read_manifest(table: &Path) -> Result<(u64, Vec<TableFile>), KvError> {
     };
 
     let manifest_path = table.join(format!("v{version}"));
-    let stored_versions = numbers(table, "v")?;
+    let stored_versions = entry_numbers(table, "v")?;
     if !stored_versions.contains(&version) {
         let reason = format!("it refers to {}, which is missing", manifest_path.display());
         return Err(damaged(&current, &reason));
@@ -159,17 +163,17 @@ fn read_manifest(table: &Path) -> Result<(u64, Vec<TableFile>), KvError> {
 }
 
 /// Returns the number of each directory entry whose name is `prefix` followed by a number.
-fn numbers(directory: &Path, prefix: &str) -> Result<Vec<u64>, KvError> {
-    let mut numbers = Vec::new();
+fn entry_numbers(directory: &Path, prefix: &str) -> Result<Vec<u64>, KvError> {
+    let mut entry_numbers = Vec::new();
     for entry in fs::read_dir(directory).map_err(unreadable(directory))? {
         let name = entry.map_err(unreadable(directory))?.file_name();
         if let Some(digits) = name.to_str().and_then(|name| name.strip_prefix(prefix))
             && let Ok(number) = digits.parse::<u64>()
         {
-            numbers.push(number);
+            entry_numbers.push(number);
         }
     }
-    Ok(numbers)
+    Ok(entry_numbers)
 }
 
 fn read_small(path: &Path) -> Result<Vec<u8>, KvError> {
@@ -179,7 +183,7 @@ fn read_small(path: &Path) -> Result<Vec<u8>, KvError> {
     fs::read(path).map_err(unreadable(path))
 }
 
-fn check_whole(file: &TableFile) -> Result<(), KvError> {
+fn verify_checksum(file: &TableFile) -> Result<(), KvError> {
     let checksum = checksum_of(&file.path).map_err(unreadable(&file.path))?;
     if checksum != file.checksum {
         return Err(damaged(&file.path, &MISMATCH));

@@ -23,6 +23,7 @@ impl GroupStore {
         keys.sort_by_cached_key(|key| key::task(*key));
         keys.dedup();
 
+        // Start with range scans. `rows_of` clears this flag once the tasks prove too far apart for them.
         let mut is_dense = true;
         for shard_keys in keys.chunk_by(|key, next| key.shard() == next.shard()) {
             // Read the commit counter first, so that the cache can reject rows that change during the read.
@@ -86,7 +87,7 @@ impl GroupStore {
     pub fn for_attempt<T>(
         &self,
         key: TaskKey,
-        bytes_max: usize,
+        cache_bytes_max: usize,
         read: impl FnOnce(Task, TaskState, bool) -> T,
     ) -> Result<Option<T>, StoreError> {
         let cached = self.prepared.get(key);
@@ -103,16 +104,18 @@ impl GroupStore {
         };
 
         let mut task = self.decoded(stored::decode_task(task_row))?;
+        // Decrypt the callback's headers, and load the task's calendar.
         self.header_keys.open_in_place(&mut task);
         calendars::attach(self, &mut task)?;
         let state = self.decoded(stored::decode_state(state_row))?;
 
+        // The rows came from the store. The cache rejects the state if a commit has happened since it was read.
         if let Some(commits) = commits_before_read {
             let reserve = Reserve {
                 namespace: task.id.namespace(),
                 // The entry is evicted when the attempt's outcome is committed, or else by the next expiry sweep.
                 until_ms: 0,
-                bytes_max,
+                bytes_max: cache_bytes_max,
             };
             let state_only = prepared::Rows::new(state_row, &[]);
             self.prepared.keep(key, state_only, commits, reserve);
