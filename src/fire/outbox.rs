@@ -28,19 +28,19 @@ pub(crate) struct Outbox<T> {
     writing: usize,
     /// Upper bound on `held_count + writing`.
     unrecorded_max: usize,
-    of_backlog: usize,
-    is_calm: bool,
+    backlogged_in_tick: usize,
+    has_burst_eased: bool,
     /// Whether one more write may start in this tick even if `WRITING_MAX` is reached, so that stuck writes do not
     /// block the rest.
-    has_turn: bool,
-    is_watched: bool,
+    may_start_extra_write: bool,
+    is_ticking: bool,
 }
 
 #[derive(Debug)]
 struct HeldOutcomes<T> {
     outcomes: VecDeque<(Duration, T)>,
     /// Number of outcomes at the front of the queue that must be written now, because a caller is waiting for them.
-    hurried: usize,
+    urgent_count: usize,
 }
 
 impl<T> Outbox<T> {
@@ -51,10 +51,10 @@ impl<T> Outbox<T> {
             held_count: 0,
             writing: 0,
             unrecorded_max,
-            of_backlog: 0,
-            is_calm: false,
-            has_turn: false,
-            is_watched: false,
+            backlogged_in_tick: 0,
+            has_burst_eased: false,
+            may_start_extra_write: false,
+            is_ticking: false,
         }
     }
 
@@ -83,12 +83,12 @@ impl<T> Outbox<T> {
     pub(crate) fn hold(&mut self, group: GroupId, outcome: T, has_backlog: bool, now: Duration) -> bool {
         let held = self.held.entry(group).or_insert_with(|| HeldOutcomes {
             outcomes: VecDeque::new(),
-            hurried: 0,
+            urgent_count: 0,
         });
         held.outcomes.push_back((now, outcome));
         self.held_count += 1;
-        self.of_backlog += usize::from(has_backlog);
-        !std::mem::replace(&mut self.is_watched, true)
+        self.backlogged_in_tick += usize::from(has_backlog);
+        !std::mem::replace(&mut self.is_ticking, true)
     }
 
     /// Returns each group that has held outcomes, with its oldest outcome.
@@ -98,46 +98,50 @@ impl<T> Outbox<T> {
 
     /// Checks whether the burst has eased, and marks the held outcomes of the `awaited` groups as urgent.
     pub(crate) fn tick(&mut self, awaited: impl Iterator<Item = GroupId>) {
-        self.is_calm = std::mem::take(&mut self.of_backlog) < BURST_PER_TICK;
-        self.has_turn = true;
+        self.has_burst_eased = std::mem::take(&mut self.backlogged_in_tick) < BURST_PER_TICK;
+        self.may_start_extra_write = true;
         for group in awaited {
             if let Some(held) = self.held.get_mut(&group) {
-                held.hurried = held.outcomes.len();
+                held.urgent_count = held.outcomes.len();
             }
         }
     }
 
     /// Takes one group's held outcomes that should be written now, if any. Call [`Self::written`] after the write.
+    ///
+    /// Outcomes are held during a burst, so that log writes do not slow its callbacks. They are released when a caller
+    /// waits for them, the burst eases, the buffer is nearly full, or they have been held for too long.
     pub(crate) fn next(&mut self, now: Duration) -> Option<Vec<T>> {
-        if self.writing >= WRITING_MAX && !self.has_turn {
+        if self.writing >= WRITING_MAX && !self.may_start_extra_write {
             return None;
         }
 
         // Groups for which a caller is waiting go first, and then the group with the oldest outcome.
         let rank = |(group, held): (&GroupId, &HeldOutcomes<T>)| {
             let (held_since, _) = held.outcomes.front()?;
-            Some((held.hurried == 0, *held_since, *group))
+            let may_wait = held.urgent_count == 0;
+            Some((may_wait, *held_since, *group))
         };
         let (may_wait, held_since, group) = self.held.iter().filter_map(rank).min()?;
 
         // Start writing outcomes when the buffer is three quarters full, so that callbacks can still be sent, and their
         // outcomes held, during the write.
         let is_full = self.held_count > self.unrecorded_max / 4 * 3;
-        if may_wait && !self.is_calm && !is_full && now < held_since + HELD_MAX {
+        if may_wait && !self.has_burst_eased && !is_full && now < held_since + HELD_MAX {
             return None;
         }
 
         let held = self.held.get_mut(&group)?;
         let count = held.outcomes.len().min(ENTRY_OPS_MAX);
         let outcomes = held.outcomes.drain(..count).map(|(_, outcome)| outcome).collect();
-        held.hurried = held.hurried.saturating_sub(count);
+        held.urgent_count = held.urgent_count.saturating_sub(count);
         if held.outcomes.is_empty() {
             self.held.remove(&group);
         }
 
         self.held_count -= count;
         self.writing += count;
-        self.has_turn = false;
+        self.may_start_extra_write = false;
         Some(outcomes)
     }
 
@@ -147,9 +151,9 @@ impl<T> Outbox<T> {
 
     /// Whether [`Self::tick`] must still be called.
     pub(crate) fn needs_watching(&mut self) -> bool {
-        self.is_watched = self.held_count > 0;
-        self.is_calm &= self.is_watched;
-        self.is_watched
+        self.is_ticking = self.held_count > 0;
+        self.has_burst_eased &= self.is_ticking;
+        self.is_ticking
     }
 }
 
@@ -197,7 +201,7 @@ mod tests {
     #[test]
     fn awaited_outcomes_do_not_wait() {
         let mut outbox = in_a_burst(1_000, 60);
-        outbox.of_backlog = BURST_PER_TICK;
+        outbox.backlogged_in_tick = BURST_PER_TICK;
         outbox.tick([GroupId(1)].into_iter());
         assert_eq!(given(&mut outbox, NOW), [(1, 60)]);
     }

@@ -109,7 +109,8 @@ impl Recovery {
         Ok(None)
     }
 
-    /// Finds the routes that have parked runs, and wakes their probes.
+    /// Tests whether failing receivers work again. For each route (one flow, one host and similar paths) whose runs are
+    /// parked until a distant retry, makes single runs due now as probes.
     pub(crate) async fn round(&self, now_ms: u64) -> Result<(), StoreError> {
         let groups = self.led_groups();
         let leaderships: BTreeSet<_> = groups
@@ -128,6 +129,7 @@ impl Recovery {
             self.forget_lost_runs(&watched).await?;
             let mut backlog = watched.backlog.lock();
             if has_new_groups {
+                // A newly led group may have runs at positions that this node has already passed.
                 backlog.note_missed_runs();
             }
             backlog.begin_round();
@@ -143,14 +145,14 @@ impl Recovery {
         Ok(())
     }
 
-    /// Wakes the next wave of each sweep, and returns whether any sweep has advanced. `queued` returns how many runs
-    /// wait for a flow's limits.
-    pub(crate) async fn waves(&self, now_ms: u64, queued: impl Fn(Target) -> usize) -> Result<bool, StoreError> {
+    /// Wakes the next wave of parked runs for each receiver that works again, and returns whether any of these sweeps
+    /// has advanced. `queued_in` returns how many runs already wait for a flow's limits, which makes its wave smaller.
+    pub(crate) async fn waves(&self, now_ms: u64, queued_in: impl Fn(Target) -> usize) -> Result<bool, StoreError> {
         let groups = self.led_groups();
         let mut has_advanced = false;
         let mut runs = Vec::new();
         for watched in self.all_watched() {
-            let queued = queued(watched.flow);
+            let queued = queued_in(watched.flow);
             for cohort in Cohort::ALL {
                 let next = watched.backlog.lock().next_wave(cohort, queued);
                 let Some((scan, size)) = next else { continue };
@@ -166,7 +168,8 @@ impl Recovery {
         Ok(has_advanced)
     }
 
-    /// Starts watching the listed routes, and forgets the others unless their sweep or probe is under way.
+    /// Starts watching the `listed` routes, which have parked runs. Forgets the other routes, except for a bounded
+    /// number per namespace whose runs are still being woken or attempted.
     fn watch(&self, listed: &[ListedRoute]) {
         let mut routes = self.routes.lock();
         let mut unlisted = std::mem::take(&mut *routes);
@@ -220,7 +223,9 @@ impl Recovery {
         Ok(live.is_some_and(|live| live.attempts == run.attempts && !state.must_stay(live)))
     }
 
-    /// Chooses the parked run that tests the route's receiver in this round, if the cohort needs one.
+    /// Chooses the parked run to retry early, as a test of whether the route's receiver works again. `None` if the
+    /// cohort (the untried runs, or those that failed although the receiver worked) needs no test or has no suitable
+    /// run.
     async fn choose_probe(
         &self,
         listed: &ListedRoute,
@@ -243,6 +248,7 @@ impl Recovery {
         Ok(None)
     }
 
+    /// Makes parked runs due at `now_ms`, with concurrent writes to the logs of their Raft groups.
     async fn wake(&self, runs: Vec<ParkedRun>, now_ms: u64) {
         let mut by_group = BTreeMap::<GroupId, Vec<ParkedRun>>::new();
         for run in runs {

@@ -43,7 +43,7 @@ pub(crate) struct Speeds(FastMap<Target, FlowMeasurements>);
 #[derive(Debug, Default)]
 struct FlowMeasurements {
     namespace: Box<str>,
-    used: Duration,
+    last_used: Duration,
     speed: Option<Speed>,
     /// The start of the current burst, and its runs so far.
     burst: Option<(Duration, u64)>,
@@ -137,7 +137,7 @@ impl Speeds {
             namespace: namespace.into(),
             ..FlowMeasurements::default()
         });
-        flow.used = now;
+        flow.last_used = now;
         flow
     }
 
@@ -146,17 +146,17 @@ impl Speeds {
         let mut by_last_use: Vec<_> = self
             .0
             .iter()
-            .map(|(target, flow)| (flow.used, *target, &*flow.namespace))
+            .map(|(target, flow)| (flow.last_used, *target, &*flow.namespace))
             .collect();
         by_last_use.sort_unstable();
 
         // Number each namespace's flows from the most recently used. The highest numbers are evicted first.
         let mut counts = BTreeMap::<&str, usize>::new();
         let mut eviction_order = Vec::with_capacity(by_last_use.len());
-        for (used, target, namespace) in by_last_use.into_iter().rev() {
+        for (last_used, target, namespace) in by_last_use.into_iter().rev() {
             let count = counts.entry(namespace).or_default();
             *count += 1;
-            eviction_order.push((std::cmp::Reverse(*count), used, target));
+            eviction_order.push((std::cmp::Reverse(*count), last_used, target));
         }
         eviction_order.sort_unstable();
 

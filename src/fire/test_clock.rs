@@ -69,16 +69,19 @@ struct WorkSnapshot {
     next_ms: Option<u64>,
     /// Whether some Raft group has due runs among its in-memory timers that it has not yet passed to the dispatcher's
     /// queues.
-    is_taking: bool,
+    has_unqueued_runs: bool,
 }
 
 impl TestClock {
     /// Advances the clock to `goal`, sending each attempt and finally `Done` to `events`. Stops early if the receiver
     /// is dropped.
+    ///
+    /// The clock stops at each time at which something is due, until that work is done. A stop waits for running jobs
+    /// until nothing has changed for `job_timeout` of real time.
     pub async fn advance(
         &self,
         goal: Goal,
-        wait: Duration,
+        job_timeout: Duration,
         events: mpsc::Sender<AdvanceEvent>,
     ) -> Result<(), StoreError> {
         let mut stuck = self.stuck.lock().await;
@@ -89,13 +92,15 @@ impl TestClock {
             Goal::By(ms) => began_ms.saturating_add(ms),
             Goal::To(ms) => ms,
         };
-        self.finish_moves(&events).await?;
+        self.wait_for_calendar_changes(&events).await?;
 
-        let mut silent = BTreeSet::new();
-        let mut next_search_ms = 0;
+        let mut stalled_jobs = BTreeSet::new();
+        let mut next_overdue_search_ms = 0;
         loop {
-            let is_last = self.clock.wall_ms() >= end_ms;
-            let next_due_ms = self.settle(&mut stuck, &mut silent, wait, is_last, &events).await?;
+            let is_at_goal = self.clock.wall_ms() >= end_ms;
+            let next_due_ms = self
+                .wait_until_idle(&mut stuck, &mut stalled_jobs, job_timeout, is_at_goal, &events)
+                .await?;
 
             // Starting a period or waking a parked run makes more work due at the present time.
             let (has_changed, alert_ms) = check_now(&self.groups, self.clock.wall_ms()).await?;
@@ -110,15 +115,15 @@ impl TestClock {
             // The clock's next stop is the earliest time at which anything happens.
             let upcoming = [next_due_ms, alert_ms, recovery_ms];
             let mut next_ms = upcoming.into_iter().flatten().fold(end_ms, u64::min);
-            if is_last || next_ms >= next_search_ms {
+            if is_at_goal || next_ms >= next_overdue_search_ms {
                 let now_ms = self.clock.wall_ms();
                 let overdue_ms = report_now(&self.groups, &self.surveys, now_ms, next_ms.max(now_ms)).await?;
                 let overdue_ms = overdue_ms.unwrap_or(u64::MAX);
                 next_ms = next_ms.min(overdue_ms);
-                next_search_ms = overdue_ms.min(now_ms + OVERDUE_SEARCH_MS);
+                next_overdue_search_ms = overdue_ms.min(now_ms + OVERDUE_SEARCH_MS);
             }
 
-            if is_last || events.is_closed() {
+            if is_at_goal || events.is_closed() {
                 break;
             }
             let Some(frozen) = self.clock.frozen() else { break };
@@ -137,7 +142,7 @@ impl TestClock {
     }
 
     /// Waits until due times reflect all calendar changes, which may add runs that are not in the due index yet.
-    async fn finish_moves(&self, events: &mpsc::Sender<AdvanceEvent>) -> Result<(), StoreError> {
+    async fn wait_for_calendar_changes(&self, events: &mpsc::Sender<AdvanceEvent>) -> Result<(), StoreError> {
         for group in self.groups.with_tasks() {
             let end = self.clock.monotonic() + MOVES_TIMEOUT;
             while has_pending_moves(&group).await? && !events.is_closed() && self.clock.monotonic() < end {
@@ -149,14 +154,14 @@ impl TestClock {
 
     /// Waits until the node is idle at the current clock time, and returns the next due time, if any.
     ///
-    /// `silent` collects tasks whose jobs did not finish within `wait`. Removal of expired tasks is awaited only if
-    /// `is_last`.
-    async fn settle(
+    /// Work that makes no progress is not awaited again: `stuck` collects such timers, and `stalled_jobs` the tasks
+    /// whose jobs outlast `job_timeout`. Removal of expired tasks is awaited only if the clock `is_at_goal`.
+    async fn wait_until_idle(
         &self,
         stuck: &mut BTreeSet<Timer>,
-        silent: &mut BTreeSet<TaskKey>,
-        wait: Duration,
-        is_last: bool,
+        stalled_jobs: &mut BTreeSet<TaskKey>,
+        job_timeout: Duration,
+        is_at_goal: bool,
         events: &mpsc::Sender<AdvanceEvent>,
     ) -> Result<Option<u64>, StoreError> {
         let mut changed_at = self.clock.monotonic();
@@ -166,7 +171,7 @@ impl TestClock {
             let mut current = WorkSnapshot::default();
             for group in self.groups.with_tasks() {
                 self.windows.of(group.id()).wake();
-                self.add_timers(&group, is_last, &mut current)?;
+                self.add_timers(&group, is_at_goal, &mut current)?;
                 current.add_jobs(&group)?;
             }
 
@@ -188,15 +193,17 @@ impl TestClock {
             if unchanged_for > STUCK_AFTER {
                 stuck.clone_from(&current.due);
             }
-            if unchanged_for > wait {
-                silent.clone_from(&current.jobs);
+            if unchanged_for > job_timeout {
+                stalled_jobs.clone_from(&current.jobs);
             }
-            silent.retain(|key| current.jobs.contains(key));
+            stalled_jobs.retain(|key| current.jobs.contains(key));
 
             // Trust the next due time only if two consecutive snapshots agree on it, because a write may have been
             // committed while the first was being taken.
-            let is_stable = current.next_ms == previous.next_ms && (!current.is_taking || unchanged_for > STUCK_AFTER);
-            let is_settled = is_quiet && is_stable && current.due.is_subset(stuck) && current.jobs.is_subset(silent);
+            let is_stable =
+                current.next_ms == previous.next_ms && (!current.has_unqueued_runs || unchanged_for > STUCK_AFTER);
+            let is_settled =
+                is_quiet && is_stable && current.due.is_subset(stuck) && current.jobs.is_subset(stalled_jobs);
             if is_settled || events.is_closed() {
                 return Ok(current.next_ms);
             }
@@ -216,13 +223,14 @@ impl TestClock {
         // the new times of postponed runs.
         let window = self.windows.of(group.id());
         match window.with(|window| window.next_due_ms()).flatten() {
-            Some(at_ms) if at_ms <= now_ms => snapshot.is_taking = true,
+            Some(at_ms) if at_ms <= now_ms => snapshot.has_unqueued_runs = true,
             Some(at_ms) => snapshot.note_due_time(at_ms),
             None => {}
         }
 
         let mut next_page = Some((store.low_water_ms(), TaskKey([0; 16])));
         while let Some(from) = next_page {
+            // Read one extra row, at which the next page starts.
             let page = store.dues_bounded(from, u64::MAX, PAGE + 1)?;
             let extra_row = page.found.get(PAGE).map(|(at_ms, key, _)| (*at_ms, *key));
             next_page = extra_row.or(page.stopped_at);

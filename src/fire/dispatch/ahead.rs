@@ -17,14 +17,14 @@ use xcron_types::id::{DEFAULT, GroupId, TaskId, TaskKey};
 use xcron_types::limits::{KEPT_CONNECTION_IDLE_MS, WATCHED_FLOWS_MAX};
 
 /// Extra time that each scan covers, in milliseconds. Slightly longer than the scan interval, so that scans overlap.
-const ROUND_MS: u64 = 1_100;
+const SCAN_OVERLAP_MS: u64 = 1_100;
 /// Maximum number of due times per host for which one scan opens connections.
-const INSTANTS_MAX: usize = 8;
+const DUE_TIMES_MAX: usize = 8;
 
 /// A flow's number of upcoming fires at each due time, and one sample task from which its URL is read.
 struct FlowForecast {
     task: (GroupId, TaskKey),
-    instants: BTreeMap<u64, usize>,
+    counts_by_due_ms: BTreeMap<u64, usize>,
 }
 
 /// The number of upcoming requests to one host at each due time, summed over all flows of one namespace.
@@ -32,7 +32,7 @@ struct HostForecast {
     task_id: TaskId,
     url: String,
     flows: Vec<Target>,
-    instants: BTreeMap<u64, usize>,
+    counts_by_due_ms: BTreeMap<u64, usize>,
 }
 
 impl Dispatcher {
@@ -46,6 +46,7 @@ impl Dispatcher {
 
         loop {
             tokio::time::sleep(until_next_second(parts.clock.as_ref())).await;
+            // Drop the finished connection tasks, which would otherwise pile up.
             while connecting.try_join_next().is_some() {}
 
             let Some(now_ms) = parts.trusted_clock.wall_ms() else {
@@ -76,10 +77,10 @@ impl Dispatcher {
                     .entry(namespace)
                     .or_insert(parts.limits.in_flight_max.div_ceil(2));
                 let connections_max = self.0.queues.lock().in_flight_max(namespace).min(*budget);
-                let peak_requests = host.instants.values().copied().max().unwrap_or(0);
+                let peak_requests = host.counts_by_due_ms.values().copied().max().unwrap_or(0);
                 *budget -= peak_requests.min(connections_max);
 
-                for (at_ms, requests) in waves(&host.instants) {
+                for (at_ms, requests) in due_times_needing_connections(&host.counts_by_due_ms) {
                     let connections = requests.min(connections_max);
                     let already_requested = requested.entry((at_ms, *target)).or_default();
                     if connections > *already_requested {
@@ -94,7 +95,7 @@ impl Dispatcher {
     /// Counts the fires that are due in the next few seconds, by flow and due time, in all groups that this node leads.
     fn upcoming_flows(&self, now_ms: u64) -> BTreeMap<Target, FlowForecast> {
         let parts = &self.0.parts;
-        let to_ms = now_ms + parts.bursts.preconnect_ms + ROUND_MS;
+        let to_ms = now_ms + parts.bursts.preconnect_ms + SCAN_OVERLAP_MS;
 
         let mut flows = BTreeMap::<Target, FlowForecast>::new();
         for (group, shared) in parts.windows.all_from(GroupId(0)) {
@@ -106,21 +107,25 @@ impl Dispatcher {
 
                 let flow = flows.entry(fires.lane).or_insert(FlowForecast {
                     task: (group, fires.key),
-                    instants: BTreeMap::new(),
+                    counts_by_due_ms: BTreeMap::new(),
                 });
-                *flow.instants.entry(fires.at_ms).or_default() += fires.count;
+                *flow.counts_by_due_ms.entry(fires.at_ms).or_default() += fires.count;
             }
         }
         flows
     }
 
     /// Stores the upcoming due times of each flow that has limits, and wakes the loop that enforces those limits, so
-    /// that it can request rate-limit slots early. `due` converts a wall-clock time in milliseconds to monotonic time.
-    fn announce_to_limiter(&self, flows: &BTreeMap<Target, FlowForecast>, due: impl Fn(u64) -> Duration) {
+    /// that it can request rate-limit slots early. `to_monotonic` converts a wall-clock time in milliseconds to
+    /// monotonic time.
+    fn announce_to_limiter(&self, flows: &BTreeMap<Target, FlowForecast>, to_monotonic: impl Fn(u64) -> Duration) {
         let limited = self.0.flow_connections.lock();
         for (target, flow) in flows.iter().filter(|(target, _)| limited.contains_key(target)) {
-            let instants = flow.instants.iter().map(|(at_ms, count)| (due(*at_ms), *count));
-            self.0.expected.lock().insert(*target, instants.collect());
+            let counts_by_due_ms = flow
+                .counts_by_due_ms
+                .iter()
+                .map(|(at_ms, count)| (to_monotonic(*at_ms), *count));
+            self.0.expected.lock().insert(*target, counts_by_due_ms.collect());
             self.0.wanted.notify_one();
         }
     }
@@ -145,13 +150,19 @@ impl Dispatcher {
         let parts = &self.0.parts;
         let mut hosts = BTreeMap::<Target, HostForecast>::new();
 
-        for (index, (lane, flow)) in flows.into_iter().enumerate() {
+        for (index, (flow_target, flow)) in flows.into_iter().enumerate() {
             // Reading tasks blocks this thread, which also sends callbacks.
             if index % 64 == 63 {
                 tokio::task::yield_now().await;
             }
 
-            let connections_max = self.0.flow_connections.lock().get(&lane).copied().unwrap_or(usize::MAX);
+            let connections_max = self
+                .0
+                .flow_connections
+                .lock()
+                .get(&flow_target)
+                .copied()
+                .unwrap_or(usize::MAX);
             if parts.bursts.preconnect_ms == 0 || connections_max == 0 {
                 continue;
             }
@@ -168,18 +179,18 @@ impl Dispatcher {
             let callback = task.definition.callback;
             let runs_per_request = usize::from(callback.batch_max().unwrap_or(1).max(1));
             let namespace = task.id.namespace();
-            let target = target_in((namespace != DEFAULT).then_some(namespace), &callback.url);
+            let host_target = target_in((namespace != DEFAULT).then_some(namespace), &callback.url);
 
-            let host = hosts.entry(target).or_insert(HostForecast {
+            let host = hosts.entry(host_target).or_insert(HostForecast {
                 task_id: task.id,
                 url: callback.url,
                 flows: Vec::new(),
-                instants: BTreeMap::new(),
+                counts_by_due_ms: BTreeMap::new(),
             });
-            host.flows.push(lane);
-            for (at_ms, runs) in flow.instants {
+            host.flows.push(flow_target);
+            for (at_ms, runs) in flow.counts_by_due_ms {
                 let requests = runs.div_ceil(runs_per_request);
-                *host.instants.entry(at_ms).or_default() += requests.min(connections_max);
+                *host.counts_by_due_ms.entry(at_ms).or_default() += requests.min(connections_max);
             }
         }
 
@@ -202,26 +213,25 @@ impl Dispatcher {
         let task_id = host.task_id.clone();
         async move {
             let parts = &dispatcher.0.parts;
-            let mut failure = None;
+            let mut failed_at_and_reason = None;
             if let Some(error) = connecting.await {
                 let reason = error.reason();
                 parts.metrics.preconnect_failures.inc(reason.label());
-                failure = Some((parts.trusted_clock.best_ms(), reason));
+                failed_at_and_reason = Some((parts.trusted_clock.best_ms(), reason));
             }
 
             let now = parts.clock.monotonic();
             let mut speeds = dispatcher.0.speeds.lock();
             for flow in flows {
-                speeds.note_connection(flow, task_id.namespace(), failure, now);
+                speeds.note_connection(flow, task_id.namespace(), failed_at_and_reason, now);
             }
         }
     }
 }
 
-/// Selects the due times for which connections must be opened in advance: those that need more connections than the
-/// requests of earlier due times will leave open. `instants` and the result pair each due time with its number of
-/// requests.
-fn waves(instants: &BTreeMap<u64, usize>) -> impl Iterator<Item = (u64, usize)> {
+/// Selects the due times that need more connections than earlier requests will leave open, each with its number of
+/// requests. For example, of closely spaced due times with 10, 5 and 20 requests, it selects the first and the last.
+fn due_times_needing_connections(counts_by_due_ms: &BTreeMap<u64, usize>) -> impl Iterator<Item = (u64, usize)> {
     let mut open_connections = 0;
     let mut previous_ms = 0;
 
@@ -237,11 +247,11 @@ fn waves(instants: &BTreeMap<u64, usize>) -> impl Iterator<Item = (u64, usize)> 
         lacks_connections
     };
 
-    instants
+    counts_by_due_ms
         .iter()
         .map(|(at_ms, requests)| (*at_ms, *requests))
         .filter(needs_more)
-        .take(INSTANTS_MAX)
+        .take(DUE_TIMES_MAX)
 }
 
 #[cfg(test)]
@@ -250,9 +260,9 @@ mod tests {
 
     #[test]
     fn connections_are_opened_for_the_first_instant_a_larger_one_and_one_after_a_pause() {
-        let instants = [(1_000, 2), (1_010, 1), (1_020, 2), (1_030, 9), (1_400, 3), (1_900, 1)].into();
+        let counts_by_due_ms = [(1_000, 2), (1_010, 1), (1_020, 2), (1_030, 9), (1_400, 3), (1_900, 1)].into();
         assert_eq!(
-            waves(&instants).collect::<Vec<_>>(),
+            due_times_needing_connections(&counts_by_due_ms).collect::<Vec<_>>(),
             [(1_000, 2), (1_030, 9), (1_900, 1)]
         );
     }

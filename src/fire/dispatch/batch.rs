@@ -32,7 +32,7 @@ pub(super) struct QueuedRun {
     pub(super) fire: Queued,
     /// When the fire became due, in milliseconds since the Unix epoch.
     pub(super) due_ms: u64,
-    joins: BatchKind,
+    batch_kind: BatchKind,
 }
 
 /// Which batch a fire can join.
@@ -41,24 +41,28 @@ enum BatchKind {
     /// The fire's task has not been read yet.
     Unknown,
     None,
-    /// The fire can only join a batch whose [`Fired::shared`] settings have this hash.
+    /// The fire can only join a batch whose [`Fired::request_settings`] settings have this hash.
     Only(u64),
 }
 
 impl QueuedRun {
     pub(super) fn new(fire: Queued, due_ms: u64) -> Self {
-        let joins = if fire.is_result {
+        let batch_kind = if fire.is_result {
             BatchKind::None
         } else {
             BatchKind::Unknown
         };
-        Self { fire, due_ms, joins }
+        Self {
+            fire,
+            due_ms,
+            batch_kind,
+        }
     }
 }
 
 impl Fired {
     /// Returns the request settings that must be equal for runs of one flow to share a batch.
-    fn shared(&self) -> impl Hash + Eq {
+    fn request_settings(&self) -> impl Hash + Eq {
         (
             &self.url,
             self.method.name(),
@@ -68,13 +72,13 @@ impl Fired {
         )
     }
 
-    fn joins(&self) -> BatchKind {
+    fn batch_kind(&self) -> BatchKind {
         if self.batch_max.is_none() {
             return BatchKind::None;
         }
 
         let mut hasher = DefaultHasher::new();
-        self.shared().hash(&mut hasher);
+        self.request_settings().hash(&mut hasher);
         BatchKind::Only(hasher.finish())
     }
 }
@@ -124,15 +128,15 @@ struct OpenBatch {
 }
 
 impl Dispatcher {
-    /// Takes enough candidate runs to fill the batch whose first task is `first`, and which already contains `size`
-    /// runs. Candidates come from the flow's queue, then from each Raft group's window (its in-memory timers), which
-    /// may hold due runs that are not queued yet.
-    pub(super) fn candidates(&self, fire: Queued, first: &Fired, size: usize) -> Vec<QueuedRun> {
+    /// Takes enough candidate runs to fill the batch whose first task is `first`, and which already contains
+    /// `member_count` runs. Candidates come from the flow's queue, then from each Raft group's window (its in-memory
+    /// timers), which may hold due runs that are not queued yet.
+    pub(super) fn candidates(&self, fire: Queued, first: &Fired, member_count: usize) -> Vec<QueuedRun> {
         let parts = &self.0.parts;
-        let batch_kind = first.joins();
-        let room = usize::from(first.batch_max.unwrap_or(0)).saturating_sub(size);
+        let batch_kind = first.batch_kind();
+        let room = usize::from(first.batch_max.unwrap_or(0)).saturating_sub(member_count);
 
-        let may_join = |run: &QueuedRun| run.joins == BatchKind::Unknown || run.joins == batch_kind;
+        let may_join = |run: &QueuedRun| run.batch_kind == BatchKind::Unknown || run.batch_kind == batch_kind;
         let mut candidates = self.0.queues.lock().take_for_batch(fire.target, room, may_join);
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
             return candidates;
@@ -141,20 +145,20 @@ impl Dispatcher {
             return candidates;
         }
 
-        let quota = self.per_group_max(fire.target);
+        let per_group_max = self.per_group_max(fire.target);
         let namespace = Arc::from(first.id.namespace());
 
         // Start with the first fire's group, so that no group is always served last.
-        for (group, shared) in parts.windows.all_from(fire.group) {
+        for (group, shared_window) in parts.windows.all_from(fire.group) {
             let take_due = |window: &mut Window| {
-                let tickets = window.take_due_of(fire.target, now_ms, room - candidates.len(), quota);
+                let tickets = window.take_due_of(fire.target, now_ms, room - candidates.len(), per_group_max);
                 window.admit(fire.target, &namespace);
                 tickets
             };
-            let tickets = shared.with(take_due).unwrap_or_default();
+            let tickets = shared_window.with(take_due).unwrap_or_default();
             if !tickets.is_empty() {
                 // Wake the group's loop, which may need to load more of this flow's timers from the due index.
-                shared.wake();
+                shared_window.wake();
             }
 
             let fires = tickets.into_iter().map(|ticket| Queued::new(group, ticket));
@@ -183,12 +187,12 @@ impl Dispatcher {
             bytes_max: learned_bytes_max.unwrap_or(BATCHED_BYTES_MAX),
             is_full: false,
         };
-        let model = first.clone();
-        batch.members.extend(self.member(begun, first).await);
+        let first_task = first.clone();
+        batch.members.extend(self.prepare_member(begun, first).await);
 
-        let rejected = self.fill_batch(&mut batch, fire, &model, &namespace, others).await;
-        if !rejected.is_empty() {
-            self.0.queues.lock().put_first(fire.target, rejected);
+        let left_over = self.fill_batch(&mut batch, fire, &first_task, &namespace, others).await;
+        if !left_over.is_empty() {
+            self.0.queues.lock().put_first(fire.target, left_over);
             self.0.wanted.notify_one();
             self.start_allowed();
         }
@@ -208,13 +212,13 @@ impl Dispatcher {
         }
     }
 
-    /// Adds the candidates that can share a request with `model`, the task of the batch's first `fire`. Returns the
-    /// others, which must go back to their queue.
+    /// Adds the candidates that can share a request with `first_task`, the task of the batch's first `fire`. Returns
+    /// the others, which must go back to their queue.
     async fn fill_batch(
         &self,
         batch: &mut OpenBatch,
         fire: Queued,
-        model: &Fired,
+        first_task: &Fired,
         namespace: &Arc<str>,
         mut candidates: Vec<QueuedRun>,
     ) -> Vec<QueuedRun> {
@@ -224,7 +228,7 @@ impl Dispatcher {
         while !candidates.is_empty() {
             let rejected_before = rejected.len();
             for candidate in candidates {
-                if let Some(run) = self.try_join(batch, model, namespace, candidate).await {
+                if let Some(run) = self.try_join(batch, first_task, namespace, candidate).await {
                     rejected.push(run);
                 }
 
@@ -238,21 +242,22 @@ impl Dispatcher {
             if rejected.len() == rejected_before || batch.is_full || tasks_read >= READ_MAX {
                 break;
             }
-            candidates = self.candidates(fire, model, batch.members.len());
+            candidates = self.candidates(fire, first_task, batch.members.len());
         }
 
         rejected
     }
 
-    /// Adds a fire to the batch if it fits. Returns `Some` with the fire if it must go back to the queue.
+    /// Adds a queued run to the batch if it has the same request settings as `first_task`, and fits. Returns the run if
+    /// it must go back to the queue. `None` means that it has joined the batch, or has nothing to send.
     async fn try_join(
         &self,
         batch: &mut OpenBatch,
-        model: &Fired,
+        first_task: &Fired,
         namespace: &Arc<str>,
         mut candidate: QueuedRun,
     ) -> Option<QueuedRun> {
-        if batch.is_full || candidate.joins == BatchKind::None {
+        if batch.is_full || candidate.batch_kind == BatchKind::None {
             return Some(candidate);
         }
 
@@ -260,17 +265,19 @@ impl Dispatcher {
         let fire = candidate.fire;
         let group = self.0.parts.groups.get(fire.group);
         let Some(task) = group.and_then(|group| self.read(&group, fire).ok().flatten()) else {
-            candidate.joins = BatchKind::None;
+            candidate.batch_kind = BatchKind::None;
             return Some(candidate);
         };
 
+        // The lowest `batch.max` of any member applies. A task that allows no batches never fits.
         let runs_max = batch.runs_max.min(task.batch_max.unwrap_or(0).into());
-        if batch.members.len() >= runs_max || task.shared() != model.shared() {
+        if batch.members.len() >= runs_max || task.request_settings() != first_task.request_settings() {
             // Remember which batches suit this task, so that the others need not read it again.
-            candidate.joins = task.joins();
+            candidate.batch_kind = task.batch_kind();
             return Some(candidate);
         }
 
+        // The run must fit both in this request and in the namespace's budget for all its batches in flight.
         let bytes = item_bytes(&task.id, &task.body);
         let fits = batch.first_bytes + batch.bytes + bytes <= batch.bytes_max;
         if !fits || !self.0.batch_bytes.lock().take(namespace, bytes) {
@@ -281,7 +288,7 @@ impl Dispatcher {
         batch.runs_max = runs_max;
 
         if let Some(begun) = self.begin(fire) {
-            batch.members.extend(self.member(begun, task).await);
+            batch.members.extend(self.prepare_member(begun, task).await);
             batch.is_full = batch.members.len() >= runs_max;
         }
         None
@@ -289,10 +296,10 @@ impl Dispatcher {
 
     /// Turns the task's next attempt into a batch member. If there is nothing to send now, finishes handling the task,
     /// including recording a skipped run, and returns `None`.
-    async fn member(&self, begun: Begun, task: Box<Fired>) -> Option<Member> {
+    async fn prepare_member(&self, begun: Begun, task: Box<Fired>) -> Option<Member> {
         let report = match self.step(&begun.group, begun.fire, &task).await {
             Step::Due { attempt, is_last } => {
-                // A task's attempts never overlap, so its next one joins a later batch.
+                // A task's attempts never overlap. `Defer(0)` makes the task due again at once, for a later batch.
                 let next_step = if is_last { NextStep::Nothing } else { NextStep::Defer(0) };
                 let Some(skip_reason) = attempt.skip else {
                     return Some(Member::new(begun, task, attempt, next_step));

@@ -35,15 +35,15 @@ struct Sample {
     tasks: Option<[(Group, TaskKey); 2]>,
     groups_read: u32,
     rows: usize,
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 impl Dispatcher {
-    /// Returns the flow's largest burst within the wall-clock range `span_ms`. Reads about `rows_max` entries of the
-    /// due index and extrapolates the rest.
+    /// Forecasts the flow's largest burst (runs that come due faster than they can be sent) within the wall-clock range
+    /// `span_ms`. Reads about `rows_max` entries of the due index, and extrapolates the rest.
     ///
-    /// With `only_slow`, the search stops early unless the burst could take a second, and includes earlier runs that
-    /// would delay it.
+    /// With `only_slow`, the search stops early unless the burst could take a second. It then includes the earlier runs
+    /// that would delay those of the range, and returns the last burst instead of the largest.
     pub async fn burst(
         &self,
         (directory, flow_key): (&Directory, &str),
@@ -66,6 +66,7 @@ impl Dispatcher {
             pace: common_pace(directory, &[flow_key.to_owned()]),
             quota: directory.fire_quota(parts_of(flow_key).0),
             speed: self.0.speeds.lock().speed(lane),
+            // Estimated by assuming that every node leads as many groups as this one.
             nodes: ((group_count + led_count / 2) / led_count.max(1)) as u64,
             in_flight_per_node: parts.limits.in_flight_per_target_max as u64,
             batch_max: 1,
@@ -73,6 +74,7 @@ impl Dispatcher {
 
         // The faster the flow, the more runs a slow burst has, and the fewer empty groups it takes to rule one out.
         let run_ns = match capacity.run_ns() {
+            // A full search never gives up early.
             _ if !only_slow => u64::MAX,
             Some((run_ns, _)) => run_ns,
             None => return Ok(None),
@@ -128,8 +130,8 @@ impl BurstSearch {
         for group in &self.groups {
             // If reading all groups would far exceed `rows_max`, read only a quarter of `rows_max`. The result is an
             // estimate anyway, and the smaller sample is nearly as accurate.
-            let is_large = sample.rows * self.groups.len() > 2 * self.rows_max * sample.groups_read as usize;
-            let enough_rows = if is_large && !self.only_slow {
+            let would_exceed_budget = sample.rows * self.groups.len() > 2 * self.rows_max * sample.groups_read as usize;
+            let enough_rows = if would_exceed_budget && !self.only_slow {
                 self.rows_max / 4
             } else {
                 self.rows_max
@@ -191,7 +193,8 @@ impl Sample {
         Ok(Some(governing_flow_keys(&task.id, flow, &task.definition.callback.url)))
     }
 
-    /// Estimates the number of runs per request, assuming that the two sampled tasks are typical.
+    /// Estimates the number of runs per request, assuming that the first and last sampled tasks are typical. Returns 1
+    /// unless both allow batches and could share a request.
     fn batch_max(&self) -> Result<u16, StoreError> {
         let Some(tasks) = &self.tasks else { return Ok(1) };
         let [first, last] = tasks.each_ref().map(|(group, key)| group.store().task(*key));
@@ -217,6 +220,7 @@ impl Sample {
         span_ms: &Range<u64>,
         rows_max: usize,
     ) -> Result<(), StoreError> {
+        // The all-zero key sorts before every task of that due time.
         let mut from = (span_ms.start, TaskKey([0; 16]));
         let mut rows_read = 0;
         let mut runs_by_time = BTreeMap::<u64, f64>::new();
@@ -245,7 +249,7 @@ impl Sample {
                 if let Some(runs) = runs_by_time.get_mut(&next_ms) {
                     *runs /= share_below(next_key);
                 }
-                self.is_cut = true;
+                self.is_truncated = true;
                 break;
             }
             tokio::task::yield_now().await;
@@ -282,7 +286,7 @@ impl Sample {
 
         Counted {
             seconds: self.seconds.iter().map(scale).collect(),
-            is_estimate: self.is_cut || self.groups_read < group_count,
+            is_estimate: self.is_truncated || self.groups_read < group_count,
         }
     }
 }

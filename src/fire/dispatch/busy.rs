@@ -26,6 +26,8 @@ impl Fired {
 }
 
 impl Dispatcher {
+    /// Chooses how the task's receiver can say that it is busy, which postpones the run without using up an attempt.
+    /// For a transactional timer a plain 429 is enough, whereas other tasks also need the header `xcron-busy`.
     pub(super) fn busy_rule(&self, flow: Target, task: &Fired) -> BusyRule {
         if task.batch_max.is_some() || !task.may_wait_while_busy() {
             return BusyRule::Never;
@@ -47,13 +49,13 @@ impl Dispatcher {
         let nodes = self.0.sending_nodes.load(Ordering::Relaxed);
         let now = self.0.parts.clock.monotonic();
 
-        let rest = {
+        let pause = {
             let mut queues = self.0.queues.lock();
             queues.record_reaction(fire.target, Reaction::Answer, began);
             queues.note_load(fire.target, LoadSignal::Busy, nodes, now)
         };
-        if !rest.is_zero() {
-            tokio::time::sleep(rest).await;
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
         }
     }
 

@@ -31,32 +31,37 @@ impl Dispatcher {
         let Ok(Some(CalendarCopy { calendar, .. })) = CalendarCopy::read(group.store().as_ref(), seen.id) else {
             return Some(Step::requeue());
         };
-        if proposed_version > Some(calendar.version) {
+        if proposed_version.is_some_and(|version| version > calendar.version) {
             return Some(Step::requeue());
         }
         if calendar.since_ms != seen.since_ms {
+            // The calendar has changed since the task was read, so the task must be read again.
             return Some(Step::Again);
         }
 
         // Recompute the next due time. There is no result if the task is already up to date.
         let key = fire.key;
         let expire_ms = now_ms.saturating_add(task.retention_ms);
-        let compute =
-            move |table: &Option<Timetable>, state: &TaskState| catch_up(key, table.as_ref()?, state, expire_ms);
+        let reschedule = move |timetable: &Option<Timetable>, state: &TaskState| {
+            catch_up(key, timetable.as_ref()?, state, expire_ms)
+        };
         let input = (&task.rules.timetable, &task.state);
-        let moved = self.searches().patiently(task.id.namespace(), input, compute).await?;
+        let rescheduled = self
+            .searches()
+            .patiently(task.id.namespace(), input, reschedule)
+            .await?;
 
         // Most calendar changes leave the task's next due time as it is. The attempt can then proceed without waiting
         // for a write to the Raft log.
         let is_unchanged =
-            moved.next_due_ms == task.state.next_due_ms && moved.moved_from_ms == task.state.moved_from_ms;
+            rescheduled.next_due_ms == task.state.next_due_ms && rescheduled.moved_from_ms == task.state.moved_from_ms;
         if is_unchanged && task.state.pause.is_none() {
             return None;
         }
 
         let op = Op::Calendar(Box::new(CalendarOp::Move {
             seen,
-            moves: vec![moved],
+            moves: vec![rescheduled],
         }));
         match group.propose_waiting(&op).await {
             Ok(_) => Some(Step::Again),

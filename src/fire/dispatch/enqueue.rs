@@ -49,7 +49,8 @@ impl Dispatcher {
         self.queue_due(group, fires.into_iter().map(|fire| (fire, now_ms)))
     }
 
-    /// Like [`Self::queue_of`], with the time at which each fire became due.
+    /// Queues due runs of one Raft group by flow, and starts as many as the limits allow. Each run comes with the time
+    /// at which it became due.
     pub(crate) fn queue_due(
         &self,
         group: &Group,
@@ -78,11 +79,12 @@ impl Dispatcher {
         }
         runs.retain(|run| !deleted.contains(&run.fire));
 
-        let mut over_share = Vec::new();
+        // The window holds the group's timers in memory, and limits how many flows each namespace has there.
+        let mut flows_over_share = Vec::new();
         window.with(|window| {
             for (target, facts) in &flows {
                 if !window.admit(*target, &facts.owner.namespace) {
-                    over_share.push((*target, &facts.owner.namespace));
+                    flows_over_share.push((*target, &facts.owner.namespace));
                 }
             }
         });
@@ -92,7 +94,7 @@ impl Dispatcher {
 
         // A flow beyond its namespace's share of the window may start fires, but not keep any waiting in memory.
         // They remain in the due index, from which they are read again.
-        for (target, namespace) in over_share {
+        for (target, namespace) in flows_over_share {
             let withdrawn = self
                 .0
                 .queues
@@ -133,6 +135,7 @@ impl Dispatcher {
             let facts = &flows[&target];
             queues.push_for(target, &facts.owner, waiting);
 
+            // Transactional timers also obey the limits of their common flow, `timers-HASH`, and of their host.
             if let Some(timers) = facts.timers {
                 queues.follow(target, timers);
             }
@@ -178,6 +181,7 @@ fn read_facts(group: &Group, fire: &Queued) -> Result<Option<FlowFacts>, StoreEr
             namespace: namespace.into(),
             host,
         },
+        // The key of a named flow does not depend on a URL, so none is passed.
         timers: timers_flow.map(|name| target_of_flow(&flow_key_of(&task.id, Some(name), ""))),
     }))
 }

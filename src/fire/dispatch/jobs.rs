@@ -72,6 +72,7 @@ impl Dispatcher {
             && has_lease
         {
             let view = TaskView { task, state };
+            // The worker of an ended job may still block other runs. Let them start once it has been silent too long.
             if let Some(op) = decide_release(&view, watch) {
                 // A failed proposal can be ignored: the job's timer stays in the due index and triggers another try.
                 let _ = group.propose_waiting(&Op::Tracking(Box::new(op))).await;
@@ -177,6 +178,7 @@ impl JobHost for Dispatcher {
 
     /// Follows up on a committed job operation: frees live output, counts failures, and publishes the run's events.
     fn recorded(&self, group: &Group, op: &JobOp) {
+        // Publishes the due times that were skipped from `expected_ms` on, and the run's end if there is a `reason`.
         let publish = |key, fire, expected_ms, at_ms, reason| {
             if self.0.events.is_heard() {
                 self.tell(group, (key, fire), expected_ms, (at_ms, reason));

@@ -30,6 +30,7 @@ impl Dispatcher {
         self.0.late_runs.work.lock().findings(now_ms)
     }
 
+    /// Adds a run to the health report if it has finished after its deadline, unless that delay was already reported.
     pub(super) fn note_if_late(&self, task: &Fired, fire: FireKey, finished_ms: u64) {
         let mut run = FinishedRun::new(&task.id, &task.state, fire, finished_ms);
         run.created_ms = task.created_ms;

@@ -43,6 +43,7 @@ impl Dispatcher {
         let window = self.0.parts.windows.of(fire.group);
         let ticket = fire.ticket();
 
+        // `with` returns `None` if this node no longer leads the group.
         let has_begun = window.with(|window| window.begin(&ticket)) == Some(true);
         if has_begun && let Some(group) = self.0.parts.groups.get(fire.group) {
             self.0.active.fetch_add(1, Ordering::SeqCst);
@@ -106,11 +107,12 @@ impl Dispatcher {
     async fn write_held(self) {
         let mut tick = pin!(tokio::time::sleep(TICK));
         loop {
+            // Wake at each tick, and whenever a finished write makes room for another.
             tokio::select! {
                 biased;
                 () = &mut tick => {
                     tick.set(tokio::time::sleep(TICK));
-                    self.tick();
+                    self.tick_outbox();
                 }
                 () = self.0.written.notified() => {}
             }
@@ -135,7 +137,7 @@ impl Dispatcher {
 
     /// Tells the outbox (the buffer of unwritten run outcomes) which Raft groups' outcomes to write now, because a
     /// client, a leadership transfer or shutdown is waiting for them.
-    fn tick(&self) {
+    fn tick_outbox(&self) {
         let groups: Vec<Group> = {
             let outbox = self.0.outbox.lock();
             outbox
@@ -162,24 +164,24 @@ impl Dispatcher {
         while let Some(first) = outcomes.first() {
             let group = first.begun.group.clone();
             let fire = first.begun.fire;
-            let may_record = self.0.parts.nodes.may_record(&group);
+            let may_store_responses = self.0.parts.nodes.may_record(&group);
 
             // Fill one log entry with outcomes from the same term of leadership.
             let mut ops = EncodedOps::default();
-            let mut included = 0;
+            let mut outcomes_in_entry = 0;
             for outcome in &outcomes {
                 let is_same_leadership = outcome.begun.fire.generation == fire.generation;
-                if !is_same_leadership || !push_attempt(&mut ops, &outcome.settled, may_record) {
+                if !is_same_leadership || !push_attempt(&mut ops, &outcome.settled, may_store_responses) {
                     break;
                 }
-                included += 1;
+                outcomes_in_entry += 1;
             }
 
             let replies = self.record_all(&group, fire, &ops).await;
 
             let now_ms = self.0.parts.trusted_clock.best_ms();
             let mut reply_index = 0;
-            for outcome in outcomes.drain(..included) {
+            for outcome in outcomes.drain(..outcomes_in_entry) {
                 let next_step = if let Some(replies) = &replies {
                     self.note_reply(outcome.begun.fire, replies[reply_index]);
                     self.tell_settled(&group, &outcome.settled);

@@ -30,7 +30,8 @@ impl Dispatcher {
             .store(nodes.min(SENDING_NODES_MAX), Ordering::Relaxed);
     }
 
-    /// Describes an attempt to its target's adaptive concurrency limit. Attempts of a quiet flow go first.
+    /// Describes an attempt to its target's adaptive concurrency limit. A flow with few requests in flight gets
+    /// priority, so that it does not wait behind another flow's burst, unless its receiver has stopped responding.
     pub(super) fn pacing(&self, flow: Target, task: &Fired) -> Pacing {
         let busy_rule = self.busy_rule(flow, task);
 

@@ -15,8 +15,11 @@ use xcron_storage::store::StoreError;
 const SECOND_CHANCE_MS: u64 = 10_000;
 
 impl Dispatcher {
-    /// Learns from the attempt of a persistent run, and returns the run if it is to be parked. Instead of parking the
-    /// run, this may bring forward the retry in `settle`.
+    /// Reports an attempt with persistent retries to the recovery logic. Returns the run if it is to be parked: listed
+    /// in an index, so that it can be retried early once its receiver works again.
+    ///
+    /// A run that fails while others are recovering may get a second chance, which brings forward the retry in
+    /// `settle`.
     pub(super) fn park(&self, task: &Fired, ended: Ended, settle: &mut Settle) -> Option<Box<ParkedRun>> {
         if !task.retry.is_persistent() {
             return None;
@@ -27,6 +30,7 @@ impl Dispatcher {
             _ if is_unavailable(settle.reason) => Reception::Unavailable,
             _ => Reception::Error,
         };
+        // A route groups the runs that probably recover together, and the position orders them by due time.
         let route = route_of(task.id.namespace(), &task.state, &task.url);
         let position = position_of(settle.of.key, settle.of.fire);
         let was_parked = task.state.tracking.parked.iter().any(|run| run.fire == settle.of.fire);
@@ -34,7 +38,8 @@ impl Dispatcher {
 
         let not_before_ms = ended.at_ms + ended.answer.persistent_rest_ms(ended.elapsed_ms);
         if has_second_chance && let AttemptResult::Retry { at_ms } = &mut settle.result {
-            *at_ms = not_before_ms.max(ended.at_ms + SECOND_CHANCE_MS).min(*at_ms);
+            let second_chance_ms = not_before_ms.max(ended.at_ms + SECOND_CHANCE_MS);
+            *at_ms = second_chance_ms.min(*at_ms);
         }
         park(settle, &task.state, &task.retry, route, not_before_ms).map(Box::new)
     }
@@ -47,6 +52,8 @@ impl Dispatcher {
         }
     }
 
+    /// Retries parked runs early, until the store fails. Each periodic round tests the failing receivers with single
+    /// runs. Between rounds, receivers that work again get their remaining runs in waves.
     async fn recover_in_real_time(&self) -> Result<Infallible, StoreError> {
         let interval = Duration::from_millis(ROUND_INTERVAL_MS);
         let mut next_round = std::pin::pin!(tokio::time::sleep(interval));
@@ -70,6 +77,9 @@ impl Dispatcher {
 
     /// Takes one step of recovery during an advance of the test clock that began at `advance_began_ms`. Returns the
     /// time of the next step, which is the present time if runs may have been woken.
+    ///
+    /// A step either wakes a wave of runs whose receiver works again, or starts a round that tests the failing
+    /// receivers. `None` means that no step is needed: no run is parked, or this node may not start attempts.
     pub(crate) async fn recover_now(&self, advance_began_ms: u64) -> Result<Option<u64>, StoreError> {
         let Some(now_ms) = self.firing_time_ms() else {
             return Ok(None);

@@ -21,7 +21,7 @@ const SCAN_ROWS: usize = 4_096;
 const KEPT_MS: u64 = 60_000;
 const SWEEP_EVERY: Duration = Duration::from_secs(10);
 /// Interval between prefetch rounds while some tasks do not fit in the cache.
-const LEFT_OUT_INTERVAL: Duration = Duration::from_millis(250);
+const RESUME_INTERVAL: Duration = Duration::from_millis(250);
 const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
 
 /// The position at which a group's prefetching stopped because the cache was full.
@@ -39,49 +39,51 @@ struct PrefetchRound {
     now_ms: u64,
     to_ms: u64,
     bytes_max: usize,
-    new: Option<ToPrepare>,
-    left_out: Option<ResumePoint>,
+    new_timers: Option<ToPrepare>,
+    resume_point: Option<ResumePoint>,
     /// The namespace that each flow belongs to.
     namespaces: BTreeMap<Target, String>,
 }
 
 impl Dispatcher {
-    /// Prefetches upcoming tasks until the node stops. A store error stops the node.
+    /// Loads tasks into the cache shortly before they are due, so that a burst does not wait for the disk. Runs until
+    /// the node stops. A store error stops the node.
     pub(crate) async fn prepare(self) {
         let parts = &self.0.parts;
-        let mut left_out = BTreeMap::<GroupId, ResumePoint>::new();
-        let mut swept_at = parts.clock.monotonic();
+        // The groups whose tasks did not all fit in the cache. They are tried again sooner, as sent runs free up space.
+        let mut resume_points = BTreeMap::<GroupId, ResumePoint>::new();
+        let mut evicted_at = parts.clock.monotonic();
 
         loop {
             let next_second = until_next_second(parts.clock.as_ref());
-            let pause = if left_out.is_empty() {
+            let pause = if resume_points.is_empty() {
                 next_second
             } else {
-                LEFT_OUT_INTERVAL
+                RESUME_INTERVAL
             };
             tokio::time::sleep(pause).await;
 
-            if parts.clock.monotonic() >= swept_at + SWEEP_EVERY {
-                swept_at = parts.clock.monotonic();
+            if parts.clock.monotonic() >= evicted_at + SWEEP_EVERY {
+                evicted_at = parts.clock.monotonic();
                 for group in parts.groups.with_tasks() {
                     group.store().expire_prepared(parts.trusted_clock.best_ms());
                 }
             }
 
-            let rounds = self.plan_rounds(std::mem::take(&mut left_out));
+            let rounds = self.plan_rounds(std::mem::take(&mut resume_points));
             if rounds.is_empty() {
                 continue;
             }
 
             match parts.groups.blocking().run(move || run_rounds(rounds)).await {
-                Ok(resume_points) => left_out = resume_points,
+                Ok(unfinished) => resume_points = unfinished,
                 Err(fault) => return parts.failure.report(fault.to_string()),
             }
         }
     }
 
     /// Plans a prefetch round for each group that may have new or left-over tasks to load.
-    fn plan_rounds(&self, mut left_out: BTreeMap<GroupId, ResumePoint>) -> Vec<PrefetchRound> {
+    fn plan_rounds(&self, mut resume_points: BTreeMap<GroupId, ResumePoint>) -> Vec<PrefetchRound> {
         let parts = &self.0.parts;
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
             return Vec::new();
@@ -95,19 +97,21 @@ impl Dispatcher {
         for group in parts.groups.with_tasks() {
             // Only the groups that this node leads have a window.
             let window = parts.windows.of(group.id());
-            let Some(new) = window.with(|window| window.begin_prepare(now_ms, to_ms)) else {
+            let Some(new_timers) = window.with(|window| window.begin_prepare(now_ms, to_ms)) else {
                 continue;
             };
 
-            let left_out = left_out.remove(&group.id()).filter(|point| now_ms < point.until_ms);
-            if new.is_some() || left_out.is_some() {
+            let resume_point = resume_points
+                .remove(&group.id())
+                .filter(|point| now_ms < point.until_ms);
+            if new_timers.is_some() || resume_point.is_some() {
                 rounds.push(PrefetchRound {
                     group,
                     now_ms,
                     to_ms,
                     bytes_max: self.0.prepared_bytes_max,
-                    new,
-                    left_out,
+                    new_timers,
+                    resume_point,
                     namespaces: BTreeMap::new(),
                 });
             }
@@ -126,26 +130,32 @@ impl PrefetchRound {
     fn run(mut self) -> Result<Option<(GroupId, ResumePoint)>, StoreError> {
         // Resume an interrupted prefetch only when half of the namespace's cache space is free. Reading many tasks at
         // once is cheaper, because their rows share storage blocks.
-        if let Some(point) = self.left_out.take() {
-            let room = self.group.store().room_to_prepare(self.reserve(&point.namespace, 0));
+        if let Some(point) = self.resume_point.take() {
+            let room = self
+                .group
+                .store()
+                .room_to_prepare(self.reserve(&point.namespace, self.now_ms));
             if room.free >= room.used.max(1) {
                 self.prefetch_from(point.from, Some(&point.namespace))?;
             } else {
-                self.left_out = Some(point);
+                self.resume_point = Some(point);
             }
         }
 
         // Load the timers that were added to the range of earlier rounds, and then the range that is new.
-        if let Some(ToPrepare { from_ms, mut added }) = self.new.take() {
+        if let Some(ToPrepare { from_ms, mut added }) = self.new_timers.take() {
             added.retain(|(at_ms, ..)| *at_ms > self.now_ms);
             added.sort_unstable_by_key(|(at_ms, key, _)| (*at_ms, *key));
-            self.prefetch_entries(&added, None)?;
-            self.prefetch_from((from_ms, LOWEST_KEY), None)?;
+
+            let any_namespace = None;
+            self.prefetch_entries(&added, any_namespace)?;
+            self.prefetch_from((from_ms, LOWEST_KEY), any_namespace)?;
         }
 
-        Ok(self.left_out.map(|point| (self.group.id(), point)))
+        Ok(self.resume_point.map(|point| (self.group.id(), point)))
     }
 
+    /// Describes the cache space for a namespace's tasks that are due by `at_ms`.
     fn reserve<'a>(&self, namespace: &'a str, at_ms: u64) -> Reserve<'a> {
         Reserve {
             namespace,
@@ -154,11 +164,11 @@ impl PrefetchRound {
         }
     }
 
-    /// Prefetches tasks from position `from` of the due index. If `only` names a namespace, loads just its tasks and
-    /// stops when its share of the cache is full.
-    fn prefetch_from(&mut self, mut from: DuePosition, only: Option<&str>) -> Result<(), StoreError> {
+    /// Prefetches tasks from position `from` of the due index. If `only_namespace` names a namespace, loads just its
+    /// tasks and stops when its share of the cache is full.
+    fn prefetch_from(&mut self, mut from: DuePosition, only_namespace: Option<&str>) -> Result<(), StoreError> {
         while from.0 < self.to_ms && self.group.leads().is_some() {
-            let is_share_full = only.is_some() && self.left_out.is_some();
+            let is_share_full = only_namespace.is_some() && self.resume_point.is_some();
             if is_share_full {
                 break;
             }
@@ -166,7 +176,7 @@ impl PrefetchRound {
             // Read one extra entry, at which the next page starts.
             let page = self.group.store().dues_bounded(from, self.to_ms, SCAN_ROWS + 1)?;
             let (entries, extra) = page.found.split_at(page.found.len().min(SCAN_ROWS));
-            let has_loaded = self.prefetch_entries(entries, only)?;
+            let has_loaded = self.prefetch_entries(entries, only_namespace)?;
 
             from = match (extra.first(), page.stopped_at) {
                 // Nothing on this page was prefetched. Skip the other entries of this due time, whose namespaces have
@@ -182,7 +192,7 @@ impl PrefetchRound {
 
     /// Prefetches the tasks of the fire and retry timers in the sorted `entries`. Returns `false` if no task was
     /// loaded.
-    fn prefetch_entries(&mut self, entries: &[Due], only: Option<&str>) -> Result<bool, StoreError> {
+    fn prefetch_entries(&mut self, entries: &[Due], only_namespace: Option<&str>) -> Result<bool, StoreError> {
         let store = self.group.store();
         let is_request = |(.., entry): &&Due| matches!(entry.kind, TimerKind::Fire | TimerKind::Retry);
 
@@ -198,7 +208,7 @@ impl PrefetchRound {
         let mut by_namespace = BTreeMap::<&str, Vec<DuePosition>>::new();
         for (at_ms, key, entry) in entries.iter().filter(is_request) {
             if let Some(namespace) = self.namespaces.get(&entry.target)
-                && only.is_none_or(|only| only == namespace.as_str())
+                && only_namespace.is_none_or(|wanted| wanted == namespace.as_str())
             {
                 by_namespace.entry(namespace).or_default().push((*at_ms, *key));
             }
@@ -207,14 +217,14 @@ impl PrefetchRound {
         let mut has_loaded = false;
         for (namespace, positions) in by_namespace {
             // Earlier tasks of this namespace are waiting for room, and must get it first.
-            if let Some(point) = &self.left_out
+            if let Some(point) = &self.resume_point
                 && point.namespace == namespace
                 && point.from <= positions[0]
             {
                 continue;
             }
 
-            let room = store.room_to_prepare(self.reserve(namespace, 0)).free;
+            let room = store.room_to_prepare(self.reserve(namespace, self.now_ms)).free;
             let (fitting, overflow) = positions.split_at(room.min(positions.len()));
             if let Some((last_ms, _)) = fitting.last() {
                 let keys = fitting.iter().map(|(_, key)| *key).collect();
@@ -222,10 +232,11 @@ impl PrefetchRound {
                 has_loaded = true;
             }
 
-            if self.left_out.is_none()
+            // Remember the first task that did not fit, so that a later round continues there.
+            if self.resume_point.is_none()
                 && let Some(&(at_ms, key)) = overflow.first()
             {
-                self.left_out = Some(ResumePoint {
+                self.resume_point = Some(ResumePoint {
                     from: (at_ms, key),
                     namespace: namespace.to_owned(),
                     until_ms: self.reserve(namespace, at_ms).until_ms - KEPT_MS / 2,

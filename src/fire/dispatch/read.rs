@@ -37,7 +37,7 @@ impl Dispatcher {
     /// Loads the fire's task and state. Returns `None` if the task was deleted, and `Requeue` if it cannot be used
     /// right now.
     pub(super) fn read(&self, group: &Group, fire: Queued) -> Result<Option<Box<Fired>>, Requeue> {
-        let convert = |stored, state, was_prepared| self.fired(fire, stored, state, was_prepared);
+        let convert = |stored, state, was_prepared| self.convert_task(fire, stored, state, was_prepared);
 
         match group.store().for_attempt(fire.key, self.0.prepared_bytes_max, convert) {
             Ok(task) => task.transpose(),
@@ -49,7 +49,13 @@ impl Dispatcher {
     }
 
     /// Converts a stored task into the form that attempts use, with this node's defaults filled in.
-    fn fired(&self, fire: Queued, stored: Task, state: TaskState, was_prepared: bool) -> Result<Box<Fired>, Requeue> {
+    fn convert_task(
+        &self,
+        fire: Queued,
+        stored: Task,
+        state: TaskState,
+        was_prepared: bool,
+    ) -> Result<Box<Fired>, Requeue> {
         let parts = &self.0.parts;
         if stored.revision != state.revision {
             // The task was updated between the two reads.
@@ -115,18 +121,19 @@ impl Dispatcher {
             return Some(Step::requeue());
         };
         let namespace = task.id.namespace();
+        // `template` is the whole stored task, which is always kept for a task with a ledger.
         let stored = task.template.as_deref()?;
 
-        let open = move |task: &Task, state: &TaskState| open_due(task, state, restored, now_ms);
+        let open_due_periods = move |task: &Task, state: &TaskState| open_due(task, state, restored, now_ms);
         let op = if is_far_behind(&task.state, now_ms) {
             // Catching up on many periods is slow, so go straight to the blocking thread.
             let stored = stored.clone();
             let state = task.state.clone();
             let permit = self.searches().turn(namespace).await;
-            permit.run(move || open(&stored, &state)).await?
+            permit.run(move || open_due_periods(&stored, &state)).await?
         } else {
             let input = (stored, &task.state);
-            self.searches().patiently(namespace, input, open).await?
+            self.searches().patiently(namespace, input, open_due_periods).await?
         };
 
         match group.propose_waiting(&op).await {
@@ -172,6 +179,7 @@ impl Dispatcher {
             }
         }
 
+        // After a restore from a backup, the old cluster may already have sent this run.
         if task.at_most_once
             && let Some(report) = Box::pin(self.withhold_missed(group, fire, task, now_ms)).await
         {
@@ -218,9 +226,11 @@ impl Dispatcher {
             // periods in that ledger. So never send an ordinary scheduled run for it.
             return Step::requeue();
         }
+        // While the clock is held, the real time may be later, so that the misfire policy would skip this run.
         if task.depends_on_time(attempt) && self.0.parts.trusted_clock.hold().is_some() {
             return Step::requeue();
         }
+        // After a restore from a backup, some runs are recorded as failed instead of being sent.
         if let Some(report) = self.withhold(group, fire, task, attempt) {
             return Step::Done(report);
         }

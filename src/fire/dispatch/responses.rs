@@ -10,6 +10,7 @@ use xcron_outbound::deliver::{Extras, Reading};
 use xcron_types::task::Capture;
 
 impl Dispatcher {
+    /// Returns the task's settings for reading a response, without the report URL that a long job needs.
     pub(super) fn extras(&self, task: &Fired) -> Extras {
         // Capture nothing on a nearly full disk, whose remaining space is reserved for outcomes and deletes.
         let has_room = self.0.parts.space.takes_more();
@@ -25,17 +26,17 @@ impl Dispatcher {
 }
 
 /// Adds the operations that record an attempt to a log entry. Returns `false` if the entry is full.
-pub(super) fn push_attempt(ops: &mut EncodedOps, settled: &Settled, may_record: bool) -> bool {
+pub(super) fn push_attempt(ops: &mut EncodedOps, settled: &Settled, may_store_responses: bool) -> bool {
     let park = settled
         .parked
         .as_deref()
         .map(|run| Op::Tracking(Box::new(TrackingOp::Park(*run))));
-    ops.push_with(&attempted(settled, may_record), park.as_ref())
+    ops.push_with(&attempt_op(settled, may_store_responses), park.as_ref())
 }
 
-/// Builds the log operation for an attempt, in a format that every node can read. `may_record` means that no node runs
-/// release 0.1.0, which cannot read captured responses.
-fn attempted(settled: &Settled, may_record: bool) -> Op<'static> {
+/// Builds the log operation for an attempt, in a format that every node can read. `may_store_responses` means that no
+/// node runs release 0.1.0, which cannot read captured responses.
+fn attempt_op(settled: &Settled, may_store_responses: bool) -> Op<'static> {
     let Settled {
         settle, captured, job, ..
     } = settled;
@@ -48,7 +49,7 @@ fn attempted(settled: &Settled, may_record: bool) -> Op<'static> {
             terms,
         }));
     }
-    if may_record {
+    if may_store_responses {
         return Op::Attempted(settle.clone(), captured.clone());
     }
 

@@ -48,6 +48,8 @@ impl Dispatcher {
 
     /// After a restore, withholds an at-most-once task's next due time if the old cluster may have sent it. Each such
     /// due time gets its own failure, because a misfire would wrongly suggest that it was never sent.
+    ///
+    /// Returns the failure to record, or `None` if the task can proceed as usual.
     pub(super) async fn withhold_missed(
         &self,
         group: &Group,
@@ -56,8 +58,10 @@ impl Dispatcher {
         now_ms: u64,
     ) -> Option<AttemptReport> {
         let next_due_ms = task.state.next_due_ms?;
+        // Judge even a one-shot by its due time alone.
+        let is_one_off = false;
         let may_have_been_sent = match &*self.0.restored.read() {
-            Some(restored) => restored.marks(task.created_ms, false, next_due_ms).is_some(),
+            Some(restored) => restored.marks(task.created_ms, is_one_off, next_due_ms).is_some(),
             None => false,
         };
         if !may_have_been_sent {
@@ -86,6 +90,7 @@ impl Dispatcher {
         attempt: DueAttempt,
     ) -> Option<AttemptReport> {
         let result = self.withheld_result(task, attempt)?;
+        // Result notifications are never withheld, and a skipped run sends nothing anyway.
         if fire.is_result || attempt.skip.is_some() {
             return None;
         }
@@ -94,15 +99,20 @@ impl Dispatcher {
         let skipped = self.skip(fire, task, attempt, Reason::Unknown);
 
         // Older releases cannot read the specific result, so record a plain failure while any of them is running.
-        let is_readable = group.store().has_started_tracking() || parts.nodes.supports(Feature::Continuity);
+        let all_nodes_read_result = group.store().has_started_tracking() || parts.nodes.supports(Feature::Continuity);
         let settle = Settle {
             attempt: attempt.attempt,
-            result: if is_readable { result } else { AttemptResult::Failed },
+            result: if all_nodes_read_result {
+                result
+            } else {
+                AttemptResult::Failed
+            },
             is_sent: true,
             expire_ms: skipped.expire_ms.max(skipped.at_ms + parts.failed_retention_ms),
             ..skipped
         };
 
+        // `Defer(0)` makes the task due again at once, because it may have further runs.
         Some(AttemptReport {
             settle: Some(settle.into()),
             ..AttemptReport::nothing(NextStep::Defer(0))

@@ -56,7 +56,7 @@ async fn work(leader: &Leader) -> Result<Infallible, StoreError> {
     let mut directory = leader.shared.parts.directory.clone();
 
     loop {
-        let has_rules = relay.keep_rules().await?;
+        let has_rules = relay.sync_rules().await?;
         if has_rules {
             // The futures are boxed, so that a Raft group without alert rules, which never gets here, holds little
             // memory.

@@ -35,9 +35,14 @@ const FROZEN_TICK: Duration = Duration::from_millis(10);
 /// Polling interval when no calendar has changed recently. Polling cannot stop, because a run that began before a
 /// calendar change may store a next due time from the old calendar much later.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-const LATELY_MS: u64 = 120_000;
+const RECENT_CHANGE_MS: u64 = 120_000;
 /// Maximum number of tasks read in one step and rescheduled by one log entry.
 const STEP_TASKS: usize = 256;
+
+/// The empty key prefix, which selects all rows of a kind.
+const ALL_ROWS: &[u8] = &[];
+/// The position at which a scan of an index begins.
+const FIRST_PAGE: &[u8] = &[];
 
 pub struct CalendarParts {
     pub groups: Groups,
@@ -75,7 +80,7 @@ fn leader_loop(parts: Arc<CalendarParts>, group: LedGroup) -> LeaderLoop {
 
 /// Whether any task of the group still needs its next due time recomputed after a calendar change.
 pub(crate) async fn has_pending_moves(group: &Group) -> Result<bool, StoreError> {
-    for (_, copy) in alert_rows::<CalendarCopy>(group.store(), &[]).await? {
+    for (_, copy) in alert_rows::<CalendarCopy>(group.store(), ALL_ROWS).await? {
         if sweep::is_behind(group.store(), seen(&copy))? {
             return Ok(true);
         }
@@ -101,38 +106,43 @@ impl Leader {
         let mut warnings = expiry::ExpiryWarnings::default();
 
         loop {
-            let known = directory.borrow_and_update().clone().unwrap_or_default();
-            let rows = alert_rows::<CalendarCopy>(self.group.store(), &[]).await?;
+            let settings = directory.borrow_and_update().clone().unwrap_or_default();
+            let rows = alert_rows::<CalendarCopy>(self.group.store(), ALL_ROWS).await?;
             let copies: BTreeMap<String, CalendarCopy> =
                 rows.into_iter().map(|(_, copy)| (copy.key.clone(), copy)).collect();
 
-            let mut has_recent_change = self.follow(&known, &copies).await?;
+            let mut has_recent_change = self.sync_calendars(&settings, &copies).await?;
             let now_ms = self.parts.trusted_clock.best_ms();
             for copy in copies.values() {
                 warnings.warn(self, copy, now_ms).await?;
-                has_recent_change |= now_ms < copy.calendar.since_ms + LATELY_MS;
+                has_recent_change |= now_ms < copy.calendar.since_ms + RECENT_CHANGE_MS;
             }
 
+            // Reschedule the tasks of changed calendars one page at a time, without a pause between pages.
             let has_more_tasks = sweeps.advance(self, &copies).await?;
             if has_more_tasks {
                 continue;
             }
 
-            let interval = if has_recent_change || sweeps.has_left_any() {
+            let interval = if has_recent_change || sweeps.has_missed_tasks() {
                 self.parts.tick()
             } else if self.parts.trusted_clock.is_frozen() {
                 TICK
             } else {
                 IDLE_INTERVAL
             };
-            wait_for_change(&mut directory, &known, interval).await;
+            wait_for_change(&mut directory, &settings, interval).await;
         }
     }
 
     /// Copies calendar changes from the directory (the replicated cluster settings) into this Raft group, and removes
     /// deleted calendars that no task uses. `copies` are the calendars that the group stores now. Returns whether any
     /// update was proposed.
-    async fn follow(&self, directory: &Directory, copies: &BTreeMap<String, CalendarCopy>) -> Result<bool, StoreError> {
+    async fn sync_calendars(
+        &self,
+        directory: &Directory,
+        copies: &BTreeMap<String, CalendarCopy>,
+    ) -> Result<bool, StoreError> {
         let mut updates = Vec::new();
         for (key, calendar) in &directory.calendars {
             let stored_version = copies.get(key).map_or(0, |copy| copy.calendar.version);
@@ -153,7 +163,7 @@ impl Leader {
             let id = CalendarId::of_key(key);
             let version = copy.calendar.version;
             if copy.is_deleted {
-                let (tasks, next_page) = self.tasks_of(id, &[])?;
+                let (tasks, next_page) = self.tasks_of(id, FIRST_PAGE)?;
                 if tasks.is_empty() && next_page.is_none() {
                     self.propose(CalendarOp::Remove { id, version }).await;
                 }
@@ -186,6 +196,7 @@ impl Leader {
         else {
             return Ok((Vec::new(), None));
         };
+        // One extra row was read, at which the next page starts.
         let next = rows.found.get(STEP_TASKS).map(|(position, _)| position.clone());
         let keys = rows.found.iter().take(STEP_TASKS).map(|(_, key)| *key);
         Ok((keys.collect(), next.or(rows.stopped_at)))

@@ -43,6 +43,9 @@ const QUESTIONS_AT_ONCE: usize = 16;
 /// Maximum number of parent queries that a node repeats per namespace and round. The rest wait for later rounds.
 const QUESTIONS_PER_ROUND: usize = 4_096;
 
+/// A time in the past, which schedules a task's recheck for the next polling round.
+const AT_ONCE_MS: u64 = 0;
+
 pub struct PeriodParts {
     pub groups: Groups,
     pub router: Arc<Router>,
@@ -64,8 +67,8 @@ struct Leader {
     /// The parent queries being polled and the child tasks waiting on each, by namespace.
     watched: BTreeMap<String, BTreeMap<Question, ParentQuery>>,
     /// Times at which child tasks must be checked again, even if no parent has changed.
-    alarms: BTreeSet<(u64, TaskKey)>,
-    silent: SilentParents,
+    rechecks: BTreeSet<(u64, TaskKey)>,
+    silent_parents: SilentParents,
 }
 
 #[derive(Default)]
@@ -92,27 +95,30 @@ fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
         shared,
         group,
         watched: BTreeMap::new(),
-        alarms: BTreeSet::new(),
-        silent: SilentParents::default(),
+        rechecks: BTreeSet::new(),
+        silent_parents: SilentParents::default(),
     };
     Box::pin(leader.work())
 }
 
 impl Leader {
     /// Checks the group's waiting periods and counts its unfinished ones, round after round, until the store fails.
+    ///
+    /// A period is the day, week or month that a run processes. It waits until the task's parents, those in its
+    /// `needs`, have finished the dates that it depends on.
     async fn work(mut self) -> Result<Infallible, StoreError> {
         let store = self.group.store().clone();
 
         // A new leader checks every blocked task at once. After a restore, any task with periods may need an update.
         let is_restored = RestoredLedgers::read(store.as_ref())?.epoch > 0;
         let label = if is_restored { WITH_PERIOD } else { BLOCKED };
-        for key in labelled(&store, label).await? {
-            self.alarms.insert((0, key));
+        for key in tasks_with_label(&store, label).await? {
+            self.rechecks.insert((AT_ONCE_MS, key));
         }
 
         // The applied log index at the last scan and the last count. Neither is repeated until the index changes.
-        let mut scanned_at = None;
-        let mut counted_at = None;
+        let mut scanned_at_index = None;
+        let mut counted_at_index = None;
         let mut round = 0;
         loop {
             let applied_index = Some(self.group.applied_index());
@@ -123,24 +129,24 @@ impl Leader {
             if let Some(now_ms) = clock.wall_ms()
                 && !clock.is_frozen()
             {
-                let (mut answers, mut keys) = self.ask_again(round).await;
-                keys.extend(self.take_due_alarms(now_ms));
-                if scanned_at != applied_index {
-                    scanned_at = applied_index;
-                    keys.extend(labelled(&store, UNCHECKED).await?);
+                let (mut answers, mut keys) = self.poll_parents(round).await;
+                keys.extend(self.take_due_rechecks(now_ms));
+                if scanned_at_index != applied_index {
+                    scanned_at_index = applied_index;
+                    keys.extend(tasks_with_label(&store, UNCHECKED).await?);
                 }
 
                 for chunk in Vec::from_iter(keys).chunks(TASKS_AT_ONCE) {
-                    self.check(chunk, &mut answers, now_ms).await?;
+                    self.start_ready_periods(chunk, &mut answers, now_ms).await?;
                 }
             }
 
             if round % ROUNDS_PER_COUNT == 0 {
-                if counted_at != applied_index {
-                    counted_at = applied_index;
+                if counted_at_index != applied_index {
+                    counted_at_index = applied_index;
                     self.count_open_periods().await?;
                 }
-                self.shared.publish();
+                self.shared.publish_metrics();
             }
 
             round += 1;
@@ -148,19 +154,21 @@ impl Leader {
         }
     }
 
-    /// Removes the alarms whose time has come, and yields their tasks.
-    fn take_due_alarms(&mut self, now_ms: u64) -> impl Iterator<Item = TaskKey> {
-        let first_future_alarm = (now_ms + 1, TaskKey([0; 16]));
-        self.alarms
-            .extract_if(..first_future_alarm, |_| true)
+    /// Removes the scheduled rechecks whose time has come, and yields their tasks.
+    fn take_due_rechecks(&mut self, now_ms: u64) -> impl Iterator<Item = TaskKey> {
+        let first_future_recheck = (now_ms + 1, TaskKey([0; 16]));
+        self.rechecks
+            .extract_if(..first_future_recheck, |_| true)
             .map(|(_, key)| key)
     }
 
     /// Queries parent tasks about their periods. A parent that does not respond is omitted from the result, until it
     /// has been silent long enough to count as an unmet dependency.
-    async fn ask(&mut self, questions: Vec<Question>) -> ParentAnswers {
+    ///
+    /// In the result, `None` means that the parent has finished all the periods in question.
+    async fn query_parents(&mut self, questions: Vec<Question>) -> ParentAnswers {
         let parts = &self.shared.parts;
-        self.silent.forget_unasked(parts.trusted_clock.best_ms());
+        self.silent_parents.forget_unasked(parts.trusted_clock.best_ms());
 
         let ask_parent = |question: Question| async move {
             let reply = parts.router.ask_parent(question.clone()).await;
@@ -175,7 +183,7 @@ impl Leader {
         let now_ms = parts.trusted_clock.best_ms();
         let mut answers = ParentAnswers::new();
         for (question, reply) in replies {
-            let is_unreachable = self.silent.record(question.parent, reply.is_some(), now_ms);
+            let is_unreachable = self.silent_parents.record(question.parent, reply.is_some(), now_ms);
             if let Some(answer) = reply {
                 answers.insert(question, answer);
             } else if is_unreachable {
@@ -187,7 +195,7 @@ impl Leader {
 
     /// Repeats the least recently polled parent queries. Returns the results, and the child tasks whose result has
     /// changed.
-    async fn ask_again(&mut self, round: u64) -> (ParentAnswers, BTreeSet<TaskKey>) {
+    async fn poll_parents(&mut self, round: u64) -> (ParentAnswers, BTreeSet<TaskKey>) {
         let mut questions = Vec::new();
         for namespace_queries in self.watched.values_mut() {
             let mut oldest_first = Vec::from_iter(namespace_queries);
@@ -199,7 +207,7 @@ impl Leader {
                 questions.push(question.clone());
             }
         }
-        let answers = self.ask(questions).await;
+        let answers = self.query_parents(questions).await;
 
         // Occasionally recheck every waiting child task, even if its parent's response is unchanged. This ends the
         // polling for children that were deleted, or whose periods a user has marked as resolved.
@@ -208,6 +216,7 @@ impl Leader {
             rechecks_all || answers.get(question).is_some_and(|answer| *answer != watched.answer)
         };
 
+        // Stop watching these queries. Checking their children adds back those that are still needed.
         let mut children = BTreeSet::new();
         for namespace_queries in self.watched.values_mut() {
             for (_, watched) in namespace_queries.extract_if(.., needs_check) {
@@ -220,24 +229,34 @@ impl Leader {
     }
 
     /// Starts the waiting periods of these tasks whose parents are done, and watches the parents of the others.
-    async fn check(&mut self, keys: &[TaskKey], answers: &mut ParentAnswers, now_ms: u64) -> Result<(), StoreError> {
-        // Collect the open questions first, so that tasks with the same parent share a query.
+    ///
+    /// `answers` caches the parents' responses for this round, and gains those that these tasks need.
+    async fn start_ready_periods(
+        &mut self,
+        keys: &[TaskKey],
+        answers: &mut ParentAnswers,
+        now_ms: u64,
+    ) -> Result<(), StoreError> {
+        // A first evaluation only finds the parent queries that have no response yet, so that tasks can share them.
         let mut views = Vec::new();
         let mut questions = BTreeSet::new();
         for key in keys {
-            let Some(view) = read(&self.group, *key)? else { continue };
+            let Some(view) = read_task(&self.group, *key)? else {
+                continue;
+            };
             let _turn = self.group.turn(view.task.id.namespace()).await;
             questions.extend(judge(&view.task, &view.state, answers, now_ms).unanswered);
             views.push(view);
             tokio::task::yield_now().await;
         }
-        answers.extend(self.ask(Vec::from_iter(questions)).await);
+        answers.extend(self.query_parents(Vec::from_iter(questions)).await);
 
+        // Evaluate each task again, now with its parents' responses.
         let mut changed_keys = Vec::new();
         let mut ops = Vec::new();
         for view in views {
             let key = view.task.id.key();
-            let verdict = judged(&self.group, &view, answers, now_ms)?;
+            let verdict = decide_periods(&self.group, &view, answers, now_ms)?;
 
             for question in verdict.blocked_by {
                 let answer = answers[&question].clone();
@@ -249,12 +268,12 @@ impl Leader {
                 watched.children.insert(key);
             }
 
-            // An alarm at time 0 repeats the check in the next round.
+            // Some parent has not responded, so try again in the next round.
             if !verdict.unanswered.is_empty() {
-                self.alarms.insert((0, key));
+                self.rechecks.insert((AT_ONCE_MS, key));
             }
             if let Some(alert_ms) = verdict.alert_ms {
-                self.alarms.insert((alert_ms, key));
+                self.rechecks.insert((alert_ms, key));
             }
             if let Some(op) = verdict.op {
                 changed_keys.push(key);
@@ -266,7 +285,7 @@ impl Leader {
         let results = join_all(commits).await;
         for (key, is_committed) in changed_keys.into_iter().zip(results) {
             if !is_committed {
-                self.alarms.insert((0, key));
+                self.rechecks.insert((AT_ONCE_MS, key));
             }
         }
         Ok(())
@@ -278,7 +297,7 @@ impl Leader {
         let mut count = 0;
         let mut oldest_ms = None;
 
-        for key in labelled(store, WITH_OPEN_PERIOD).await? {
+        for key in tasks_with_label(store, WITH_OPEN_PERIOD).await? {
             let Some(state) = store.state(key)? else { continue };
             if let Some(ledger) = state.ledger {
                 count += ledger.open().count() as u64;
@@ -295,13 +314,13 @@ impl Leader {
 impl Drop for Leader {
     fn drop(&mut self) {
         self.shared.open.lock().remove(&self.group.id());
-        self.shared.publish();
+        self.shared.publish_metrics();
     }
 }
 
 impl Shared {
     /// Sets the metrics of unfinished periods from the counts of all groups that this node leads.
-    fn publish(&self) {
+    fn publish_metrics(&self) {
         let mut open = self.open.lock();
         open.retain(|_, (count, _)| *count > 0);
 
@@ -314,7 +333,7 @@ impl Shared {
     }
 }
 
-fn read(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError> {
+fn read_task(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError> {
     let task = group.store().task(key)?;
     Ok(task
         .zip(group.store().state(key)?)
@@ -324,7 +343,7 @@ fn read(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError> {
 /// Decides from the parent tasks' responses which of the task's waiting periods may start. If the task's ledger (its
 /// record of which periods are done) must be updated first, for example to mark periods as in doubt after a restore,
 /// the result has that update as its operation instead.
-fn judged(
+fn decide_periods(
     group: &Group,
     TaskView { task, state }: &TaskView,
     answers: &ParentAnswers,
@@ -336,7 +355,7 @@ fn judged(
 }
 
 /// Returns all tasks that the group's index lists under `label`, yielding between pages.
-async fn labelled(store: &GroupStore, label: u64) -> Result<Vec<TaskKey>, StoreError> {
+async fn tasks_with_label(store: &GroupStore, label: u64) -> Result<Vec<TaskKey>, StoreError> {
     let mut keys = Vec::new();
     let mut from = Vec::new();
 
@@ -360,17 +379,18 @@ async fn labelled(store: &GroupStore, label: u64) -> Result<Vec<TaskKey>, StoreE
 /// which a waiting period raises an alert.
 pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Option<u64>), StoreError> {
     let mut commits = Vec::new();
-    let mut alert_ms = None;
+    let mut next_alert_ms = None;
     let mut answers = ParentAnswers::new();
 
     for group in groups.with_tasks().collect::<Vec<_>>() {
         let mut keys = BTreeSet::new();
-        keys.extend(labelled(group.store(), BLOCKED).await?);
-        keys.extend(labelled(group.store(), UNCHECKED).await?);
+        keys.extend(tasks_with_label(group.store(), BLOCKED).await?);
+        keys.extend(tasks_with_label(group.store(), UNCHECKED).await?);
 
         for key in keys {
-            let Some(view) = read(&group, key)? else { continue };
+            let Some(view) = read_task(&group, key)? else { continue };
 
+            // A first evaluation only finds out which parents must be read.
             for question in judge(&view.task, &view.state, &answers, now_ms).unanswered {
                 if let Some(parent_group) = groups.get(groups.group_of(question.parent)) {
                     let answer = answer_as_parent(parent_group.store(), &question)?;
@@ -378,8 +398,8 @@ pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Opt
                 }
             }
 
-            let verdict = judged(&group, &view, &answers, now_ms)?;
-            alert_ms = alert_ms.into_iter().chain(verdict.alert_ms).min();
+            let verdict = decide_periods(&group, &view, &answers, now_ms)?;
+            next_alert_ms = next_alert_ms.into_iter().chain(verdict.alert_ms).min();
             if let Some(op) = verdict.op {
                 let group = group.clone();
                 commits.push(async move { group.propose_waiting(&op).await.is_ok() });
@@ -388,5 +408,5 @@ pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Opt
     }
 
     let has_changed = join_all(commits).await.contains(&true);
-    Ok((has_changed, alert_ms))
+    Ok((has_changed, next_alert_ms))
 }

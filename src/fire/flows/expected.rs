@@ -21,21 +21,21 @@ pub(super) struct ExpectedFires {
     /// Due times within one round trip, each with the number of fires that have not started.
     near: VecDeque<(u64, usize)>,
     /// The latest due time taken from `later`, so that a new scan does not count it twice.
-    near_to_us: u64,
+    latest_near_us: u64,
     round_trip_us: u64,
 }
 
 impl ExpectedFires {
-    /// Updates the upcoming due times from `seen`, the result of a new scan if there was one. Returns how many
+    /// Updates the upcoming due times from `scanned`, the result of a new scan if there was one. Returns how many
     /// rate-limit slots to request now.
-    pub(super) fn advance(&mut self, seen: Option<Vec<(Duration, usize)>>, now_us: u64) -> usize {
-        if let Some(seen) = seen {
+    pub(super) fn advance(&mut self, scanned: Option<Vec<(Duration, usize)>>, now_us: u64) -> usize {
+        if let Some(scanned) = scanned {
             // Skip the due times that were already moved to `near`. Allow one millisecond of difference, because two
             // scans may compute the same due time that far apart.
-            self.later = seen
+            self.later = scanned
                 .into_iter()
                 .map(|(at, count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), count))
-                .filter(|(at_us, _)| *at_us > self.near_to_us + 1_000)
+                .filter(|(at_us, _)| *at_us > self.latest_near_us + 1_000)
                 .collect();
         }
 
@@ -44,14 +44,16 @@ impl ExpectedFires {
             self.later.clear();
         }
 
+        // Slots must be requested now for the runs that are due within one round trip.
         let horizon_us = now_us + self.round_trip_us;
         while let Some((at_us, count)) = self.later.pop_front_if(|(at_us, _)| *at_us <= horizon_us) {
-            self.near_to_us = at_us;
+            self.latest_near_us = at_us;
             if at_us > now_us {
                 self.near.push_back((at_us, count));
             }
         }
 
+        // Stop expecting runs that should have started by now, because their tasks may have been deleted.
         self.near.retain(|(at_us, _)| now_us < at_us + PATIENCE_US);
         self.near.iter().map(|(_, count)| count).sum()
     }

@@ -13,12 +13,12 @@ use xcron_core::target::Target;
 use xcron_runtime::metrics::Gauge;
 
 /// When to ask again after a request without an answer, in microseconds.
-const AGAIN_US: u64 = 100_000;
+const RETRY_AFTER_US: u64 = 100_000;
 /// Shortest time between two requests about a flow, in microseconds.
-const AGAIN_US_MIN: u64 = 1_000;
+const REQUEST_GAP_US_MIN: u64 = 1_000;
 /// After this time without an answer, a node goes on with its own part of the rate, in microseconds. It is longer than an election, and
 /// than the slots that an earlier leader has given.
-const ALONE_US: u64 = 3_000_000;
+const UNREACHABLE_AFTER_US: u64 = 3_000_000;
 /// A request that is open for this long may mean that the limiter's node has died, and its last slots are over. The
 /// node then bridges the election with a part of the rate, in microseconds.
 const BRIDGE_AFTER_US: u64 = 100_000;
@@ -42,7 +42,7 @@ pub(super) struct Flow {
     ask_at_us: u64,
     /// When to ask for more after an answer that gave all that was asked for. The limiter's own time is for those who
     /// got less.
-    satisfied_at_us: Option<u64>,
+    may_ask_early_at_us: Option<u64>,
     /// The number of slots in the latest request, and its time.
     asked: (u32, u64),
     pub(super) expected: ExpectedFires,
@@ -59,10 +59,10 @@ pub(super) struct Flow {
     /// The time since which requests to the limiter have failed.
     silent_since_us: Option<u64>,
     /// When the oldest request without an answer was asked.
-    open_since_us: Option<u64>,
+    unanswered_since_us: Option<u64>,
     /// Slots that this node takes without the limiter, and when it may do so again.
     bridge: RateSlots,
-    bridge_from_us: u64,
+    next_bridge_from_us: u64,
     /// The time of the latest slot that was taken.
     last_us: Option<u64>,
     pub(super) stage: Stage,
@@ -100,6 +100,8 @@ impl RateSlots {
 }
 
 impl Flow {
+    /// Creates a flow that holds no slots yet, and may ask its limiter at once. A `pace` of `None` means that it is
+    /// paused.
     pub(super) fn new(name: &str, pace: Option<Pace>, metrics: &Metrics) -> Self {
         Self {
             name: name.to_owned(),
@@ -108,7 +110,7 @@ impl Flow {
             pace,
             slots: VecDeque::new(),
             ask_at_us: 0,
-            satisfied_at_us: None,
+            may_ask_early_at_us: None,
             asked: (0, 0),
             expected: ExpectedFires::default(),
             ahead: 0,
@@ -117,9 +119,9 @@ impl Flow {
             reported_jobs: 0,
             is_asking: false,
             silent_since_us: None,
-            open_since_us: None,
+            unanswered_since_us: None,
             bridge: RateSlots::default(),
-            bridge_from_us: 0,
+            next_bridge_from_us: 0,
             last_us: None,
             stage: Stage::of(name),
             cleared: BTreeMap::new(),
@@ -143,6 +145,9 @@ impl Flow {
     }
 
     /// Applies this flow's limits to the `queues` that share them, and lowers each queue's `ready` to the runs that pass.
+    ///
+    /// A queue may be under several limits in turn, such as its handler's and then its host's, and `target` identifies
+    /// this one. A run that has passed it and waits for a later one is *cleared*, and keeps its slot meanwhile.
     pub(super) fn apply(
         &mut self,
         target: Target,
@@ -166,7 +171,8 @@ impl Flow {
                 ..queue.load
             };
             queue.ready = 0;
-            if queue.limits.last() != Some(&target) && self.pace.is_some() {
+            let has_later_limit = queue.limits.last() != Some(&target);
+            if has_later_limit && self.pace.is_some() {
                 // Runs may have been deleted since they were cleared.
                 queue.ready = cleared_before
                     .get(&queue.flow)
@@ -183,8 +189,8 @@ impl Flow {
         }
 
         // Divide the available slots. Only a queue's last limit lets its runs start.
-        let count = self.advance(target, total, oldest_due_ms, ledgers, pass);
-        let shares = share(count, &wanted, &mut self.next_sharer);
+        let available_slots = self.advance(target, total, oldest_due_ms, ledgers, pass);
+        let shares = share(available_slots, &wanted, &mut self.next_sharer);
         for (queue, passed) in queues.iter_mut().zip(shares) {
             if queue.limits.last() == Some(&target) {
                 queue.permits = passed;
@@ -203,6 +209,9 @@ impl Flow {
     }
 
     /// Takes the slots whose time has come, and asks the limiter for more. Returns how many callbacks may begin.
+    ///
+    /// A slot is the permission to start one run. The limiter, which may be on another node, grants them for the whole
+    /// cluster.
     fn advance(
         &mut self,
         target: Target,
@@ -219,21 +228,22 @@ impl Flow {
         let is_early = self.ahead > 0 && load.wanting == 0;
         let starting = if is_early { 0 } else { self.take_due_slots(now_us) };
         self.expected.note_begun(starting as usize);
+        // While the limiter's response is late, this node bridges the gap with a few slots of its own.
         let (led_groups, all_groups) = pass.led;
-        let bridged = self.bridge(pace, led_groups, all_groups, now_us);
+        let bridged = self.take_bridge_slots(pace, led_groups, all_groups, now_us);
 
         let wanting = load.wanting.max(self.ahead);
-        if let Some(ask) = self.ask(TargetLoad { wanting, ..load }, starting, now_us) {
+        if let Some(ask) = self.next_request(TargetLoad { wanting, ..load }, starting, now_us) {
             self.is_asking = true;
             self.asked = (ask.wanted, now_us);
-            self.satisfied_at_us = None;
-            self.open_since_us.get_or_insert(now_us);
+            self.may_ask_early_at_us = None;
+            self.unanswered_since_us.get_or_insert(now_us);
             self.reported_slots = load.held + starting as usize;
             self.reported_jobs = self.jobs;
 
-            let asked = ledgers.ask_by_age(target, ask, pace, oldest_due_ms);
-            pass.asking.push(Box::pin(async move { (target, asked.await) }));
-        } else if self.is_alone(now_us) && load.wanting > 0 && self.slots.is_empty() && self.jobs == 0 {
+            let response = ledgers.ask_by_age(target, ask, pace, oldest_due_ms);
+            pass.asking.push(Box::pin(async move { (target, response.await) }));
+        } else if self.is_limiter_unreachable(now_us) && load.wanting > 0 && self.slots.is_empty() && self.jobs == 0 {
             // The limiter has been silent for longer than an election, so continue at this node's share of the rate.
             self.bridge.left = 0;
             self.slots.extend(fallback_slot(pace, led_groups, all_groups, now_us));
@@ -247,9 +257,10 @@ impl Flow {
         }
     }
 
-    /// When this flow next has something to do by itself.
+    /// Returns when the flow must next be advanced even if nothing else happens, or `u64::MAX` for never. `is_early`
+    /// means that its slots were requested for runs that are not due yet, so the times of those slots do not count.
     fn next_pass_us(&self, load: TargetLoad, is_early: bool, now_us: u64) -> u64 {
-        let turn_us = if is_early {
+        let next_slot_us = if is_early {
             None
         } else {
             self.slots.front().map(|slots| slots.next_us)
@@ -257,9 +268,9 @@ impl Flow {
         let must_ask = !self.is_asking && (load.wanting > 0 || load.held > 0 || self.reported_slots > 0);
 
         let times = [
-            turn_us,
+            next_slot_us,
             self.expected.next_us(),
-            self.satisfied_at_us.filter(|at_us| *at_us > now_us),
+            self.may_ask_early_at_us.filter(|at_us| *at_us > now_us),
             self.bridge_at_us(),
             must_ask.then_some(self.ask_at_us),
         ];
@@ -270,12 +281,12 @@ impl Flow {
     pub(super) fn answered(&mut self, grant: Option<Grant>, now_us: u64) {
         self.is_asking = false;
         let Some(grant) = grant else {
-            self.ask_at_us = now_us + AGAIN_US;
+            self.ask_at_us = now_us + RETRY_AFTER_US;
             self.silent_since_us.get_or_insert(now_us);
             return;
         };
         self.silent_since_us = None;
-        self.open_since_us = None;
+        self.unanswered_since_us = None;
 
         // Of the slots that this node gave itself while waiting, keep only those before the first granted slot.
         let first_slot_us = now_us + grant.after_us;
@@ -283,11 +294,12 @@ impl Flow {
         self.bridge.left = bridge.take(first_slot_us);
 
         // A limiter on this node responds at once: without a pause, the loop would leave no time for anything else.
-        self.ask_at_us = now_us + grant.again_us.max(AGAIN_US_MIN);
+        self.ask_at_us = now_us + grant.again_us.max(REQUEST_GAP_US_MIN);
 
         let (asked_count, asked_at_us) = self.asked;
+        // A node that got all it asked for may ask again soon. Others wait for the time that the limiter has set.
         let is_satisfied = grant.count >= asked_count;
-        self.satisfied_at_us = is_satisfied.then_some(now_us + AGAIN_US_MIN);
+        self.may_ask_early_at_us = is_satisfied.then_some(now_us + REQUEST_GAP_US_MIN);
         self.expected.note_round_trip(now_us.saturating_sub(asked_at_us));
 
         self.reported_slots += grant.count as usize;
@@ -313,7 +325,7 @@ impl Flow {
     }
 
     /// Returns the request to send to the limiter now, if any. `starting` callbacks begin at this moment.
-    fn ask(&self, load: TargetLoad, starting: u32, now_us: u64) -> Option<Ask> {
+    fn next_request(&self, load: TargetLoad, starting: u32, now_us: u64) -> Option<Ask> {
         if self.is_asking {
             return None;
         }
@@ -327,7 +339,7 @@ impl Flow {
         let limits_concurrency = self.pace.is_some_and(|pace| pace.concurrency.is_some());
         let has_freed_slots = limits_concurrency && held < self.reported_slots;
         let has_new_jobs = self.jobs > self.reported_jobs;
-        let has_new_demand = wanted > 0 && self.satisfied_at_us.is_some_and(|at_us| now_us >= at_us);
+        let has_new_demand = wanted > 0 && self.may_ask_early_at_us.is_some_and(|at_us| now_us >= at_us);
         let is_active = wanted > 0 || held > 0 || self.reported_slots > 0;
         let is_renewal_due = is_active && now_us >= self.ask_at_us;
         if !(has_freed_slots || has_new_jobs || has_new_demand || is_renewal_due) {
@@ -346,19 +358,20 @@ impl Flow {
         if self.bridge.left > 0 {
             return Some(self.bridge.next_us);
         }
-        let begins_us = self.open_since_us.map(|since_us| since_us + BRIDGE_AFTER_US);
-        begins_us.filter(|begins_us| *begins_us >= self.bridge_from_us)
+        let begins_us = self.unanswered_since_us.map(|since_us| since_us + BRIDGE_AFTER_US);
+        begins_us.filter(|begins_us| *begins_us >= self.next_bridge_from_us)
     }
 
     /// Takes the due slots of the bridge: a few slots that this node gives itself while the limiter's group may be
     /// electing a leader. Only the limiter knows how many callbacks are in flight, so a concurrency limit allows none.
-    fn bridge(&mut self, pace: Pace, led_groups: usize, all_groups: usize, now_us: u64) -> u32 {
+    fn take_bridge_slots(&mut self, pace: Pace, led_groups: usize, all_groups: usize, now_us: u64) -> u32 {
         if self.bridge_at_us().is_none_or(|at_us| now_us < at_us) {
             return 0;
         }
 
         let may_bridge = pace.concurrency.is_none() && led_groups > 0;
         let rate = if may_bridge { pace.rate } else { None };
+        // Without a rate, the endless interval gives a bridge of no slots.
         let flow_interval_us = rate.map_or(u64::MAX, Rate::interval_us);
 
         if self.bridge.left == 0 {
@@ -371,7 +384,7 @@ impl Flow {
                 next_us: (now_us - BRIDGE_AFTER_US).saturating_add(interval_us),
                 interval_us,
             };
-            self.bridge_from_us = now_us + BRIDGE_EVERY_US;
+            self.next_bridge_from_us = now_us + BRIDGE_EVERY_US;
         }
 
         if rate.is_none() {
@@ -380,9 +393,9 @@ impl Flow {
         self.bridge.take(now_us)
     }
 
-    fn is_alone(&self, now_us: u64) -> bool {
+    fn is_limiter_unreachable(&self, now_us: u64) -> bool {
         self.silent_since_us
-            .is_some_and(|since_us| now_us >= since_us + ALONE_US)
+            .is_some_and(|since_us| now_us >= since_us + UNREACHABLE_AFTER_US)
     }
 }
 

@@ -65,14 +65,16 @@ pub(super) fn uncleared_load(load: TargetLoad, cleared: usize, pace: Option<Pace
     }
 }
 
-/// Divides `permits` among flows that want `wanted` each, one permit at a time, beginning with the flow whose `turn` it
-/// is. Returns the share of each flow. Permits that nobody wants are dropped.
-pub(super) fn share(mut permits: u32, wanted: &[usize], turn: &mut usize) -> Vec<u32> {
+/// Divides `permits` round robin among flows that want `wanted` each, starting at the index `next_flow`, which is
+/// advanced for the next call. Returns each flow's share, and drops the permits that nobody wants.
+///
+/// For example, 5 permits for flows that want `[1, 9, 9]` give `[1, 2, 2]`.
+pub(super) fn share(mut permits: u32, wanted: &[usize], next_flow: &mut usize) -> Vec<u32> {
     let mut shares = vec![0; wanted.len()];
     let mut satisfied_in_a_row = 0;
     while permits > 0 && satisfied_in_a_row < wanted.len() {
-        let index = *turn % wanted.len();
-        *turn = index + 1;
+        let index = *next_flow % wanted.len();
+        *next_flow = index + 1;
 
         if (shares[index] as usize) < wanted[index] {
             shares[index] += 1;

@@ -8,15 +8,16 @@ use crate::queues::Queues;
 const PASSED_MAX: usize = 4_096;
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// Takes up to `most` of a flow's waiting items for which `may_join` returns true. The flow must have an item in flight.
-    pub fn take_for_batch(&mut self, target: K, most: usize, may_join: impl Fn(&T) -> bool) -> Vec<T> {
+    /// Takes up to `limit` of a flow's waiting items for which `may_join` returns true. The flow must have an item in
+    /// flight.
+    pub fn take_for_batch(&mut self, target: K, limit: usize, may_join: impl Fn(&T) -> bool) -> Vec<T> {
         let mut taken = Vec::new();
 
         self.change(target, |queue| {
             queue.has_batches = true;
 
             let mut skipped = Vec::new();
-            while taken.len() < most && skipped.len() < PASSED_MAX {
+            while taken.len() < limit && skipped.len() < PASSED_MAX {
                 let Some(item) = queue.waiting.pop_front() else { break };
                 if may_join(&item) {
                     taken.push(item);

@@ -54,23 +54,25 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.targets.get(&flow)?.capacity.as_ref()
     }
 
-    /// Learns from the end of a request that still counts as in flight. Returns how long a busy request should rest.
+    /// Updates the estimate of how many requests the flow's receiver can take at once, from a request that has ended
+    /// but still counts as in flight. `nodes` send the flow's runs. Returns how long to pause before repeating a
+    /// request that found the receiver busy.
     pub(crate) fn note_load(&mut self, flow: K, mut signal: LoadSignal, nodes: usize, now: Duration) -> Duration {
         let is_busy = matches!(signal, LoadSignal::Busy);
         if !is_busy && self.capacity(flow).is_none() {
             return Duration::ZERO;
         }
         if !is_busy && self.has_concurrency(flow) {
-            // A person has allowed so many requests, even if they form a queue.
+            // The flow's explicit `concurrency` allows this many requests even if they queue, so ignore any delay.
             signal = LoadSignal::Served(None);
         }
 
-        let rest = self.change(flow, |queue| {
+        let pause = self.change(flow, |queue| {
             let capacity = queue.capacity.get_or_insert(Capacity::with_limit(queue.in_flight));
             capacity.note(signal, queue.in_flight, nodes.max(1), now);
             capacity.rest()
         });
-        rest.unwrap_or_default()
+        pause.unwrap_or_default()
     }
 
     pub(crate) fn busy_streak(&self, flow: K) -> u32 {

@@ -75,7 +75,9 @@ impl Capacity {
         self.quickest_transit.is_some()
     }
 
-    /// Learns from the end of a request. `in_flight` still counts that request, and `nodes` send the flow's runs.
+    /// Lowers the limit on requests in flight after a busy or delayed response, and may raise it after a prompt one.
+    /// `in_flight` still counts the request that has ended, and `nodes` is the number of nodes that send the flow's
+    /// runs.
     pub(super) fn note(&mut self, signal: LoadSignal, in_flight: usize, nodes: usize, now: Duration) {
         let is_delayed = match signal {
             LoadSignal::Busy => return self.note_busy(in_flight, now),
@@ -87,6 +89,7 @@ impl Capacity {
         if is_delayed {
             self.lower(in_flight, FIRST_LIMIT.div_ceil(nodes), now);
         } else if 2 * in_flight > self.limit {
+            // Only a limit that is more than half used has been tested.
             self.raise(nodes, now);
         }
     }
@@ -110,6 +113,8 @@ impl Capacity {
         self.raised_at.get_or_insert(now);
     }
 
+    /// Raises the limit by one after a prompt response. Once the limit has had to be lowered, which sets `raised_at`,
+    /// raises are spaced out, because each may cost a busy response. The more `nodes` send, the longer the spacing.
     fn raise(&mut self, nodes: usize, now: Duration) {
         if let Some(raised_at) = &mut self.raised_at {
             let interval = RAISE_EVERY * u32::try_from(nodes).unwrap_or(1);

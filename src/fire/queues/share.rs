@@ -64,9 +64,12 @@ impl<K: Copy + Ord + Hash> Share<K> {
         self.wait_queues.iter().flatten().any(|line| !line.is_empty())
     }
 
-    /// Updates the permit counts and wait queues after `flow`, on host `key`, has changed from `before` to `after`.
-    pub(super) fn update(&mut self, key: K, flow: K, before: Standing, after: Standing) {
-        let host = self.hosts.entry(key).or_insert_with(|| Host {
+    /// Updates the permit counts and wait queues after the state of `flow` has changed from `before` to `after`.
+    ///
+    /// The queues have two levels: hosts wait within the namespace, and flows within their host. Each level has one
+    /// queue per health and priority, sorted by permits held and then by round-robin position (`turn`).
+    pub(super) fn update(&mut self, host_key: K, flow: K, before: Standing, after: Standing) {
+        let host = self.hosts.entry(host_key).or_insert_with(|| Host {
             permits: Default::default(),
             turn: after.turn,
             flows: Default::default(),
@@ -74,7 +77,7 @@ impl<K: Copy + Ord + Hash> Share<K> {
 
         // The host's sort key is about to change, so take it out of the wait queues first.
         for (health, priority) in host.wait_queues() {
-            self.wait_queues[health][priority].remove(&(host.permits[health], host.turn, key));
+            self.wait_queues[health][priority].remove(&(host.permits[health], host.turn, host_key));
         }
 
         // Move the flow within its host.
@@ -99,12 +102,12 @@ impl<K: Copy + Ord + Hash> Share<K> {
         }
 
         for (health, priority) in host.wait_queues() {
-            self.wait_queues[health][priority].insert((host.permits[health], host.turn, key));
+            self.wait_queues[health][priority].insert((host.permits[health], host.turn, host_key));
         }
 
         let is_idle = host.wait_queues().next().is_none() && host.permits == [0; Health::ALL.len()];
         if is_idle {
-            self.hosts.remove(&key);
+            self.hosts.remove(&host_key);
         }
     }
 
@@ -116,7 +119,11 @@ impl<K: Copy + Ord + Hash> Share<K> {
     }
 
     /// Picks the next flow to receive `cost` permits, given `free` permits on the node. `None` if no flow qualifies.
+    ///
+    /// The host that holds the fewest permits wins, and within it the flow that holds the fewest. Flows whose targets
+    /// respond less reliably have lower caps, so that hanging requests cannot take every permit.
     pub(super) fn next(&self, free: usize, cost: usize) -> Option<K> {
+        // The namespace may hold three quarters of the permits that other namespaces leave.
         let namespace_max = ((self.permits() + free) * TAKEN_PER_FREE).div_ceil(TAKEN_PER_FREE + 1);
         let mut available = usize::MAX;
         let mut best = None;
@@ -134,6 +141,7 @@ impl<K: Copy + Ord + Hash> Share<K> {
             // Once half of the permits are taken, serve only flows with priority. Otherwise hosts that begin to hang
             // one after another would leave no permit for the next host.
             let is_scarce = matches!(health, Health::Answers | Health::Unknown) && available <= namespace_max / 2;
+            // Queue 0 holds the flows without priority, and queue 1 those with it.
             let lowest_priority = usize::from(is_scarce);
             let free_factor = if health == Health::Unknown {
                 UNKNOWN_FREE_FACTOR

@@ -11,12 +11,14 @@ use crate::queues::{Allowance, Queues};
 const PLENTY_DIVISOR: usize = 3;
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// Shortcut for [`Self::finish`] followed by [`Self::pop_at`], when the same flow is certain to get the permit and
-    /// nothing else could start. Otherwise returns `None` and changes nothing.
+    /// Passes the permit of a finished item straight to the next item of the same flow, and returns that item.
+    ///
+    /// This is a shortcut for [`Self::finish`] followed by [`Self::pop_at`], when the flow is certain to get the permit
+    /// and nothing else could start. Otherwise it returns `None` and changes nothing.
     pub fn succeed(&mut self, target: K) -> Option<T> {
         // No other flow may have a claim on the permit.
-        let is_plenty = self.permits * PLENTY_DIVISOR < self.limits.in_flight_max;
-        if !is_plenty || !self.ready.is_empty() || self.counts_connecting || self.needs_permit(target) {
+        let has_spare_permits = self.permits * PLENTY_DIVISOR < self.limits.in_flight_max;
+        if !has_spare_permits || !self.ready.is_empty() || self.counts_connecting || self.needs_permit(target) {
             return None;
         }
 
@@ -24,7 +26,8 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let queue = self.targets.get_mut(&target)?;
         let namespace = self.spaces.get_mut(&queue.owner.namespace)?;
         let is_at_its_limit = queue.record.health() == Health::Answers && queue.in_flight == queue.allowed();
-        if !is_at_its_limit || namespace.allowance != Allowance::default() {
+        let has_quota = namespace.allowance != Allowance::default();
+        if !is_at_its_limit || has_quota {
             return None;
         }
 
@@ -37,7 +40,10 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         queue.turn = self.turns;
         namespace.turn = self.turns;
         queue.record.credit = queue.record.credit.saturating_sub(1);
-        queue.stand(true);
+
+        // The flow needs no flow permit, as checked above.
+        let is_permitted = true;
+        queue.stand(is_permitted);
         namespace.share.served(queue.owner.host, self.turns);
 
         Some(item)

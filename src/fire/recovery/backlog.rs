@@ -69,6 +69,7 @@ impl Backlog {
     pub(super) fn begin_round(&mut self) {
         if self.has_missed_runs && !self.is_sweeping() {
             self.has_missed_runs = false;
+            // Count every run as untried again, so that the next sweep finds those that were missed.
             self.frontier = 0;
         }
 
@@ -77,7 +78,9 @@ impl Backlog {
                 self.leave_exhausted_scan(cohort);
             }
             if let Some(position) = self.state(cohort).unprompted_success.take() {
-                self.start_sweep(cohort, position, false);
+                // The success of a run that was not woken does not prove that the parked runs work again.
+                let is_recovery = false;
+                self.start_sweep(cohort, position, is_recovery);
             }
         }
     }
@@ -116,7 +119,9 @@ impl Backlog {
         (size > 0).then(|| (sweep.scan.clone(), size))
     }
 
-    /// Records the runs that were read for a wave. The caller must wake them.
+    /// Advances the cohort's sweep past `runs`, the next parked runs that the caller must wake. No runs end the scan.
+    ///
+    /// Waking a run costs credit, which only successes earn back, so a sweep stops if the receiver keeps failing.
     pub(super) fn take_wave(&mut self, cohort: Cohort, runs: &[ParkedRun], now_ms: u64) {
         let state = &mut self.cohorts[cohort as usize];
         let Some(sweep) = &mut state.sweep else { return };
@@ -125,6 +130,7 @@ impl Backlog {
         };
 
         sweep.scan.advance_past(last.position());
+        // The frontier is the position of the first run that no sweep has tried.
         let moves_frontier = cohort == Cohort::Untried && sweep.is_first_scan;
         if moves_frontier {
             self.frontier = sweep.scan.positions.start;
@@ -152,6 +158,8 @@ impl Backlog {
             }
         }
 
+        // The run was not woken early, but its success suggests that parked runs may work too. For the suspects, which
+        // lie before the frontier and have failed while others succeeded, only one of their own counts.
         if reception == Reception::Success {
             self.state(Cohort::Untried).unprompted_success = Some(position);
             if was_parked && position < self.frontier {
@@ -161,6 +169,8 @@ impl Backlog {
         false
     }
 
+    /// Handles the result of a run that was retried early, either by a sweep through all parked runs or as a single
+    /// probe. A probe that shows a recovery starts a sweep. Returns whether a failed run should be tried again soon.
     fn note_woken_result(&mut self, cohort: Cohort, run: &ParkedRun, reception: Reception) -> bool {
         let state = self.state(cohort);
         state.has_progressed = true;
@@ -171,7 +181,8 @@ impl Backlog {
 
         let responds_again = run.was_unavailable && reception == Reception::Error;
         if reception == Reception::Success || responds_again {
-            self.start_sweep(cohort, run.position(), true);
+            let is_recovery = true;
+            self.start_sweep(cohort, run.position(), is_recovery);
         }
         false
     }
@@ -197,8 +208,12 @@ impl Backlog {
         self.cohorts.iter().any(|state| state.sweep.is_some())
     }
 
-    fn start_sweep(&mut self, cohort: Cohort, success: u128, is_recovery: bool) {
+    /// Starts waking the cohort's parked runs in order, unless that is already under way. `is_recovery` means that a
+    /// probe, and not just any run, has shown that the receiver works.
+    fn start_sweep(&mut self, cohort: Cohort, success_position: u128, is_recovery: bool) {
         let positions = self.positions(cohort);
+        // The credit is the number of runs that may be woken without a success. Each relapse of the receiver halves it
+        // for the untried runs.
         let credit = match cohort {
             Cohort::Untried => UNTRIED_CREDIT >> self.relapses,
             Cohort::Suspects => SUSPECT_CREDIT,
@@ -206,7 +221,7 @@ impl Backlog {
 
         let state = self.state(cohort);
         if state.sweep.is_none() {
-            let mut sweep = Sweep::new(positions, success, credit);
+            let mut sweep = Sweep::new(positions, success_position, credit);
             sweep.is_recovery = is_recovery;
             state.sweep = Some(sweep);
         }
@@ -220,12 +235,14 @@ impl Backlog {
         if sweep.fall_back() {
             self.state(cohort).sweep = Some(sweep);
         } else if cohort == Cohort::Untried && sweep.is_recovery {
-            self.conclude(&sweep);
+            self.finish_recovery(&sweep);
         }
     }
 
-    /// Draws the conclusions from a sweep of untried runs whose receiver had recovered.
-    fn conclude(&mut self, sweep: &Sweep) {
+    /// Ends the sweep that woke the untried runs after their receiver had recovered. If failures used up its credit,
+    /// counts a relapse. Otherwise spends the remaining credit on the suspects: the older runs, which have failed
+    /// before although the receiver worked.
+    fn finish_recovery(&mut self, sweep: &Sweep) {
         // The failures after the last success may be a new outage, so those runs stay untried.
         if let Some(position) = sweep.failing_from {
             self.frontier = self.frontier.min(position);

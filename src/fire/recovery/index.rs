@@ -28,6 +28,8 @@ pub(super) struct RouteLister {
 }
 
 impl RouteLister {
+    /// Lists the routes that have parked runs in any of the groups. A namespace with too many routes gets one page of
+    /// them, and the next call continues with the following page.
     pub(super) async fn list(&mut self, groups: &[Group]) -> Result<Vec<ListedRoute>, StoreError> {
         let mut namespaces = BTreeMap::new();
         for group in groups {
@@ -37,6 +39,7 @@ impl RouteLister {
         self.resume_at.clear();
         let mut listed = Vec::new();
         for (namespace, mut routes) in namespaces {
+            // The one route beyond the limit is where the next page starts.
             if routes.len() > ROUTES_PER_NAMESPACE_MAX
                 && let Some((number, _)) = routes.pop_last()
             {
@@ -47,7 +50,9 @@ impl RouteLister {
         Ok(listed)
     }
 
-    /// Adds a group's routes, with one read for each. A namespace keeps its lowest routes, up to one more than the limit.
+    /// Adds the routes that have parked runs in `group` to `namespaces`, keyed by namespace hash and route number.
+    /// Reads only the first run of each route. A namespace keeps its lowest routes, up to the limit plus one, which
+    /// marks the start of its next page.
     async fn add_routes_of(
         &self,
         group: &Group,
@@ -57,6 +62,7 @@ impl RouteLister {
         while let Some(from) = next
             && let Some(ParkedRun { route, flow, .. }) = first_from(group, from).await?
         {
+            // Skip the routes that earlier rounds have listed.
             let resume_at = self.resume_at.get(&route.namespace).copied().unwrap_or(0);
             if route.number < resume_at {
                 next = Some(Route::new(route.namespace, resume_at));
@@ -92,7 +98,8 @@ pub(super) async fn first_from(group: &Group, from: Route) -> Result<Option<Park
     Ok(read_group(group, order.sort_key(from, 0), &end, 1).await?.pop())
 }
 
-/// The first runs of a scan, up to `limit`. There may be fewer, but the result is empty only if the scan is.
+/// Reads a route's parked runs from all `groups`, and returns the first `limit` in the order of `scan`. There may be
+/// fewer, but the result is empty only if the scan has no runs left.
 pub(super) async fn read(
     groups: &[Group],
     route: Route,
@@ -103,33 +110,35 @@ pub(super) async fn read(
         return Ok(Vec::new());
     }
 
+    // Compute the keys of the first and last position. A newest-first scan reverses their order.
     let mut bounds =
         [scan.positions.start, scan.positions.end - 1].map(|position| scan.order.sort_key(route, position));
     bounds.sort_unstable();
     let [first, mut end] = bounds;
-    // A stored key ends with the 16 bytes of its task's key.
+    // A stored key ends with the 16 bytes of its task's key, so 17 maximal bytes sort after all of them.
     end.extend([u8::MAX; 17]);
 
     // Runs are spread evenly over the groups, so each group is asked for little more than its share.
-    let share = limit.min(2 * limit / groups.len() + 4);
+    let limit_per_group = limit.min(2 * limit / groups.len() + 4);
     let rank = |run: &ParkedRun| scan.order.rank(run.position());
-    let mut complete_to = u128::MAX;
+    let mut complete_to_rank = u128::MAX;
     let mut runs = Vec::new();
     for group in groups {
-        let group_runs = read_group(group, first.clone(), &end, share).await?;
-        if let Some(last) = group_runs.get(share - 1) {
-            complete_to = complete_to.min(rank(last));
+        let group_runs = read_group(group, first.clone(), &end, limit_per_group).await?;
+        if let Some(last) = group_runs.get(limit_per_group - 1) {
+            complete_to_rank = complete_to_rank.min(rank(last));
         }
         runs.extend(group_runs);
     }
 
     // A group that has filled its share may have more runs, so the merged list is complete only up to its last one.
-    runs.retain(|run| rank(run) <= complete_to);
+    runs.retain(|run| rank(run) <= complete_to_rank);
     runs.sort_by_cached_key(rank);
     runs.truncate(limit);
     Ok(runs)
 }
 
+/// Reads up to `limit` parked runs of one group, between the index keys `from` and `end`.
 async fn read_group(group: &Group, mut from: Vec<u8>, end: &[u8], limit: usize) -> Result<Vec<ParkedRun>, StoreError> {
     let mut runs = Vec::new();
     loop {

@@ -46,14 +46,17 @@ pub(super) struct Sweep {
     /// The position of the oldest run that has failed since the last success.
     pub(super) failing_from: Option<u128>,
     /// How many runs the results since the last wave allow in the next one.
-    momentum: usize,
+    next_wave_bonus: usize,
 }
 
 impl Sweep {
-    /// Starts a sweep of `positions`, because the run at position `success` has shown that the receiver works.
-    pub(super) fn new(positions: Range<u128>, success: u128, credit: usize) -> Self {
-        let middle = success.clamp(positions.start, positions.end);
+    /// Starts a sweep, which wakes the parked runs at `positions` from the oldest on, because the run at
+    /// `success_position` has shown that the receiver works. `credit` is the number of runs that it may wake without a
+    /// further success.
+    pub(super) fn new(positions: Range<u128>, success_position: u128, credit: usize) -> Self {
+        let middle = success_position.clamp(positions.start, positions.end);
         Self {
+            // If the oldest runs keep failing, try the neighbours of the successful run. The last entry goes first.
             fallbacks: vec![
                 Scan::newest_first(positions.start..middle),
                 Scan::oldest_first(middle..positions.end),
@@ -67,7 +70,7 @@ impl Sweep {
             second_chances: 0,
             unavailable_streak: 0,
             failing_from: None,
-            momentum: 0,
+            next_wave_bonus: 0,
         }
     }
 
@@ -78,7 +81,7 @@ impl Sweep {
             return 0;
         }
 
-        let room = (WOKEN_MIN + std::mem::take(&mut self.momentum)).saturating_sub(queued);
+        let room = (WOKEN_MIN + std::mem::take(&mut self.next_wave_bonus)).saturating_sub(queued);
         room.max(WOKEN_MIN.saturating_sub(woken)).min(self.credit)
     }
 
@@ -88,9 +91,12 @@ impl Sweep {
 
     /// Counts a woken run whose attempt comes later, so that waves of such runs grow too.
     pub(super) fn note_deferred(&mut self) {
-        self.momentum += 2;
+        self.next_wave_bonus += 2;
     }
 
+    /// Records the result of a woken run. A success earns credit to wake more runs, and makes room for two in the next
+    /// wave, so that waves double. A failure makes room for only one. A receiver that stays unavailable loses all
+    /// credit.
     pub(super) fn note_result(&mut self, position: u128, reception: Reception) {
         if reception == Reception::Unavailable {
             self.unavailable_streak += 1;
@@ -105,10 +111,10 @@ impl Sweep {
             self.successes += 1;
             self.is_recovery = true;
             self.credit = CREDIT_MAX.min(self.credit + CREDIT_PER_SUCCESS);
-            self.momentum += 2;
+            self.next_wave_bonus += 2;
             self.failing_from = None;
         } else {
-            self.momentum += 1;
+            self.next_wave_bonus += 1;
             self.failing_from = Some(self.failing_from.map_or(position, |oldest| oldest.min(position)));
         }
     }
@@ -130,9 +136,11 @@ impl Sweep {
         self.credit.min(self.successes * CREDIT_PER_SUCCESS)
     }
 
-    /// Replaces an exhausted scan by the next one. Returns `false` if the sweep is over.
+    /// Moves on to the next range of parked runs, after the current one has run out of runs or credit. Returns `false`
+    /// if none is left, so that the sweep is over.
     pub(super) fn fall_back(&mut self) -> bool {
         if self.is_first_scan {
+            // Leave out the runs that the first scan has already woken.
             for fallback in &mut self.fallbacks {
                 fallback.positions.start = fallback.positions.start.max(self.scan.positions.start);
             }

@@ -87,6 +87,7 @@ impl Deliver for ObservedDeliver {
         self.attempt_paced(attempt, extras, may_send, Pacing::default())
     }
 
+    /// Makes the attempt through the wrapped client, and records it if the test clock is being advanced.
     fn attempt_paced(&self, attempt: Attempt, extras: Extras, may_send: MaySend, pacing: Pacing) -> Attempting {
         let mut entry = ClockAttempt {
             at: Timestamp::from_millis(attempt.now_ms),

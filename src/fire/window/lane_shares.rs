@@ -35,7 +35,7 @@ pub(super) struct LaneShares {
     dropped: BTreeMap<Arc<str>, DroppedRuns>,
     /// When runs that were dropped from memory were last reloaded, for any namespace. The time is kept after a
     /// namespace's reload ends, so that runs which are dropped again also wait for `PROBE_MS`.
-    read_ms: u64,
+    reloaded_ms: u64,
 }
 
 /// Positions in the due index from which to reload the runs that were dropped from memory because their namespace had
@@ -43,10 +43,10 @@ pub(super) struct LaneShares {
 #[derive(Debug, Default)]
 struct DroppedRuns {
     /// Position of the earliest run that was dropped from memory. The next pass of reloading starts here.
-    mark: Option<DuePosition>,
+    earliest: Option<DuePosition>,
     /// The current pass's resume position and exclusive end time.
     pass: Option<(DuePosition, u64)>,
-    read_ms: u64,
+    reloaded_ms: u64,
 }
 
 impl LaneShares {
@@ -83,7 +83,7 @@ impl LaneShares {
     /// The earliest position in the due index that may hold a run which was dropped from memory because its namespace
     /// had too many lanes. Such a run is still stored, and a later scan reads it again.
     pub(super) fn oldest(&self) -> Option<DuePosition> {
-        let of = |dropped: &DroppedRuns| dropped.mark.into_iter().chain(dropped.pass.map(|(at, _)| at));
+        let of = |dropped: &DroppedRuns| dropped.earliest.into_iter().chain(dropped.pass.map(|(at, _)| at));
         self.dropped.values().flat_map(of).min()
     }
 }
@@ -117,14 +117,14 @@ impl Window {
         if busy.ticket == *ticket && busy.phase == Phase::Queued {
             let shares = &mut self.lane_shares;
             let dropped = shares.dropped.entry(namespace.clone()).or_insert(DroppedRuns {
-                read_ms: shares.read_ms,
+                reloaded_ms: shares.reloaded_ms,
                 ..DroppedRuns::default()
             });
 
             // The earliest position is enough, because the reload scans onwards from there.
             let position = (busy.at_ms, ticket.work.key);
-            if dropped.mark.is_none_or(|mark| position < mark) {
-                dropped.mark = Some(position);
+            if dropped.earliest.is_none_or(|earliest| position < earliest) {
+                dropped.earliest = Some(position);
             }
         }
     }
@@ -142,19 +142,20 @@ impl Window {
         // A namespace without room still reloads a few runs now and then, because their targets may be healthy.
         let candidates = self.lane_shares.dropped.iter().filter_map(|(namespace, dropped)| {
             let room = self.lane_shares.room(namespace, self.entries_max);
-            let is_due = room.is_some() || now_ms.abs_diff(dropped.read_ms) >= PROBE_MS;
-            is_due.then(|| (dropped.read_ms, namespace.clone(), room))
+            let is_due = room.is_some() || now_ms.abs_diff(dropped.reloaded_ms) >= PROBE_MS;
+            is_due.then(|| (dropped.reloaded_ms, namespace.clone(), room))
         });
+        // The tuples sort by the time of the last reload.
         let (_, namespace, room) = candidates.min()?;
 
         let dropped = self.lane_shares.dropped.get_mut(&namespace)?;
-        dropped.read_ms = now_ms;
-        self.lane_shares.read_ms = now_ms;
+        dropped.reloaded_ms = now_ms;
+        self.lane_shares.reloaded_ms = now_ms;
 
         // Continue the pass in progress, or start one at the earliest dropped run.
         let (from, to_ms) = match dropped.pass {
             Some(pass) => pass,
-            None => (dropped.mark.take()?, self.taken_to_ms + 1),
+            None => (dropped.earliest.take()?, self.taken_to_ms + 1),
         };
         dropped.pass = Some((from, to_ms));
 
@@ -180,7 +181,7 @@ impl Window {
             resume_at = entries.last().map(|(at_ms, key, _)| after((*at_ms, *key)));
         }
         dropped.pass = resume_at.map(|position| (position, refill.to_ms));
-        if dropped.pass.is_none() && dropped.mark.is_none() {
+        if dropped.pass.is_none() && dropped.earliest.is_none() {
             self.lane_shares.dropped.remove(namespace);
         }
 

@@ -74,6 +74,8 @@ impl Window {
     }
 
     /// Notes that the ticket's log operation had no effect, so the task's state may not show a request that was sent.
+    ///
+    /// Remembers the request's due time, so that a later delete does not claim that the run was never sent.
     pub fn note_unrecorded(&mut self, ticket: &Ticket) {
         if ticket.work.is_result {
             return;
@@ -98,14 +100,14 @@ impl Window {
     /// which attempts may have been sent without being recorded. Returns `None` and sets no fence until
     /// `note_earlier_leaders` has been called.
     pub fn bar(&mut self, key: TaskKey) -> Option<Unrecorded> {
-        let all_ms = self.sends.doubted_to_ms?;
+        let group_doubted_ms = self.sends.doubted_to_ms?;
         *self.sends.fences.entry(key).or_default() += 1;
         let busy = self.busy.get(&Work { key, is_result: false });
         if busy.is_some_and(|busy| busy.sent_due_ms.is_some()) {
             return Some(Unrecorded::InFlight);
         }
-        let own_ms = self.sends.doubted.get(&key).copied().unwrap_or(0);
-        Some(Unrecorded::DueUntil(all_ms.max(own_ms)))
+        let task_doubted_ms = self.sends.doubted.get(&key).copied().unwrap_or(0);
+        Some(Unrecorded::DueUntil(group_doubted_ms.max(task_doubted_ms)))
     }
 
     /// Removes one fence, the block on the task's requests that `bar` set for a delete. An attempt blocked by the fence

@@ -29,11 +29,11 @@ use xcron_types::limits::ANSWER_BYTES_MAX;
 /// A synthetic greeting for use after STARTTLS, where lettre expects a greeting but servers send none.
 const GREETING: &[u8] = b"220 TLS\r\n";
 /// How long a server may take to confirm the end of the session, after it has accepted the mail.
-const QUIT_TIME: Duration = Duration::from_millis(200);
-/// Timeout for an SMTP command (RFC 5321, 4.5.3.2). `MAIL_TIME`, for the final confirmation, is longer because giving
-/// up then causes duplicate mails.
-const COMMAND_TIME: Duration = Duration::from_mins(5);
-const MAIL_TIME: Duration = Duration::from_mins(10);
+const QUIT_TIMEOUT: Duration = Duration::from_millis(200);
+/// Timeout for an SMTP command (RFC 5321, 4.5.3.2). `MAIL_TIMEOUT`, for the final confirmation, is longer because
+/// giving up then causes duplicate mails.
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(5);
+const MAIL_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Sends the mail to each recipient that the server accepts. The reply names those that it refuses or defers, and why.
 pub(super) async fn send(
@@ -47,30 +47,30 @@ pub(super) async fn send(
     let to: Vec<Address> = mail.to.iter().map(|to| parse_address(to)).collect::<Result<_, _>>()?;
     let message = compose(&from, &to, id, rendered)?;
 
-    let opening = Box::pin(open(deliver, &channel.target, mail.security));
-    let mut session = timeout(COMMAND_TIME, opening)
+    let opening = Box::pin(open_session(deliver, &channel.target, mail.security));
+    let mut session = timeout(COMMAND_TIMEOUT, opening)
         .await
-        .map_err(|_| silent("the greeting"))??;
+        .map_err(|_| no_reply_at("the greeting"))??;
     if let Some(username) = &mail.username
         && let Some(password) = &channel.secret
     {
         let login = Credentials::new(username.clone(), password.0.clone());
-        step("the login", session.auth(&[Mechanism::Plain, Mechanism::Login], &login)).await?;
+        await_reply("the login", session.auth(&[Mechanism::Plain, Mechanism::Login], &login)).await?;
     }
 
     let sender = commands::Mail::new(Some(from), Vec::new());
-    step("the sender", session.command(sender)).await?;
+    await_reply("the sender", session.command(sender)).await?;
     let refusals = name_recipients(&mut session, &to).await?;
 
     // Once the message is written, only a status code proves whether the server has taken it.
-    step("the message", session.command(Data)).await?;
-    let response = match timeout(MAIL_TIME, session.message(&message)).await {
+    await_reply("the message", session.command(Data)).await?;
+    let response = match timeout(MAIL_TIMEOUT, session.message(&message)).await {
         Ok(Ok(response)) => response,
-        Ok(Err(error)) if error.status().is_some() => return Err(failed("the message")(error)),
+        Ok(Err(error)) if error.status().is_some() => return Err(failed_at("the message")(error)),
         Ok(Err(error)) => return Err(NotSent::unconfirmed(error)),
         Err(_) => return Err(NotSent::unconfirmed("no reply to the mail")),
     };
-    drop(timeout(QUIT_TIME, session.quit()).await);
+    drop(timeout(QUIT_TIMEOUT, session.quit()).await);
 
     let mut reply = format!("{} {}", response.code(), response.first_line().unwrap_or_default());
     let is_partial = !refusals.is_empty();
@@ -93,14 +93,14 @@ async fn name_recipients(session: &mut AsyncSmtpConnection, to: &[Address]) -> R
 
     for recipient in to {
         let command = Rcpt::new(recipient.clone(), Vec::new());
-        match timeout(COMMAND_TIME, session.command(command)).await {
+        match timeout(COMMAND_TIMEOUT, session.command(command)).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) if error.status().is_some() => {
                 is_permanent &= error.is_permanent();
                 refusals.push(format!("{recipient}: {error}"));
             }
-            Ok(Err(error)) => return Err(failed("the recipients")(error)),
-            Err(_) => return Err(silent("the recipients")),
+            Ok(Err(error)) => return Err(failed_at("the recipients")(error)),
+            Err(_) => return Err(no_reply_at("the recipients")),
         }
     }
 
@@ -113,14 +113,14 @@ async fn name_recipients(session: &mut AsyncSmtpConnection, to: &[Address]) -> R
     })
 }
 
-async fn step<T>(name: &str, reply: impl Future<Output = Result<T, Error>>) -> Result<T, NotSent> {
-    timeout(COMMAND_TIME, reply)
+async fn await_reply<T>(name: &str, reply: impl Future<Output = Result<T, Error>>) -> Result<T, NotSent> {
+    timeout(COMMAND_TIMEOUT, reply)
         .await
-        .map_err(|_| silent(name))?
-        .map_err(failed(name))
+        .map_err(|_| no_reply_at(name))?
+        .map_err(failed_at(name))
 }
 
-fn silent(step: &str) -> NotSent {
+fn no_reply_at(step: &str) -> NotSent {
     NotSent::transient(format!("SMTP failed at {step}: no reply"))
 }
 
@@ -149,37 +149,40 @@ fn compose(from: &Address, to: &[Address], id: FireId, rendered: Rendered) -> Re
 }
 
 /// Opens an SMTP session in plain text, with implicit TLS or with STARTTLS, as `security` requires.
-async fn open(deliver: &HttpDeliver, target: &str, security: Security) -> Result<AsyncSmtpConnection, NotSent> {
+async fn open_session(deliver: &HttpDeliver, target: &str, security: Security) -> Result<AsyncSmtpConnection, NotSent> {
     // The connector takes its host and port from an `http` URL.
     let server = target
         .split_once("://")
         .and_then(|(_, authority)| Url::parse(&format!("http://{authority}")).ok())
         .ok_or_else(|| NotSent::permanent("invalid URL"))?;
 
-    let (stream, early) = deliver.connect(&server).await?;
-    let local = stream.local_addr().map_err(broken)?;
-    let peer = stream.peer_addr().map_err(broken)?;
+    let (stream, already_read) = deliver.connect(&server).await?;
+    let local = stream.local_addr().map_err(connection_failed)?;
+    let peer = stream.peer_addr().map_err(connection_failed)?;
 
     let (stream, greeting) = match security {
-        Security::Plain => return greet(SmtpStream::new(&early, stream, peer), local).await,
+        Security::Plain => return greet(SmtpStream::new(&already_read, stream, peer), local).await,
         Security::Implicit => (stream, Bytes::new()),
         Security::StartTls => {
             // lettre never gives its stream back, and its own TLS would not use our certificates. So give lettre a
             // clone of the socket for the plain-text phase, and start TLS on the original. Any plain text that lettre
             // has buffered is dropped with the clone.
-            let socket = stream.into_std().map_err(broken)?;
-            let clone = socket.try_clone().and_then(TcpStream::from_std).map_err(broken)?;
+            let socket = stream.into_std().map_err(connection_failed)?;
+            let clone = socket
+                .try_clone()
+                .and_then(TcpStream::from_std)
+                .map_err(connection_failed)?;
 
-            let mut plain = greet(SmtpStream::new(&early, clone, peer), local).await?;
+            let mut plain = greet(SmtpStream::new(&already_read, clone, peer), local).await?;
             if !plain.can_starttls() {
                 return Err(NotSent::permanent(
                     "the server does not offer STARTTLS: use smtps://, or set `starttls` to false to send unencrypted",
                 ));
             }
-            plain.command(Starttls).await.map_err(failed("STARTTLS"))?;
+            plain.command(Starttls).await.map_err(failed_at("STARTTLS"))?;
             drop(plain);
 
-            let original = TcpStream::from_std(socket).map_err(broken)?;
+            let original = TcpStream::from_std(socket).map_err(connection_failed)?;
             (original, Bytes::from_static(GREETING))
         }
     };
@@ -194,10 +197,10 @@ async fn greet(wire: impl AsyncTokioStream + 'static, own: SocketAddr) -> Result
         SocketAddr::V6(own) => ClientId::Ipv6(*own.ip()),
     };
     let session = AsyncSmtpConnection::connect_with_transport(Box::new(wire), &name);
-    session.await.map_err(failed("the greeting"))
+    session.await.map_err(failed_at("the greeting"))
 }
 
-fn failed(step: &str) -> impl Fn(Error) -> NotSent {
+fn failed_at(step: &str) -> impl Fn(Error) -> NotSent {
     move |error| NotSent {
         // Client-side errors are permanent too, for example when the server offers no supported login mechanism.
         is_permanent: error.is_permanent() || error.is_client(),
@@ -206,24 +209,24 @@ fn failed(step: &str) -> impl Fn(Error) -> NotSent {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn broken(error: io::Error) -> NotSent {
+fn connection_failed(error: io::Error) -> NotSent {
     NotSent::transient(format!("the connection failed: {error}"))
 }
 
-/// A stream that yields the `early` bytes before reading from the socket. Invalid UTF-8 is replaced, because lettre
+/// A stream that yields the `buffered` bytes before reading from the socket. Invalid UTF-8 is replaced, because lettre
 /// would otherwise lose the reply's status code.
 #[derive(Debug)]
 struct SmtpStream<S> {
-    early: Bytes,
+    buffered: Bytes,
     stream: S,
     peer: SocketAddr,
     read_bytes: usize,
 }
 
 impl<S> SmtpStream<S> {
-    fn new(early: &[u8], stream: S, peer: SocketAddr) -> Self {
+    fn new(buffered: &[u8], stream: S, peer: SocketAddr) -> Self {
         Self {
-            early: as_text(early),
+            buffered: as_text(buffered),
             stream,
             peer,
             read_bytes: 0,
@@ -242,13 +245,15 @@ impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> AsyncTokioStream f
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for SmtpStream<S> {
+    /// Yields the buffered bytes first, and then the server's replies with invalid UTF-8 replaced. Fails once the
+    /// replies exceed their size limit.
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         // Read into a buffer of our own, because replacing invalid UTF-8 can make the text longer.
-        if self.early.is_empty() {
+        if self.buffered.is_empty() {
             let mut storage = [0; 2_048];
             let mut received = ReadBuf::new(&mut storage);
             std::task::ready!(Pin::new(&mut self.stream).poll_read(context, &mut received))?;
@@ -257,11 +262,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for SmtpStream<S> {
             if self.read_bytes > ANSWER_BYTES_MAX {
                 return Poll::Ready(Err(io::Error::other("the replies are too long")));
             }
-            self.early = as_text(received.filled());
+            self.buffered = as_text(received.filled());
         }
 
-        let length = self.early.len().min(buffer.remaining());
-        buffer.put_slice(&self.early.split_to(length));
+        let length = self.buffered.len().min(buffer.remaining());
+        buffer.put_slice(&self.buffered.split_to(length));
         Poll::Ready(Ok(()))
     }
 }

@@ -19,10 +19,10 @@ use crate::deliver::site::Site;
 
 /// Delay before the first reuse of a connection to a target. A server that silently closes after each response has
 /// usually done so by then.
-const TRIAL: Duration = Duration::from_millis(10);
+const FIRST_REUSE_DELAY: Duration = Duration::from_millis(10);
 /// A TCP handshake is restarted after twice its usual time plus this margin, because the kernel takes a second to
 /// resend a lost SYN. The limit doubles with each restart.
-const STALL: Duration = Duration::from_millis(50);
+const STALL_MARGIN: Duration = Duration::from_millis(50);
 const STALLS_MAX: u32 = 4;
 
 pub(super) struct Acquiring<'a> {
@@ -39,13 +39,15 @@ pub(super) struct Acquiring<'a> {
 impl Acquiring<'_> {
     /// Waits for a permit and a connection. Returns `None` if the wait times out because the target is still busy with
     /// this node's other requests.
-    pub(super) async fn run(self, mut taken: Option<RequestSlot>) -> Result<Option<(Link, Permit)>, Failure> {
+    ///
+    /// `initial_slot` is a slot that the caller already holds, and is used before joining the target's queue.
+    pub(super) async fn run(self, mut initial_slot: Option<RequestSlot>) -> Result<Option<(Link, Permit)>, Failure> {
         let mut stalls = 0;
         let mut waiting_since = self.clients.now();
         let mut queue_timeout = pin!(sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX)));
 
         loop {
-            let slot = if let Some(slot) = taken.take() {
+            let slot = if let Some(slot) = initial_slot.take() {
                 slot
             } else {
                 tokio::select! {
@@ -57,7 +59,7 @@ impl Acquiring<'_> {
 
             // Before the first reuse, give a server that closes after each response the time to do so.
             if matches!(&slot, RequestSlot::Send(link, _) if link.is_on_trial) {
-                sleep(TRIAL).await;
+                sleep(FIRST_REUSE_DELAY).await;
             }
 
             // The time in this node's queue does not count against the receiver.
@@ -71,7 +73,7 @@ impl Acquiring<'_> {
                     if link.connection.is_usable() {
                         return Ok(Some((link, permit)));
                     }
-                    self.endpoint.broke(&link);
+                    self.endpoint.note_broken(&link);
                 }
                 RequestSlot::Connect(mut permit) => {
                     let Ok(connected) = timeout_at(*self.deadline, self.connect(&permit, stalls)).await else {
@@ -82,6 +84,7 @@ impl Acquiring<'_> {
                         return Ok(Some((link, permit)));
                     }
 
+                    // The handshake has stalled, so queue again for another try.
                     permit.finish(Outcome::Dropped);
                     stalls += 1;
                 }
@@ -94,7 +97,7 @@ impl Acquiring<'_> {
     async fn probe(&self, probe: Probe) {
         let connector = self.clients.connector().clone();
         let uri = self.site.uri.clone();
-        let reservation = self.clients.pool().place();
+        let reservation = self.clients.pool().reserve_connection();
 
         // A server closes an empty connection as soon as one of its workers accepts it.
         let closed_by_target = async move {
@@ -104,8 +107,8 @@ impl Acquiring<'_> {
             connection.until_closed().await.is_ok()
         };
         let probing = Box::pin(async move {
-            let was_taken = timeout(Duration::from_millis(TARGET_QUEUE_MS_MAX), closed_by_target).await;
-            probe.finish(was_taken.unwrap_or(false));
+            let was_accepted = timeout(Duration::from_millis(TARGET_QUEUE_MS_MAX), closed_by_target).await;
+            probe.finish(was_accepted.unwrap_or(false));
         });
 
         if let Some(reservation) = reservation {
@@ -120,18 +123,23 @@ impl Acquiring<'_> {
 
     /// Opens a new connection. `None` means that the handshake stalled or timed out behind this node's other requests,
     /// and should be retried.
+    ///
+    /// `stalls` counts the earlier tries, each of which doubles the time allowed for the TCP handshake.
     async fn connect(&self, permit: &Permit, stalls: u32) -> Result<Option<Link>, Failure> {
-        let (reached, mut has_reached) = tokio::sync::oneshot::channel();
+        let (tcp_done_sender, mut tcp_done) = tokio::sync::oneshot::channel();
 
         // Completes only if the TCP handshake takes far longer than usual.
         let stalled = async {
             // Read the usual handshake time only after a delay, so that a concurrent first connection can supply it.
-            sleep(STALL).await;
+            sleep(STALL_MARGIN).await;
             if stalls < STALLS_MAX
                 && let Some(usual) = permit.usual_tcp_time()
             {
-                let allowed: Duration = (2 * usual + STALL) * (1 << stalls);
-                if timeout(allowed.saturating_sub(STALL), &mut has_reached).await.is_err() {
+                let allowed: Duration = (2 * usual + STALL_MARGIN) * (1 << stalls);
+                if timeout(allowed.saturating_sub(STALL_MARGIN), &mut tcp_done)
+                    .await
+                    .is_err()
+                {
                     return;
                 }
             }
@@ -140,7 +148,7 @@ impl Acquiring<'_> {
 
         let opened = tokio::select! {
             biased;
-            opened = self.clients.open(self.site, self.endpoint, || _ = reached.send(())) => opened,
+            opened = self.clients.open(self.site, self.endpoint, || _ = tcp_done_sender.send(())) => opened,
             () = stalled => return Ok(None),
         };
 
@@ -150,7 +158,7 @@ impl Acquiring<'_> {
                 let reservation = if self.needs_new {
                     None
                 } else {
-                    self.clients.pool().place()
+                    self.clients.pool().reserve_connection()
                 };
                 Ok(Some(Link::new(connection, reservation)))
             }

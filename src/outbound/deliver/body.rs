@@ -20,13 +20,18 @@ pub(super) struct ReadBody {
 }
 
 impl ReadBody {
-    /// Reads up to `room` bytes, until `time` is over.
-    pub(super) async fn of(response: &mut Response<impl ResponseBody>, room: usize, time: Pin<&mut Sleep>) -> Self {
+    /// Reads up to `bytes_max` bytes of the body before `deadline`, and converts them to UTF-8. A body that is too long
+    /// or too slow is returned as far as it was read.
+    pub(super) async fn of(
+        response: &mut Response<impl ResponseBody>,
+        bytes_max: usize,
+        deadline: Pin<&mut Sleep>,
+    ) -> Self {
         let mut bytes = Vec::new();
         let mut end = tokio::select! {
             biased;
-            end = read_into(&mut bytes, response.body_mut(), room) => end,
-            () = time => Err(BodyFault::Incomplete),
+            end = read_into(&mut bytes, response.body_mut(), bytes_max) => end,
+            () = deadline => Err(BodyFault::Incomplete),
         };
 
         // Discard a compressed body: secrets in it cannot be redacted, and the request asked for no compression.

@@ -123,14 +123,14 @@ impl Reading {
         self.keeps_response(response, false) || self.condition(status).is_some() || self.batch.is_some()
     }
 
-    /// Reads the body until `time` expires. Returns `answer`, changed to a rejection if `success_if` fails, and the
+    /// Reads the body until `deadline`. Returns `answer`, changed to a rejection if `success_if` fails, and the
     /// redacted response if it is to be captured.
     pub(super) async fn read(
         &self,
         mut response: Response<impl ResponseBody>,
         answer: TargetAnswer,
         secrets: &Secrets,
-        mut time: Pin<&mut Sleep>,
+        mut deadline: Pin<&mut Sleep>,
     ) -> (TargetAnswer, Option<Box<Captured>>) {
         let condition = self.condition(response.status().as_u16());
         let is_checked = condition.is_some() || self.batch.is_some();
@@ -139,9 +139,9 @@ impl Reading {
         let bytes_max = if is_checked {
             ANSWER_BYTES_MAX
         } else {
-            ANSWER_BYTES_MAX.min(CAPTURED_BYTES_MAX + secrets.longest())
+            ANSWER_BYTES_MAX.min(CAPTURED_BYTES_MAX + secrets.lookahead_bytes())
         };
-        let body = ReadBody::of(&mut response, bytes_max, time.as_mut()).await;
+        let body = ReadBody::of(&mut response, bytes_max, deadline.as_mut()).await;
 
         if let Some(batch) = &self.batch {
             batch.receive(body.end.and_then(|()| batch::readable(&body.bytes, body.claims_json)));
@@ -163,7 +163,7 @@ impl Reading {
             tokio::select! {
                 biased;
                 () = read_and_drop(response.into_body()) => {}
-                () = time => {}
+                () = deadline => {}
             }
         }
 

@@ -44,10 +44,11 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects to `uri`, including name lookup, proxy tunnel and TLS. Calls `reached` before the TLS handshake.
-    pub(super) async fn open(connector: Connector, uri: Uri, reached: impl FnOnce()) -> Result<Self, Failure> {
+    /// Connects to `uri`, including name lookup, proxy tunnel and TLS. Calls `on_tcp_connected` before the TLS
+    /// handshake.
+    pub(super) async fn open(connector: Connector, uri: Uri, on_tcp_connected: impl FnOnce()) -> Result<Self, Failure> {
         Ok(Self {
-            io: TokioIo::new(connector.connect(uri, reached).await?),
+            io: TokioIo::new(connector.connect(uri, on_tcp_connected).await?),
             input: BytesMut::new(),
             read_bytes: 0,
             decoder: Decoder::default(),
@@ -70,11 +71,13 @@ impl Connection {
     }
 
     /// Whether the target has sent any byte since the last request began.
-    pub(super) fn has_heard(&self) -> bool {
+    pub(super) fn has_received_bytes(&self) -> bool {
         self.read_bytes > 0
     }
 
     /// Begins to write the request at the first poll, and waits for the head of the response. `None` if there is none by `deadline`.
+    ///
+    /// `request` is written as two buffers in order, so that a large body need not be copied.
     pub(super) async fn send(
         &mut self,
         mut request: [&[u8]; 2],
@@ -147,7 +150,8 @@ impl Connection {
 
         self.input.reserve(READ_BYTES);
         let result = ready!(pin!(self.io.read_buf(&mut self.input)).poll(context));
-        let length = result.map_err(|error| Failure::of(&error, true))?;
+        let is_sent = true;
+        let length = result.map_err(|error| Failure::of(&error, is_sent))?;
         self.read_bytes += length;
 
         if length == 0 {

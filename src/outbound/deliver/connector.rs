@@ -38,17 +38,21 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    /// Connects to `uri`, with TLS for `https`. Calls `reached` once TCP or the tunnel is established, before the TLS
-    /// handshake.
-    pub(super) async fn connect(self, uri: Uri, reached: impl FnOnce()) -> Result<MaybeHttpsStream<Stream>, Failure> {
-        let mut time = pin!(sleep(self.time));
+    /// Connects to `uri`, with TLS for `https`. Calls `on_tcp_connected` once TCP or the proxy's tunnel is established,
+    /// before the TLS handshake.
+    pub(super) async fn connect(
+        self,
+        uri: Uri,
+        on_tcp_connected: impl FnOnce(),
+    ) -> Result<MaybeHttpsStream<Stream>, Failure> {
+        let mut deadline = pin!(sleep(self.time));
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let host = uri.host().unwrap_or_default();
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
 
-        let (stream, early) = self.open(host, port, time.as_mut()).await?;
-        reached();
-        if !early.is_empty() {
+        let (stream, already_read) = self.open(host, port, deadline.as_mut()).await?;
+        on_tcp_connected();
+        if !already_read.is_empty() {
             // In HTTP and TLS the client speaks first, so these bytes cannot come from a receiver.
             let text = "the proxy: it sent data before the request";
             return Err(Failure::caused(Cause::ProxyFailed, text));
@@ -65,21 +69,21 @@ impl Connector {
             biased;
             tls = handshake => match tls {
                 Ok(tls) => Ok(MaybeHttpsStream::Https(TokioIo::new(tls))),
-                Err(error) => Err(Failure::of(&error, false)),
+                Err(error) => Err(Failure::unsent(&error)),
             },
-            () = time => Err(Failure::new(NoAnswer::ConnectTimeout, "TLS handshake timed out")),
+            () = deadline => Err(Failure::new(NoAnswer::ConnectTimeout, "TLS handshake timed out")),
         }
     }
 
     /// Resolves `host` and connects to one of its addresses, skipping those that the node's rules for callback targets
     /// forbid.
-    pub(super) async fn open(&self, host: &str, port: u16, time: Pin<&mut Sleep>) -> Result<Opened, Failure> {
+    pub(super) async fn open(&self, host: &str, port: u16, deadline: Pin<&mut Sleep>) -> Result<Opened, Failure> {
         let mut addresses = self.addresses(host, port).await?;
         addresses.retain(|address| self.names.rules.permits(host, address.ip()));
         if addresses.is_empty() {
-            return Err(Failure::of(&NotAllowed, false));
+            return Err(Failure::unsent(&NotAllowed));
         }
-        self.reach(host, &addresses, time).await
+        self.connect_to_any(host, &addresses, deadline).await
     }
 
     /// Resolves a URL's host, which may be an IP literal, to all its addresses. The lookup times out before the connect
@@ -89,40 +93,51 @@ impl Connector {
             return Ok(vec![(address, port).into()]);
         }
         let resolved = self.names.names.addresses(host).await;
-        let resolved = resolved.map_err(|error| Failure::of(&error, false))?;
+        let resolved = resolved.map_err(|error| Failure::unsent(&error))?;
         Ok(resolved.iter().map(|address| (*address, port).into()).collect())
     }
 
     /// Connects to one of `addresses`, directly or through a proxy tunnel. If some of the addresses are exempt from the
     /// proxy, only those are tried.
-    async fn reach(&self, host: &str, addresses: &[SocketAddr], time: Pin<&mut Sleep>) -> Result<Opened, Failure> {
+    async fn connect_to_any(
+        &self,
+        host: &str,
+        addresses: &[SocketAddr],
+        deadline: Pin<&mut Sleep>,
+    ) -> Result<Opened, Failure> {
         let mut direct = addresses.to_vec();
         if let Some(proxy) = &self.proxy {
             direct.retain(|address| proxy.is_exception(host, *address));
             if direct.is_empty() {
-                return self.reach_through(proxy, addresses, time).await;
+                return self.connect_through_proxy(proxy, addresses, deadline).await;
             }
         }
 
-        let (_, stream) = race(&direct, time, tcp).await?;
+        let (_, stream) = race(&direct, deadline, connect_tcp).await?;
         Ok((stream, Bytes::new()))
     }
 
     /// Connects to the proxy, and asks it for a tunnel to one of `addresses`.
-    async fn reach_through(
+    async fn connect_through_proxy(
         &self,
         proxy: &Proxy,
         addresses: &[SocketAddr],
-        mut time: Pin<&mut Sleep>,
+        mut deadline: Pin<&mut Sleep>,
     ) -> Result<Opened, Failure> {
-        let name = proxy.server.host.to_string();
-        let unreachable = |failure: Failure| {
-            self.names.names.look_up_again_soon(&name);
+        let proxy_host = proxy.server.host.to_string();
+        let proxy_unreachable = |failure: Failure| {
+            // The proxy's cached addresses may be out of date.
+            self.names.names.look_up_again_soon(&proxy_host);
             failure.at("the proxy", Cause::ProxyUnreachable)
         };
 
-        let proxy_addresses = self.addresses(&name, proxy.server.port).await.map_err(unreachable)?;
-        let (proxy_address, stream) = race(&proxy_addresses, time.as_mut(), tcp).await.map_err(unreachable)?;
+        let proxy_addresses = self
+            .addresses(&proxy_host, proxy.server.port)
+            .await
+            .map_err(proxy_unreachable)?;
+        let (proxy_address, stream) = race(&proxy_addresses, deadline.as_mut(), connect_tcp)
+            .await
+            .map_err(proxy_unreachable)?;
 
         // The first tunnel uses that connection. Each further one needs its own.
         let mut first_stream = Some(stream);
@@ -131,13 +146,13 @@ impl Connector {
             async move {
                 let stream = match existing {
                     Some(stream) => stream,
-                    None => tcp(proxy_address).await.map_err(unreachable)?,
+                    None => connect_tcp(proxy_address).await.map_err(proxy_unreachable)?,
                 };
                 proxy.tunnel(stream, address).await
             }
         };
 
-        let (_, tunnel) = race(addresses, time, open_tunnel).await?;
+        let (_, tunnel) = race(addresses, deadline, open_tunnel).await?;
         Ok(tunnel)
     }
 }
@@ -146,7 +161,7 @@ fn without_brackets(host: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-async fn tcp(address: SocketAddr) -> Result<Stream, Failure> {
+async fn connect_tcp(address: SocketAddr) -> Result<Stream, Failure> {
     let mut connector = HttpConnector::new();
     connector.set_nodelay(true);
     connector.set_keepalive(Some(KEEPALIVE));
@@ -154,6 +169,6 @@ async fn tcp(address: SocketAddr) -> Result<Stream, Failure> {
     connector.set_keepalive_retries(Some(KEEPALIVE_PROBES));
     #[cfg(target_os = "linux")]
     connector.set_tcp_user_timeout(Some(UNACKNOWLEDGED));
-    let uri = Uri::try_from(format!("http://{address}")).map_err(|error| Failure::of(&error, false))?;
-    connector.call(uri).await.map_err(|error| Failure::of(&error, false))
+    let uri = Uri::try_from(format!("http://{address}")).map_err(|error| Failure::unsent(&error))?;
+    connector.call(uri).await.map_err(|error| Failure::unsent(&error))
 }

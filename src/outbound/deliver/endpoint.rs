@@ -16,7 +16,7 @@ use crate::deliver::HeldAttempts;
 use crate::deliver::connection::Connection;
 use crate::deliver::limiter::{Demand, Limiter, Outcome, PROBE_INTERVAL, Precedence, Ticket};
 
-const IDLE: Duration = Duration::from_millis(KEPT_CONNECTION_IDLE_MS);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(KEPT_CONNECTION_IDLE_MS);
 /// A target that has responded within this time is taken to be reachable.
 const REACHED_WITHIN: Duration = Duration::from_secs(5);
 /// Minimum time for which connection reuse stays disabled after a reused connection broke. Afterwards, a connection
@@ -27,7 +27,7 @@ const NO_REUSE_MIN: Duration = Duration::from_secs(10);
 pub(super) struct Endpoint {
     state: Mutex<State>,
     /// Counts keep-alive connections: each connection that stayed open after a response holds a clone.
-    alive: Arc<()>,
+    keep_alive_token: Arc<()>,
     has_tls: bool,
     idle_max: usize,
     clock: Arc<dyn Clock>,
@@ -40,11 +40,11 @@ struct State {
     /// Idle connections. The most recently used is taken first, so that surplus ones expire.
     idle: Vec<Link>,
     /// Connections opened in advance. The oldest is taken first, because a single-threaded server is blocked on it.
-    unused: VecDeque<Link>,
+    preconnected: VecDeque<Link>,
     /// Number of connections currently being opened in advance.
-    coming: usize,
+    preconnecting: usize,
     /// The largest number of connections that the target has kept open while serving a new one.
-    held: usize,
+    tolerated_idle: usize,
     /// Whether the target kept the latest new connection open after responding.
     keeps_alive: bool,
     reuse: Reuse,
@@ -80,30 +80,30 @@ pub(super) enum RequestSlot {
 /// An open connection.
 pub(super) struct Link {
     pub(super) connection: Box<Connection>,
-    /// The pool reservation and retirement time from [`crate::deliver::pool::Pool::place`]. `None` means that the
+    /// The permit and retirement time from [`crate::deliver::pool::Pool::reserve_connection`]. `None` means that the
     /// connection is closed after one request.
-    place: Option<(OwnedSemaphorePermit, Duration)>,
+    reservation: Option<(OwnedSemaphorePermit, Duration)>,
     /// When the idle connection expires. `None` while the attempt that opened the connection still holds it.
     usable_until: Option<Duration>,
-    alive: Option<Arc<()>>,
+    keep_alive_token: Option<Arc<()>>,
     /// Whether reuse is unproven: the target has never served two requests on one connection, and may be about to close
     /// this one.
     pub(super) is_on_trial: bool,
 }
 
 impl Link {
-    pub(super) fn new(connection: Connection, place: Option<(OwnedSemaphorePermit, Duration)>) -> Self {
+    pub(super) fn new(connection: Connection, reservation: Option<(OwnedSemaphorePermit, Duration)>) -> Self {
         Self {
             connection: Box::new(connection),
-            place,
+            reservation,
             usable_until: None,
-            alive: None,
+            keep_alive_token: None,
             is_on_trial: false,
         }
     }
 
     pub(super) fn may_be_kept(&self) -> bool {
-        self.place.is_some()
+        self.reservation.is_some()
     }
 
     pub(super) fn was_idle(&self) -> bool {
@@ -153,7 +153,7 @@ impl Drop for Permit {
         let now = self.endpoint.clock.monotonic();
         let mut state = self.endpoint.state.lock();
         state.limiter.finish(self.ticket, self.outcome, now);
-        self.endpoint.serve(state);
+        self.endpoint.serve_waiters(state);
     }
 }
 
@@ -161,12 +161,12 @@ impl Drop for Permit {
 pub(super) struct Probe {
     endpoint: Arc<Endpoint>,
     position: u64,
-    was_taken: bool,
+    was_accepted: bool,
 }
 
 impl Probe {
-    pub(super) fn finish(mut self, was_taken: bool) {
-        self.was_taken = was_taken;
+    pub(super) fn finish(mut self, was_accepted: bool) {
+        self.was_accepted = was_accepted;
     }
 }
 
@@ -174,8 +174,10 @@ impl Drop for Probe {
     fn drop(&mut self) {
         let now = self.endpoint.clock.monotonic();
         let mut state = self.endpoint.state.lock();
-        state.limiter.finish_probe(self.was_taken.then_some(self.position), now);
-        self.endpoint.serve(state);
+        state
+            .limiter
+            .finish_probe(self.was_accepted.then_some(self.position), now);
+        self.endpoint.serve_waiters(state);
     }
 }
 
@@ -187,15 +189,15 @@ impl PendingConnection {
     /// Makes the opened connection available to attempts. If still unused at `until`, the connection is closed.
     pub(super) fn arrived(self, mut link: Link, until: Duration) {
         link.usable_until = Some(until);
-        self.0.state.lock().unused.push_back(link);
+        self.0.state.lock().preconnected.push_back(link);
     }
 }
 
 impl Drop for PendingConnection {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        state.coming -= 1;
-        self.0.serve(state);
+        state.preconnecting -= 1;
+        self.0.serve_waiters(state);
     }
 }
 
@@ -207,7 +209,7 @@ impl Endpoint {
         });
         Self {
             state,
-            alive: Arc::default(),
+            keep_alive_token: Arc::default(),
             has_tls,
             idle_max,
             clock,
@@ -239,26 +241,26 @@ impl Endpoint {
 
     /// Returns how many idle connections can be held open without blocking the target, as observed so far.
     pub(super) fn may_hold(&self) -> usize {
-        self.state.lock().held
+        self.state.lock().tolerated_idle
     }
 
     /// Returns whether to test a second simultaneous connection: the target supports keep-alive, but has never had two
     /// at once. True only once per keep-alive response on a new connection.
     pub(super) fn is_worth_a_trial(&self) -> bool {
         let mut state = self.state.lock();
-        std::mem::take(&mut state.keeps_alive) && state.held == 0
+        std::mem::take(&mut state.keeps_alive) && state.tolerated_idle == 0
     }
 
     /// Records that the target completed a TLS handshake while another connection was idle, so holding one open is
     /// safe.
     pub(super) fn served_another(&self) {
         let mut state = self.state.lock();
-        state.held = state.held.max(1);
+        state.tolerated_idle = state.tolerated_idle.max(1);
     }
 
     pub(super) fn has_connections(&self) -> bool {
         let state = self.state.lock();
-        state.idle.len() + state.unused.len() > 0
+        state.idle.len() + state.preconnected.len() > 0
     }
 
     pub(super) fn note_connect_times(&self, tcp: Duration, whole: Duration) {
@@ -271,7 +273,8 @@ impl Endpoint {
         let state = self.state.lock();
 
         let (_, setup_time) = state.connect_times.unwrap_or_default();
-        let is_reachable = !state.unused.is_empty() || state.reached_at.is_some_and(|at| now < at + REACHED_WITHIN);
+        let is_reachable =
+            !state.preconnected.is_empty() || state.reached_at.is_some_and(|at| now < at + REACHED_WITHIN);
         (setup_time, is_reachable)
     }
 
@@ -288,6 +291,7 @@ impl Endpoint {
         Some(self.admit(&mut state, demand, Some(link), now))
     }
 
+    /// Counts a request as in flight. The slot lets it send on `link`, or open a connection if there is none.
     fn admit(self: &Arc<Self>, state: &mut State, demand: Demand, link: Option<Link>, now: Duration) -> RequestSlot {
         let mut permit = Permit {
             endpoint: self.clone(),
@@ -313,7 +317,7 @@ impl Endpoint {
 
         loop {
             // Poll periodically, because no event signals that a probe is due.
-            self.serve(self.state.lock());
+            self.serve_waiters(self.state.lock());
             if let Ok(slot) = timeout(PROBE_INTERVAL, &mut receiver).await {
                 return slot.expect("only a waiter that has left is dropped");
             }
@@ -321,7 +325,7 @@ impl Endpoint {
     }
 
     /// Hands out connections, permits and probes to waiting attempts, in queue order.
-    fn serve(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+    fn serve_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         if state.waiting.is_empty() {
             return;
         }
@@ -340,17 +344,20 @@ impl Endpoint {
             }
 
             let slot = if !state.limiter.has_room(demand, 0) {
+                // The limit is reached. A probe, an empty connection, may show that the target can take more.
                 let Some(probe) = self.begin_probe(&mut state, demand, now) else {
                     break;
                 };
                 RequestSlot::Probe(probe)
             } else if !needs_new && let Some(link) = state.take(now) {
                 self.admit(&mut state, demand, Some(link), now)
-            } else if !needs_new && promised < state.coming {
+            } else if !needs_new && promised < state.preconnecting {
+                // This waiter stays queued until a connection that is being opened in advance is ready.
                 promised += 1;
                 index += 1;
                 continue;
             } else if state.limiter.has_room(demand, promised as u64) {
+                // This waiter opens its own connection.
                 self.admit(&mut state, demand, None, now)
             } else {
                 // The remaining capacity is reserved for the promised connections, which would otherwise sit unused.
@@ -379,7 +386,7 @@ impl Endpoint {
         Some(Probe {
             endpoint: self.clone(),
             position,
-            was_taken: false,
+            was_accepted: false,
         })
     }
 
@@ -395,10 +402,10 @@ impl Endpoint {
         let mut state = self.state.lock();
         state.reached_at = Some(now);
         let may_reuse = !matches!(state.reuse, Reuse::Broke(_));
-        // Each keep-alive connection holds a clone of `alive`, and the endpoint holds the original.
-        let kept_alive = Arc::strong_count(&self.alive) - 1;
+        // Each keep-alive connection holds a clone of `keep_alive_token`, and the endpoint holds the original.
+        let kept_alive = Arc::strong_count(&self.keep_alive_token) - 1;
 
-        if link.alive.is_some() {
+        if link.keep_alive_token.is_some() {
             // The target has served a further request on the same connection.
             state.limiter.takes_at_once(kept_alive as u64);
             if state.reuse == Reuse::Untried {
@@ -407,9 +414,9 @@ impl Endpoint {
         } else if is_usable {
             // The target has served a new connection while the others stayed open.
             if may_reuse {
-                state.held = state.held.max(kept_alive);
+                state.tolerated_idle = state.tolerated_idle.max(kept_alive);
             }
-            link.alive = Some(self.alive.clone());
+            link.keep_alive_token = Some(self.keep_alive_token.clone());
             state.keeps_alive = may_reuse;
         } else if link.may_be_kept() {
             state.note_no_keep_alive();
@@ -418,7 +425,10 @@ impl Endpoint {
         // While reuse is disabled, keep one idle connection, to see whether it survives.
         let idle_max = if may_reuse { self.idle_max } else { 1 };
         if is_usable && state.idle.len() < idle_max {
-            link.usable_until = link.place.as_ref().map(|(_, retire_at)| (now + IDLE).min(*retire_at));
+            link.usable_until = link
+                .reservation
+                .as_ref()
+                .map(|(_, retire_at)| (now + IDLE_TIMEOUT).min(*retire_at));
             state.idle.push(link);
             return;
         }
@@ -430,17 +440,17 @@ impl Endpoint {
     /// Returns a connection on which this attempt sent nothing. A never-used connection is closed instead, because it
     /// may be blocking the target.
     pub(super) fn give_back(self: &Arc<Self>, link: Link) {
-        if link.alive.is_none() {
+        if link.keep_alive_token.is_none() {
             return link.connection.close();
         }
         let mut state = self.state.lock();
         state.idle.push(link);
-        self.serve(state);
+        self.serve_waiters(state);
     }
 
     /// Records that the target closed this connection unexpectedly. Disables reuse if it was a keep-alive connection.
-    pub(super) fn broke(&self, link: &Link) {
-        if link.alive.is_some() {
+    pub(super) fn note_broken(&self, link: &Link) {
+        if link.keep_alive_token.is_some() {
             self.state.lock().stop_reuse(self.clock.monotonic());
         }
     }
@@ -448,13 +458,17 @@ impl Endpoint {
     /// Returns one placeholder for each connection that must be opened for the target to have `count` at `due`.
     pub(super) fn lacking(self: &Arc<Self>, count: usize, due: Duration) -> Vec<PendingConnection> {
         let mut state = self.state.lock();
-        state.unused.retain_mut(|link| link.connection.is_usable());
+        state.preconnected.retain_mut(|link| link.connection.is_usable());
 
-        let links = state.idle.iter().chain(&state.unused);
-        let open_at_due = links.filter(|link| Some(due) < link.usable_until).count();
-        let missing = count.min(self.idle_max).saturating_sub(open_at_due + state.coming);
+        let links = state.idle.iter().chain(&state.preconnected);
+        let open_at_due = links
+            .filter(|link| link.usable_until.is_some_and(|until| due < until))
+            .count();
+        let missing = count
+            .min(self.idle_max)
+            .saturating_sub(open_at_due + state.preconnecting);
 
-        state.coming += missing;
+        state.preconnecting += missing;
         (0..missing).map(|_| PendingConnection(self.clone())).collect()
     }
 
@@ -462,7 +476,7 @@ impl Endpoint {
     pub(super) fn close_expired(&self) {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
-        let is_expired = |link: &Link| link.usable_until <= Some(now);
+        let is_expired = |link: &Link| link.usable_until.is_none_or(|until| until <= now);
 
         // Whether a connection has survived its idle time shows whether the target supports keep-alive.
         let mut expired_idle: Vec<Link> = state.idle.extract_if(.., |link| is_expired(link)).collect();
@@ -475,11 +489,11 @@ impl Endpoint {
             }
         }
 
-        let (expired_unused, unused): (VecDeque<_>, _) = state.unused.drain(..).partition(is_expired);
-        state.unused = unused;
+        let (expired_preconnected, preconnected): (VecDeque<_>, _) = state.preconnected.drain(..).partition(is_expired);
+        state.preconnected = preconnected;
         drop(state);
 
-        for link in expired_idle.into_iter().chain(expired_unused) {
+        for link in expired_idle.into_iter().chain(expired_preconnected) {
             link.connection.close();
         }
     }
@@ -489,12 +503,12 @@ impl State {
     /// Takes a usable open connection, preferring those opened in advance. Closes the unusable ones that it meets.
     fn take(&mut self, now: Duration) -> Option<Link> {
         loop {
-            let mut link = match self.unused.pop_front() {
+            let mut link = match self.preconnected.pop_front() {
                 Some(link) => link,
                 None if matches!(self.reuse, Reuse::Broke(_)) => return None,
                 None => self.idle.pop()?,
             };
-            link.is_on_trial = link.alive.is_some() && self.reuse == Reuse::Untried;
+            link.is_on_trial = link.keep_alive_token.is_some() && self.reuse == Reuse::Untried;
 
             let is_fresh = link.usable_until.is_some_and(|until| now < until);
             if is_fresh && link.connection.is_usable() {
@@ -520,13 +534,13 @@ impl State {
 
     /// Records that the target has closed a connection that this node wanted to keep.
     fn note_no_keep_alive(&mut self) {
-        self.held = 0;
+        self.tolerated_idle = 0;
         self.keeps_alive = false;
     }
 
     fn stop_reuse(&mut self, now: Duration) {
         self.reuse = Reuse::Broke(now);
-        self.held = 0;
+        self.tolerated_idle = 0;
         self.idle.clear();
     }
 }

@@ -61,6 +61,11 @@ impl Failure {
         Self { fault, text }
     }
 
+    /// Classifies an error from before any part of the request was sent.
+    pub(super) fn unsent(error: &AnyError) -> Self {
+        Self::of(error, false)
+    }
+
     /// Attributes the failure to `who`, a server that the attempt depends on, such as the proxy. A local resource
     /// shortage keeps its classification.
     pub(super) fn at(self, who: &str, cause: Cause) -> Self {
@@ -98,17 +103,17 @@ impl Failure {
 
     /// Whether the attempt got as far as trying one of the target's IP addresses. False if it failed earlier, for
     /// example at the DNS lookup, the OAuth token request or the connection to the proxy.
-    pub(super) fn is_of_the_target(&self) -> bool {
+    pub(super) fn has_tried_target(&self) -> bool {
         let Fault::Failed(kind) = self.fault else { return true };
         let is_before = matches!(
             kind,
             NoAnswer::Caused(Cause::TokenFailed | Cause::TokenRefused | Cause::ProxyUnreachable)
         );
-        !is_before && self.doubts_the_address()
+        !is_before && self.suggests_stale_dns()
     }
 
     /// For an unsent request, returns whether the failure suggests that the cached DNS addresses are out of date.
-    pub(super) fn doubts_the_address(&self) -> bool {
+    pub(super) fn suggests_stale_dns(&self) -> bool {
         match self.fault {
             Fault::Failed(kind) => !matches!(kind, NoAnswer::Dns | NoAnswer::BadUrl | NoAnswer::NotAllowed),
             Fault::Lacks(limit) => limit == LocalLimit::Route,
@@ -192,6 +197,7 @@ fn after_sending(error: &AnyError) -> NoAnswer {
     }
 }
 
+/// Maps a TLS error to the cause shown to users, telling a bad server certificate from a rejected client certificate.
 fn tls_cause(error: &rustls::Error) -> Cause {
     use AlertDescription as Alert;
     use CertificateError as Certificate;
@@ -228,14 +234,15 @@ fn is_timeout(error: &AnyError) -> bool {
 /// Whether the error means that the target closed the connection, either gracefully or with a reset.
 fn is_closed(error: &AnyError) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    let is_over = |error: &hyper::Error| error.is_incomplete_message() || error.is_canceled() || error.is_closed();
-    let is_cut = |error: &io::Error| {
+    let is_http_closed =
+        |error: &hyper::Error| error.is_incomplete_message() || error.is_canceled() || error.is_closed();
+    let is_socket_closed = |error: &io::Error| {
         matches!(
             error.kind(),
             BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
         )
     };
-    find(error).any(is_over) || find(error).any(is_cut)
+    find(error).any(is_http_closed) || find(error).any(is_socket_closed)
 }
 
 /// Yields every error of type `E` in the cause chain, including those wrapped in an `io::Error`, which `source` skips.

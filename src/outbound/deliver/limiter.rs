@@ -22,7 +22,7 @@ const CAPACITY_FIRST: u64 = 32 * UNIT;
 const RESERVE: u64 = 2;
 /// A request's whole timeout, in the unit that the limiter uses for response times. They are counted in thousandths of
 /// the timeout, so that tasks with different timeouts can be compared.
-const TIMEOUT: u64 = 1_000;
+const WHOLE_TIMEOUT: u64 = 1_000;
 /// Longest exchange that can count as served without queueing. A slower one probably waited behind other senders, even
 /// if it is the fastest that this node has seen.
 const PROMPT_MAX: Duration = Duration::from_secs(1);
@@ -73,7 +73,7 @@ impl Demand {
     }
 
     fn share_of_timeout(self, time: Duration) -> u64 {
-        let share = time.as_micros() * u128::from(TIMEOUT) / self.timeout.as_micros().max(1);
+        let share = time.as_micros() * u128::from(WHOLE_TIMEOUT) / self.timeout.as_micros().max(1);
         u32::try_from(share).unwrap_or(u32::MAX).into()
     }
 }
@@ -139,9 +139,9 @@ pub(super) struct Limiter {
     /// How many requests have ever got a connection, and how many of those have finished.
     connected: u64,
     finished: u64,
-    admitted_since_pause: u64,
+    admitted_since_idle: u64,
     /// The shortest response time on a new connection since this limiter was last idle.
-    quickest_new: Duration,
+    quickest_on_new_connection: Duration,
     next_probe: Duration,
 }
 
@@ -181,7 +181,7 @@ impl Limiter {
 
         if demand.precedence != Precedence::Exempt {
             self.in_flight += 1;
-            self.admitted_since_pause += 1;
+            self.admitted_since_idle += 1;
             self.load += demand.load;
             self.round.peak = self.round.peak.max(self.load);
         }
@@ -191,7 +191,7 @@ impl Limiter {
             admitted_at: now,
             load: self.load,
             finished: self.finished,
-            is_baseline: self.admitted_since_pause <= 2,
+            is_baseline: self.admitted_since_idle <= 2,
             position: None,
         }
     }
@@ -210,8 +210,8 @@ impl Limiter {
         }
 
         self.slow_samples = 0;
-        self.admitted_since_pause = 0;
-        self.quickest_new = Duration::MAX;
+        self.admitted_since_idle = 0;
+        self.quickest_on_new_connection = Duration::MAX;
         self.next_probe = self.next_probe.max(now + PROBE_INTERVAL);
         self.begin_round(now);
     }
@@ -257,8 +257,11 @@ impl Limiter {
     }
 
     /// Stops counting a request as in flight, and adjusts the limits according to its outcome and response time.
+    ///
+    /// The capacity is adjusted once per round, which ends when as much load has finished as was in flight at its peak.
     pub(super) fn finish(&mut self, ticket: Ticket, outcome: Outcome, now: Duration) {
         let demand = ticket.demand;
+        // Only a request that got a connection has a position.
         if ticket.position.is_some() {
             self.finished += 1;
         }
@@ -288,7 +291,7 @@ impl Limiter {
         }
 
         let is_in_order = ticket.position.is_some_and(|position| self.finished <= position);
-        if self.has_queued && response_time > TIMEOUT / 2 && is_in_order {
+        if self.has_queued && response_time > WHOLE_TIMEOUT / 2 && is_in_order {
             // This request took over half its timeout and no later one overtook it, so the target's queue is too long.
             // Halve the load now, because the regular adjustment would come too late.
             self.capacity = self.capacity.min(ticket.load / 2).max(demand.load);
@@ -308,16 +311,19 @@ impl Limiter {
         }
     }
 
+    /// Adjusts the slow-start limit (`ramp`) after a response on a new connection. A response far slower than the
+    /// quickest lowers it, and evidence that the server handles several requests at once raises it.
     fn adjust_ramp(&mut self, ticket: Ticket, took: Duration) {
-        self.quickest_new = self.quickest_new.min(took);
-        if took > 4 * self.quickest_new + PROBE_INTERVAL {
+        self.quickest_on_new_connection = self.quickest_on_new_connection.min(took);
+        if took > 4 * self.quickest_on_new_connection + PROBE_INTERVAL {
             self.lower_ramp();
         }
         // Estimate the server's parallelism. A fast request ran alongside all that were in flight at its start; a
         // slower one at least alongside those that it overtook.
-        let is_prompt = took <= PROMPT_MAX.min(self.quickest_new * 3 / 2);
-        let gone = if is_prompt { ticket.finished } else { self.finished };
-        self.takes_at_once(ticket.position.unwrap_or(0).saturating_sub(gone));
+        let is_prompt = took <= PROMPT_MAX.min(self.quickest_on_new_connection * 3 / 2);
+        let finished_before = if is_prompt { ticket.finished } else { self.finished };
+        let served_at_once = ticket.position.unwrap_or(0).saturating_sub(finished_before);
+        self.takes_at_once(served_at_once);
     }
 
     /// Lowers the slow-start limit on requests in flight by one. A single lost packet thus costs little, while the many
@@ -345,16 +351,16 @@ impl Limiter {
         // If lowering the load did not speed up the responses, or some were fast at full load, the delay comes from a
         // slow handler. It becomes the new baseline.
         let load_has_dropped = 3 * round.peak <= 2 * last_peak;
-        let is_unrelieved = load_has_dropped && quickest.abs_diff(last_quickest) <= quickest / 16;
+        let is_as_slow_with_less_load = load_has_dropped && quickest.abs_diff(last_quickest) <= quickest / 16;
         let had_fast_response = quickest <= round_time / 8;
-        let is_slow_round = round.timed_out == 0 && round_time > TIMEOUT / 3;
-        if is_slow_round && (is_unrelieved || had_fast_response) {
+        let is_slow_round = round.timed_out == 0 && round_time > WHOLE_TIMEOUT / 3;
+        if is_slow_round && (is_as_slow_with_less_load || had_fast_response) {
             self.baseline = round_time;
             self.has_queued = false;
         }
 
         // A queue delays every request, so even the quickest is noticeably slower than the baseline.
-        let queue_threshold = (self.baseline * 9 / 8).max(round_time / 8).max(TIMEOUT / 16);
+        let queue_threshold = (self.baseline * 9 / 8).max(round_time / 8).max(WHOLE_TIMEOUT / 16);
         if round.answered > 0 && quickest > queue_threshold {
             self.slow_samples += round.samples;
         } else {
@@ -366,6 +372,9 @@ impl Limiter {
     }
 
     /// Chooses the capacity for the next round, so that requests finish well within their timeout.
+    ///
+    /// The capacity is the load that may be in flight. `quickest` is the last round's shortest response time, and
+    /// `round_time` its duration, both in thousandths of the timeout.
     fn next_capacity(&self, demand: Demand, quickest: u64, round_time: u64) -> u64 {
         let peak = self.round.peak;
         let answered = self.round.answered;
@@ -373,8 +382,8 @@ impl Limiter {
         let finished_within = |time: u64| (answered * time / round_time).min(8 * peak);
 
         // The target's queue is dangerously long, so at least halve the load.
-        if self.has_queued && quickest > TIMEOUT / 3 {
-            return self.capacity.min(peak / 2).min(finished_within(TIMEOUT / 2));
+        if self.has_queued && quickest > WHOLE_TIMEOUT / 3 {
+            return self.capacity.min(peak / 2).min(finished_within(WHOLE_TIMEOUT / 2));
         }
 
         // Many requests timed out, but perhaps not from overload, so do not cut the capacity below its initial value.
@@ -390,16 +399,16 @@ impl Limiter {
 
         // The queue is tolerable. Follow the target's throughput, and keep growing slightly.
         if self.has_queued {
-            return finished_within(TIMEOUT / 4).max(self.capacity.min(peak) * 17 / 16);
+            return finished_within(WHOLE_TIMEOUT / 4).max(self.capacity.min(peak) * 17 / 16);
         }
 
         // If the target served all requests quickly and in parallel, allow what it can finish in 80% of the timeout,
         // even without any further worker. Otherwise grow more carefully.
-        let was_parallel = peak >= 8 * demand.load && round_time <= (quickest * 5 / 4).min(TIMEOUT / 8);
+        let was_parallel = peak >= 8 * demand.load && round_time <= (quickest * 5 / 4).min(WHOLE_TIMEOUT / 8);
         if was_parallel {
-            finished_within(TIMEOUT * 4 / 5)
+            finished_within(WHOLE_TIMEOUT * 4 / 5)
         } else {
-            finished_within(TIMEOUT / 3).max(peak * 3 / 2)
+            finished_within(WHOLE_TIMEOUT / 3).max(peak * 3 / 2)
         }
     }
 

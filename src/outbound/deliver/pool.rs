@@ -27,9 +27,9 @@ pub(super) struct Pool {
     endpoints: Mutex<FastMap<Key, Arc<Endpoint>>>,
     is_sweeping: AtomicBool,
     /// One permit for each connection that the pool may keep.
-    places: Arc<Semaphore>,
+    connection_permits: Arc<Semaphore>,
     idle_per_target: usize,
-    numbers: AtomicU64,
+    next_tls_config_id: AtomicU64,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
 }
@@ -41,18 +41,20 @@ impl fmt::Debug for Pool {
 }
 
 impl Pool {
+    /// Creates an empty pool that keeps up to `connections_max` connections, with at most `idle_per_target` idle ones
+    /// for each target.
     pub(super) fn new(
         idle_per_target: usize,
-        total: usize,
+        connections_max: usize,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Arc<Self> {
         Arc::new(Self {
             endpoints: Mutex::default(),
             is_sweeping: AtomicBool::new(false),
-            places: Arc::new(Semaphore::new(total.min(Semaphore::MAX_PERMITS))),
+            connection_permits: Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))),
             idle_per_target,
-            numbers: AtomicU64::new(0),
+            next_tls_config_id: AtomicU64::new(0),
             clock,
             entropy,
         })
@@ -60,7 +62,7 @@ impl Pool {
 
     /// Allocates a unique TLS configuration id for use in a [`Key`].
     pub(super) fn number(&self) -> u64 {
-        self.numbers.fetch_add(1, Ordering::Relaxed)
+        self.next_tls_config_id.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Returns the endpoint for `key`, creating it if necessary. Also starts the task that closes expired connections.
@@ -75,12 +77,12 @@ impl Pool {
         }
 
         if endpoints.len().is_multiple_of(WATCHED_FLOWS_MAX) {
-            // Keep the endpoints with the highest limits, which took longest to learn, so that a flood of one-off calls
-            // does not evict them.
+            // The table has grown large, so evict unused endpoints. Keep those with the highest concurrency limits,
+            // which took longest to learn, so that a flood of one-off calls does not evict them.
             let mut limits: Vec<usize> = endpoints.values().map(|endpoint| endpoint.limit()).collect();
             limits.sort_unstable();
             if let Some(&cutoff) = limits.iter().nth_back(WATCHED_FLOWS_MAX / 2) {
-                endpoints.retain(|_, endpoint| is_busy(endpoint) || endpoint.limit() > cutoff);
+                endpoints.retain(|_, endpoint| is_in_use(endpoint) || endpoint.limit() > cutoff);
             }
         }
 
@@ -102,18 +104,18 @@ impl Pool {
 
     /// Reserves pool capacity for a new connection. Returns the permit and the time at which the connection is retired
     /// even if busy, or `None` if the pool is full.
-    pub(super) fn place(&self) -> Option<(OwnedSemaphorePermit, Duration)> {
+    pub(super) fn reserve_connection(&self) -> Option<(OwnedSemaphorePermit, Duration)> {
         // Random, so that nodes that were started together do not reconnect to a target at the same moment.
         let life_ms =
             KEPT_CONNECTION_MS_MIN + self.entropy.next_u64() % (KEPT_CONNECTION_MS_MAX - KEPT_CONNECTION_MS_MIN + 1);
         Some((
-            self.places.clone().try_acquire_owned().ok()?,
+            self.connection_permits.clone().try_acquire_owned().ok()?,
             self.clock.monotonic() + Duration::from_millis(life_ms),
         ))
     }
 }
 
-fn is_busy(endpoint: &Arc<Endpoint>) -> bool {
+fn is_in_use(endpoint: &Arc<Endpoint>) -> bool {
     Arc::strong_count(endpoint) > 1 || endpoint.has_connections()
 }
 
@@ -126,7 +128,7 @@ async fn sweep(pool: Weak<Pool>) {
         let endpoints = pool.endpoints.lock();
         let busy: Vec<_> = endpoints
             .values()
-            .filter(|endpoint| is_busy(endpoint))
+            .filter(|endpoint| is_in_use(endpoint))
             .cloned()
             .collect();
         if busy.is_empty() {

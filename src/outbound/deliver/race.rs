@@ -15,10 +15,10 @@ use xcron_core::reason::NoAnswer;
 use xcron_types::limits::{ADDRESSES_AT_ONCE_MAX, NEXT_ADDRESS_MS};
 
 /// Calls `connect` for the `addresses` with staggered starts, and returns the first connection that succeeds before
-/// `time` expires, with its address. The other connection attempts are dropped.
+/// `deadline` expires, with its address. The other connection attempts are dropped.
 pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
     addresses: &[SocketAddr],
-    mut time: Pin<&mut Sleep>,
+    mut deadline: Pin<&mut Sleep>,
     mut connect: impl FnMut(SocketAddr) -> F,
 ) -> Result<(SocketAddr, T), Failure> {
     let timed_out = |(address, _)| (address, Failure::new(NoAnswer::ConnectTimeout, "timed out"));
@@ -56,7 +56,7 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
                     Err(failure) => failed.push((address, failure)),
                 }
             }
-            () = time.as_mut() => {
+            () = deadline.as_mut() => {
                 failed.extend(running.into_iter().map(timed_out));
                 return Err(summary(&failed));
             }

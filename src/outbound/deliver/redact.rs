@@ -39,6 +39,7 @@ pub fn redact_live_output(callback: &Callback, credentials: &[(String, String)],
     String::from_utf8_lossy(&redacted).into_owned()
 }
 
+/// Collects the secrets that a job may echo: its secret headers and URL parameters, and its target's `credentials`.
 fn secrets_of_job(callback: &Callback, credentials: &[(String, String)]) -> Secrets {
     let mut secrets = Secrets::default();
     for (name, value) in &callback.headers {
@@ -123,12 +124,12 @@ impl Secrets {
     }
 
     /// Returns how many bytes to read past a truncation point to recognise a secret that starts before it.
-    pub(super) fn longest(&self) -> usize {
+    pub(super) fn lookahead_bytes(&self) -> usize {
         self.0.iter().map(Vec::len).max().unwrap_or(0) * ESCAPED_BYTES_MAX
     }
 
     /// Returns, for each offset in `text`, the end of the longest secret that starts there, or 0 if none does.
-    fn ends(&self, text: &[u8], is_whole: bool) -> Vec<usize> {
+    fn secret_ends(&self, text: &[u8], is_whole: bool) -> Vec<usize> {
         let mut ends = vec![0; text.len()];
         if self.0.is_empty() || text.is_empty() {
             return ends;
@@ -177,9 +178,10 @@ impl Secrets {
 
         // Overlapping secrets are replaced by a single placeholder.
         let mut hidden_until = 0;
-        for (offset, secret_end) in self.ends(text, is_whole).into_iter().enumerate().take(limit) {
+        for (offset, secret_end) in self.secret_ends(text, is_whole).into_iter().enumerate().take(limit) {
             if offset >= hidden_until {
-                if secret_end > 0 {
+                let starts_secret = secret_end > 0;
+                if starts_secret {
                     redacted.extend_from_slice(HIDDEN.as_bytes());
                 } else {
                     redacted.push(text[offset]);

@@ -66,6 +66,7 @@ impl Reports {
         Delivered::Ended { answer, is_sent }
     }
 
+    /// Warns that a target is unreachable, with a rate limit for each target and cause.
     fn log(&self, url: &str, cause: Cause, text: &str) {
         // Log only the URL's origin, because the path and query may contain secrets.
         let target = origin_of(url).map(|url| url.origin().ascii_serialization());

@@ -90,7 +90,8 @@ impl Decoder {
             let leading_line_breaks = input.iter().take_while(|byte| b"\r\n".contains(byte)).count();
             input.advance(leading_line_breaks);
 
-            // Parse only when the head may be complete, so that a trickling head is not parsed again for every byte.
+            // A head ends with an empty line, which may begin in the last two bytes already searched. Parse only when
+            // the head may be complete, so that a trickling head is not parsed again for every byte.
             let unsearched = &input[searched.saturating_sub(2)..];
             let may_be_complete = searched == 0 || unsearched.windows(2).any(|pair| pair == b"\n\n" || pair == b"\n\r");
             let head = if may_be_complete && !input.is_empty() {
@@ -161,11 +162,12 @@ impl Decoder {
                     let length = input.len().min(usize::try_from(left).unwrap_or(usize::MAX));
                     let data = input.split_to(length);
 
-                    self.next = match (self.next, left - length as u64) {
-                        (Next::Body { .. }, 0) => Next::Nothing,
-                        (Next::Body { .. }, left) => Next::Body { left },
-                        (_, 0) => Next::ChunkEnd,
-                        (_, left) => Next::Chunk { left },
+                    let is_chunked = matches!(self.next, Next::Chunk { .. });
+                    self.next = match left - length as u64 {
+                        0 if is_chunked => Next::ChunkEnd,
+                        0 => Next::Nothing,
+                        left if is_chunked => Next::Chunk { left },
+                        left => Next::Body { left },
                     };
                     return Ok(Some(data.freeze()));
                 }

@@ -71,6 +71,8 @@ struct Progress {
 }
 
 impl Sender {
+    /// Makes one attempt of a callback. Returns its result with any response or error to keep in the history, and what
+    /// it has shown about the target's connections. `may_send` can withdraw the request just before it is written.
     pub(super) async fn attempt(
         self: Arc<Self>,
         attempt: Attempt,
@@ -84,7 +86,7 @@ impl Sender {
             Ok(None) => (Delivered::Withdrawn, None),
             Err(failure) => {
                 let is_sent = progress.is_sent;
-                if !is_sent && failure.doubts_the_address() {
+                if !is_sent && failure.suggests_stale_dns() {
                     self.clients.look_up_again_soon(&attempt.url);
                 }
 
@@ -96,7 +98,7 @@ impl Sender {
                 );
 
                 let is_kept = extras.reading.capture != Capture::Never;
-                let captured = is_kept.then(|| Box::new(self.error(&attempt, &extras, &failure)));
+                let captured = is_kept.then(|| Box::new(self.captured_error(&attempt, &extras, &failure)));
                 (self.reports.failed(&attempt.url, &failure, is_sent), captured)
             }
         };
@@ -105,10 +107,10 @@ impl Sender {
     }
 
     /// Builds the redacted error stored in the history for an attempt that got no response.
-    fn error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Captured {
+    fn captured_error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Captured {
         let secrets = secrets(attempt, extras, None, None);
         let message = secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX);
-        let address = if failure.is_of_the_target() {
+        let address = if failure.has_tried_target() {
             self.clients.addresses_of(&attempt.url)
         } else {
             None
@@ -191,12 +193,13 @@ impl Sender {
         pacing: Pacing,
         progress: &mut Progress,
     ) -> Result<Option<ResponseResult>, Failure> {
-        let time = match attempt.timeout_ms {
+        // A timeout of 0 selects the node's default.
+        let attempt_timeout = match attempt.timeout_ms {
             0 => self.clients.attempt_time(),
             timeout_ms => Duration::from_millis(timeout_ms),
         };
         #[expect(clippy::disallowed_methods, reason = "it only sets timers of the runtime")]
-        let deadline = Instant::now() + time;
+        let deadline = Instant::now() + attempt_timeout;
 
         let site = self.site(&attempt.url)?;
         let mut headers = task_headers(&attempt.headers);
@@ -231,13 +234,14 @@ impl Sender {
             token,
             secret: &self.secret,
             pacing,
-            demand: Demand::new(time, pacing.nodes, pacing.precedence),
+            demand: Demand::new(attempt_timeout, pacing.nodes, pacing.precedence),
             deadline,
         };
         let endpoint = clients.endpoint(attempt.task_id.namespace(), &site);
         let answered = sending.exchange(&endpoint, &site, &headers, progress).await;
 
-        progress.learned.connect_limit = Some(endpoint.limits(sending.demand)[0]);
+        let [current_limit, _] = endpoint.limits(sending.demand);
+        progress.learned.connect_limit = Some(current_limit);
         // The deadline was extended by exactly the time that the attempt spent in the target's queue.
         progress.learned.waited = sending.deadline - deadline;
         answered
@@ -246,6 +250,8 @@ impl Sender {
 
 impl Sending<'_> {
     /// Serialises the signed request. Unless the connection `may_be_kept`, the request asks the target to close it.
+    ///
+    /// Returns two buffers: the head with the start of the body, and the rest of the body.
     fn request(&self, site: &Site, headers: &HeaderMap, may_be_kept: bool) -> Result<(Vec<u8>, &[u8]), Failure> {
         let attempt = self.attempt;
         let path = path_of(&attempt.url).ok_or_else(bad_url)?;
@@ -256,8 +262,8 @@ impl Sending<'_> {
         });
         if self.extras.reading.batch.is_some() {
             #[expect(clippy::disallowed_methods, reason = "the deadline is a timer of the runtime")]
-            let left = self.deadline.saturating_duration_since(Instant::now());
-            request.header(webhook::TIMEOUT, format!("{:.3}", left.as_secs_f64()).as_bytes());
+            let time_left = self.deadline.saturating_duration_since(Instant::now());
+            request.header(webhook::TIMEOUT, format!("{:.3}", time_left.as_secs_f64()).as_bytes());
         }
 
         for (name, value) in DEFAULTS.iter().filter(|(name, _)| !headers.contains_key(name)) {
@@ -281,6 +287,7 @@ impl Sending<'_> {
     ) -> Result<Option<ResponseResult>, Failure> {
         let needs_new = self.attempt.needs_own_connection;
         let ready_slot = if needs_new { None } else { endpoint.take(self.demand) };
+        // Use an open connection at once, unless the target has yet to prove that it supports reuse.
         let acquired = match ready_slot {
             Some(RequestSlot::Send(link, permit)) if !link.is_on_trial => Some((link, permit)),
             slot => {
@@ -325,18 +332,19 @@ impl Sending<'_> {
                 return Err(Failure::new(NoAnswer::Timeout, "timed out waiting for a response"));
             }
             Err(failure) => {
-                if failure.is_reset() && link.was_idle() && !link.connection.has_heard() {
+                // The target was probably closing this idle connection just as it was reused.
+                if failure.is_reset() && link.was_idle() && !link.connection.has_received_bytes() {
                     progress.learned.was_stale = true;
-                    endpoint.broke(&link);
+                    endpoint.note_broken(&link);
                 }
                 return Err(failure);
             }
         };
 
         progress.learned.is_busy = is_busy(&response, self.pacing.busy);
-        if let Some(handled) = handler_time(response.headers()) {
+        if let Some(time_in_handler) = handler_time(response.headers()) {
             let took = self.clients.now().saturating_sub(sent_at);
-            progress.learned.transit = Some(took.saturating_sub(handled));
+            progress.learned.transit = Some(took.saturating_sub(time_in_handler));
         }
 
         let answered = if response.body().is_end_stream() && !self.extras.reading.needs_body(&response) {
@@ -367,13 +375,15 @@ impl Sending<'_> {
         summary(response, self.attempt.now_ms)
     }
 
+    /// Reads the body until the attempt's deadline: to check or capture it, or else only to keep the connection
+    /// reusable.
     async fn read(&self, response: Response<impl ResponseBody>) -> ResponseResult {
         let answer = self.answer(&response);
         if self.extras.reading.needs_body(&response) {
             let token = self.token.as_ref().map(|token| &token.header);
             let secrets = secrets(self.attempt, self.extras, self.credential, token);
-            let time = pin!(sleep_until(self.deadline));
-            return Box::pin(self.extras.reading.read(response, answer, &secrets, time)).await;
+            let deadline = pin!(sleep_until(self.deadline));
+            return Box::pin(self.extras.reading.read(response, answer, &secrets, deadline)).await;
         }
         // Drain the body and ignore any error or timeout, because the HTTP status alone decides this attempt's result.
         drop(timeout_at(self.deadline, read_and_drop(response.into_body())).await);

@@ -65,6 +65,7 @@ impl ServiceRequest<'_> {
         }
     }
 
+    /// Sends the request with reqwest. One timeout covers connecting, sending and reading the response.
     async fn send_directly(mut self, clients: &Clients) -> Result<ServiceResponse, ServiceError> {
         let timer = sleep(clients.attempt_time());
         let request = match self.body.take() {
@@ -105,7 +106,8 @@ impl ServiceRequest<'_> {
         request.header("connection", b"close");
         let (start, rest) = request.finish();
 
-        let response = match connection.send([&start, rest], false, timer.deadline()).await {
+        let is_head_request = false;
+        let response = match connection.send([&start, rest], is_head_request, timer.deadline()).await {
             Ok(Some(response)) => response,
             Ok(None) => return Err(ServiceError::timed_out()),
             Err(failure) => return Err(ServiceError { failure, is_sent: true }),

@@ -36,6 +36,7 @@ pub(super) fn tls(
         .map_err(DeliverBuildError::Tls)?;
 
     let config = match Trust::new(extra_roots, provider) {
+        // rustls puts every custom verifier behind `dangerous`. This one still verifies certificates.
         Ok(trust) => config.dangerous().with_custom_certificate_verifier(Arc::new(trust)),
         Err(error) if has_extra_roots => return Err(DeliverBuildError::ExtraRoots(Some(Box::new(error)))),
         Err(error) => {

@@ -40,7 +40,9 @@ impl Proxy {
     /// Asks the proxy, over the open connection `stream`, for a tunnel to `address`, and returns the tunnel.
     pub(super) async fn tunnel(&self, stream: Stream, address: SocketAddr) -> Result<Opened, Failure> {
         let broken = |error: BoxError| Failure::caused(Cause::ProxyFailed, format!("the proxy: {}", chain(&*error)));
-        self.ask(stream, address).await.map_err(broken)?.map_err(|status| {
+        let reply = self.send_connect(stream, address).await.map_err(broken)?;
+
+        reply.map_err(|status| {
             let cause = match status.as_u16() {
                 401 | 407 => Cause::ProxyCredentials,
                 400..=499 => Cause::ProxyDenied,
@@ -51,7 +53,7 @@ impl Proxy {
     }
 
     /// Sends CONNECT to the proxy. Returns the tunnel, or the status with which the proxy refused it.
-    async fn ask(&self, stream: Stream, address: SocketAddr) -> Result<Result<Opened, StatusCode>, BoxError> {
+    async fn send_connect(&self, stream: Stream, address: SocketAddr) -> Result<Result<Opened, StatusCode>, BoxError> {
         let authority = address.to_string();
         let mut request = Request::connect(&authority)
             .header(HOST, &authority)
@@ -66,7 +68,7 @@ impl Proxy {
         builder.title_case_headers(true).max_buf_size(PROXY_ANSWER_BYTES_MAX);
         let (mut sender, connection) = builder.handshake(stream).await?;
 
-        let asking = async {
+        let open_tunnel = async {
             let response = sender.send_request(request).await?;
             if !response.status().is_success() {
                 return Ok(Err(response.status()));
@@ -77,15 +79,15 @@ impl Proxy {
         };
 
         // hyper makes progress on the request only while its connection is polled.
-        let driving = async {
+        let drive_connection = async {
             // A connection error can be ignored here, because the request fails with it too.
             drop(connection.with_upgrades().await);
             std::future::pending().await
         };
 
         tokio::select! {
-            asked = asking => asked,
-            never = driving => never,
+            result = open_tunnel => result,
+            never = drive_connection => never,
         }
     }
 }

@@ -24,7 +24,7 @@ use xcron_types::task::Capture;
 
 /// Maximum number of times a batch request is built. It is rebuilt whenever one of its runs fails the check just before
 /// sending. After this many builds, the unsent runs are requeued for later.
-const ROUNDS_MAX: usize = 8;
+const BUILDS_MAX: usize = 8;
 const TOO_LARGE: u16 = 413;
 
 /// One run of a batch.
@@ -72,14 +72,20 @@ impl Member {
 }
 
 impl Dispatcher {
-    /// Sends the members in one request, and returns each run's outcome and next step. `holder` is the fire that holds
-    /// the concurrency permit.
-    pub(super) async fn send_batch(&self, holder: Queued, mut members: Vec<Member>) -> Vec<(Begun, AttemptReport)> {
+    /// Sends the members in one request, and returns each run's outcome and next step.
+    ///
+    /// Every run is checked once more just before the request is written. If one fails that check, for example because
+    /// its task was deleted, the request is rebuilt without it. Runs that remain unsent are requeued.
+    pub(super) async fn send_batch(
+        &self,
+        permit_holder: Queued,
+        mut members: Vec<Member>,
+    ) -> Vec<(Begun, AttemptReport)> {
         let parts = &self.0.parts;
         let mut reports = Vec::with_capacity(members.len());
         members.sort_by_key(|member| member.begun.fire.group);
 
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..BUILDS_MAX {
             let Some(first) = members.first() else { break };
             let is_ready = parts.deliver.is_ready_for(&first.task.id, &first.task.url).await;
             let may_begin = is_ready && !self.0.is_stopping.load(Ordering::SeqCst);
@@ -94,7 +100,7 @@ impl Dispatcher {
                 break;
             }
 
-            let (request, reading) = self.compose(&members, now_ms);
+            let (request, reading) = self.build_batch_request(&members, now_ms);
             let batched = reading.batch.clone();
             let extras = Extras {
                 reading,
@@ -104,20 +110,23 @@ impl Dispatcher {
 
             let began = parts.clock.monotonic();
             let refused = Arc::default();
-            let may_send = self.may_send_all(holder, &members, &refused);
-            let ((delivered, captured), learned) = self.deliver(holder, first_run, request, extras, may_send).await;
+            let may_send = self.may_send_all(permit_holder, &members, &refused);
+            let ((delivered, captured), learned) =
+                self.deliver(permit_holder, first_run, request, extras, may_send).await;
 
             match delivered {
                 Delivered::Ended { answer, is_sent } => {
                     parts.metrics.batches.inc();
-                    if self.must_split(holder, &members, answer) {
+                    if self.handle_too_large(permit_holder, &members, answer) {
+                        // Make the runs due again at once, so that they form smaller batches.
                         reports.extend(members.into_iter().map(|member| member.unsent(NextStep::Defer(0))));
                         return reports;
                     }
 
                     let runs = members.len() as u64;
                     let response = (answer, is_sent, learned);
-                    let batch_result = self.count_request(holder.target, first_run, response, (began, now_ms), runs);
+                    let batch_result =
+                        self.count_request(permit_holder.target, first_run, response, (began, now_ms), runs);
                     for member in members {
                         reports.push(self.member_report(member, batch_result, batched.as_deref(), captured.as_deref()));
                     }
@@ -146,7 +155,8 @@ impl Dispatcher {
     /// Removes the runs that may not start now, and returns their next steps. The pre-send check is not enough,
     /// because a connection that fails never reaches that check, and still counts as an attempt.
     fn remove_blocked(&self, members: &mut Vec<Member>) -> Vec<(Begun, AttemptReport)> {
-        // The members are sorted by group, so remembering one group's result checks each lease only once.
+        // `may_fire` checks the group's leader lease. The members are sorted by group, so remembering the latest result
+        // avoids repeating that check.
         let mut last_lease_check = None;
 
         let blocked = members.extract_if(.., |member| {
@@ -171,7 +181,7 @@ impl Dispatcher {
 
     /// Returns whether the target rejected a batch of several runs with 413, and remembers a lower size limit if so.
     /// The runs are then requeued for smaller batches without using up an attempt.
-    fn must_split(&self, holder: Queued, members: &[Member], answer: TargetAnswer) -> bool {
+    fn handle_too_large(&self, permit_holder: Queued, members: &[Member], answer: TargetAnswer) -> bool {
         let is_too_large = matches!(answer, TargetAnswer::Status { code: TOO_LARGE, .. });
         if !is_too_large || members.iter().any(|member| member.task.success.includes(TOO_LARGE)) {
             return false;
@@ -187,13 +197,13 @@ impl Dispatcher {
         self.0
             .speeds
             .lock()
-            .note_too_large(holder.target, namespace, runs, bytes, now);
+            .note_too_large(permit_holder.target, namespace, runs, bytes, now);
 
         runs > 1
     }
 
     /// Builds the batch request and the settings for reading its response. `members` must not be empty.
-    fn compose(&self, members: &[Member], now_ms: u64) -> (Attempt, Reading) {
+    fn build_batch_request(&self, members: &[Member], now_ms: u64) -> (Attempt, Reading) {
         let mut batch_id = [0; 16];
         self.0.parts.entropy.fill(&mut batch_id);
 
@@ -240,7 +250,7 @@ impl Dispatcher {
 
     /// Builds the batch's pre-send check, which passes only if every run may be sent. The check stores one flag per
     /// member in `refused`, `true` for those that failed.
-    fn may_send_all(&self, holder: Queued, members: &[Member], refused: &Arc<Mutex<Vec<bool>>>) -> MaySend {
+    fn may_send_all(&self, permit_holder: Queued, members: &[Member], refused: &Arc<Mutex<Vec<bool>>>) -> MaySend {
         let leadership_of = |member: &Member| (member.begun.fire.group, member.begun.fire.generation);
         let mut groups = Vec::new();
         for chunk in members.chunk_by(|member, next| leadership_of(member) == leadership_of(next)) {
@@ -254,7 +264,7 @@ impl Dispatcher {
         let refused = refused.clone();
         Box::new(move || {
             // The check runs once the connection is open, which may allow other fires to start.
-            if dispatcher.note_connected(holder) {
+            if dispatcher.note_connected(permit_holder) {
                 dispatcher.start_allowed();
             }
 
@@ -287,6 +297,8 @@ impl Dispatcher {
     }
 
     /// Derives one run's outcome from the result of the whole batch request.
+    ///
+    /// `batched` says which runs the response lists as failed, and `captured` is the response as kept for the history.
     fn member_report(
         &self,
         member: Member,

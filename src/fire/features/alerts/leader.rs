@@ -27,7 +27,10 @@ use xcron_storage::store::StoreError;
 /// How often a leader looks for new events and messages while there are rules.
 pub(super) const TICK: Duration = Duration::from_millis(500);
 /// Maximum number of decoded rule sets in the cache.
-const COPIES_MAX: usize = 8;
+const DECODED_RULE_SETS_MAX: usize = 8;
+
+/// The empty key prefix, which selects all rows of a kind.
+pub(super) const ALL_ROWS: &[u8] = &[];
 
 pub struct AlertParts {
     pub groups: Groups,
@@ -51,7 +54,7 @@ pub(super) struct Shared {
     /// The alert rules from the latest known version of the directory (the replicated cluster settings).
     wanted: Mutex<Arc<RuleSet>>,
     /// Cache of decoded rule sets, keyed by their stored bytes. Most groups store identical rules.
-    copies: Mutex<Vec<(Bytes, Arc<RuleSet>)>>,
+    decoded_rules: Mutex<Vec<(Bytes, Arc<RuleSet>)>>,
 }
 
 impl Shared {
@@ -61,7 +64,7 @@ impl Shared {
 
             log_limit: LogLimit::default(),
             wanted: Mutex::default(),
-            copies: Mutex::default(),
+            decoded_rules: Mutex::default(),
         }
     }
 
@@ -105,7 +108,7 @@ impl Leader {
         };
 
         // Most groups store identical rules, so they share one decoded copy.
-        let mut cache = self.shared.copies.lock();
+        let mut cache = self.shared.decoded_rules.lock();
         if let Some((_, rules)) = cache.iter().find(|(cached_bytes, _)| *cached_bytes == bytes) {
             return Ok(rules.clone());
         }
@@ -115,7 +118,7 @@ impl Leader {
         let rules = Arc::new(rules);
 
         cache.insert(0, (bytes, rules.clone()));
-        cache.truncate(COPIES_MAX);
+        cache.truncate(DECODED_RULE_SETS_MAX);
         Ok(rules)
     }
 

@@ -49,16 +49,18 @@ struct Pass {
 
 struct Search<'l> {
     leader: &'l Leader,
-    recurring: Option<Vec<u8>>,
+    recurring_position: Option<Vec<u8>>,
     own_tasks: OwnTasks,
 }
 
 /// Searches the leader's group for overdue work, one bounded step each second, until the store fails.
+///
+/// Each index that lists unfinished work is scanned in a repeated pass of its own, one page per step.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let parts = &leader.shared.parts;
     let mut search = Search {
         leader,
-        recurring: None,
+        recurring_position: None,
         own_tasks: OwnTasks::default(),
     };
     let mut passes = WorkIndex::ALL.map(|index| (index, Pass::default()));
@@ -78,8 +80,8 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 
         step += 1;
         if step.is_multiple_of(60) {
-            // The findings of `look_ahead` are kept for the current minute and the previous one.
-            search.edit(|survey| survey.sighted[1] = take(&mut survey.sighted[0]));
+            // The findings of `inspect_urgent_tasks` are kept for the current minute and the previous one.
+            search.update_survey(|survey| survey.sighted[1] = take(&mut survey.sighted[0]));
         }
 
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
@@ -99,17 +101,17 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
             }
         }
 
-        let is_slow = passes
+        let has_slow_pass = passes
             .iter()
             .any(|(_, pass)| pass.position.is_some() && step - pass.first_step >= PAUSE_STEPS);
-        search.look_ahead(is_slow, &mut reporter).await?;
+        search.inspect_urgent_tasks(has_slow_pass, &mut reporter).await?;
 
         reporter.propose().await;
-        search.publish();
+        search.publish_metric();
 
         // Checking tasks with many unfinished runs or periods can use up the budget of several steps, so sleep for that
         // many steps.
-        let steps_spent = reporter.items / (ITEMS_PER_TASK * search.limit());
+        let steps_spent = reporter.assessed_items / (ITEMS_PER_TASK * search.tasks_per_step());
         for _ in 0..PAUSE_STEPS_MAX.min(steps_spent as u64) {
             tokio::time::sleep(STEP_INTERVAL).await;
         }
@@ -130,11 +132,11 @@ fn rules_to_report(leader: &Leader) -> Result<Arc<RuleSet>, StoreError> {
 }
 
 impl Search<'_> {
-    fn limit(&self) -> usize {
+    fn tasks_per_step(&self) -> usize {
         self.leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND)
     }
 
-    fn edit(&self, change: impl FnOnce(&mut GroupSurvey)) {
+    fn update_survey(&self, change: impl FnOnce(&mut GroupSurvey)) {
         let mut surveys = self.leader.shared.parts.router.surveys().groups.lock();
         change(surveys.entry(self.leader.group.id()).or_default());
     }
@@ -153,16 +155,17 @@ impl Search<'_> {
 
         let from = pass.position.take().unwrap_or_default();
         let due_before_ms = pass.began_ms.saturating_sub(YOUNG_MS);
-        let (candidates, next) = index.read(self.leader.group.store(), &from, due_before_ms, self.limit())?;
+        let (candidates, next) = index.read(self.leader.group.store(), &from, due_before_ms, self.tasks_per_step())?;
         let is_complete = next.is_none();
 
         let mut findings = Vec::new();
         for candidate in candidates {
+            // A task can have several index entries, but must be counted at only one of them.
             let is_counted_here = |task: &SurveyedTask| index.counts(candidate, task);
             findings.extend(reporter.inspect(candidate.key, is_counted_here).await?);
         }
 
-        self.edit(|survey| {
+        self.update_survey(|survey| {
             let partial = survey.partial.entry(index).or_default();
             for finding in findings {
                 partial.add(finding);
@@ -173,6 +176,7 @@ impl Search<'_> {
         });
 
         if is_complete {
+            // The longer a pass took, the longer the pause before the next one.
             let steps_taken = (step - pass.first_step).max(1);
             pass.first_step = step + PAUSE_STEPS_MAX.min(PAUSE_STEPS * steps_taken);
         }
@@ -183,12 +187,12 @@ impl Search<'_> {
     /// Checks some tasks for overdue work ahead of the full index scan, which may reach them too late if it `is_slow`.
     /// A few recurring tasks are checked on every call, because a run that waits for a cancelled job to stop is in no
     /// other index.
-    async fn look_ahead(&mut self, is_slow: bool, reporter: &mut Reporter<'_>) -> Result<(), StoreError> {
+    async fn inspect_urgent_tasks(&mut self, is_slow: bool, reporter: &mut Reporter<'_>) -> Result<(), StoreError> {
         let store = self.leader.group.store();
-        let limit = self.limit().div_ceil(4);
+        let limit = self.tasks_per_step().div_ceil(4);
 
-        let (mut keys, next) = with_facet(store, Facet::Label(periodic()), self.recurring.take(), limit)?;
-        self.recurring = next;
+        let (mut keys, next) = with_facet(store, Facet::Label(periodic()), self.recurring_position.take(), limit)?;
+        self.recurring_position = next;
 
         if is_slow {
             let (oldest, _) = WorkIndex::Due.read(store, &IndexPosition::default(), reporter.context.now_ms, limit)?;
@@ -201,14 +205,15 @@ impl Search<'_> {
 
         for key in keys {
             for finding in reporter.inspect(key, |_| true).await? {
-                self.edit(|survey| survey.sighted[0].add(finding));
+                // Index 0 holds the findings of the current minute.
+                self.update_survey(|survey| survey.sighted[0].add(finding));
             }
         }
         Ok(())
     }
 
     /// Sets the metric of overdue work to the total of all groups that this node leads.
-    fn publish(&self) {
+    fn publish_metric(&self) {
         let parts = &self.leader.shared.parts;
         let surveys = parts.router.surveys().groups.lock();
 
@@ -240,7 +245,7 @@ impl Drop for Search<'_> {
     fn drop(&mut self) {
         let surveys = self.leader.shared.parts.router.surveys();
         surveys.groups.lock().remove(&self.leader.group.id());
-        self.publish();
+        self.publish_metric();
     }
 }
 
@@ -253,7 +258,7 @@ struct Reporter<'g> {
     /// Tasks already handled in this step. A task can be in several indexes, but must be reported only once.
     seen: BTreeSet<TaskKey>,
     /// Number of runs and periods assessed, which is charged to the step's budget.
-    items: usize,
+    assessed_items: usize,
 }
 
 impl<'g> Reporter<'g> {
@@ -264,16 +269,16 @@ impl<'g> Reporter<'g> {
             rules,
             report: OverdueReport::default(),
             seen: BTreeSet::new(),
-            items: 0,
+            assessed_items: 0,
         }
     }
 
     /// Adds the task's overdue work to the pending alert report. Returns the task's findings for the health report if
-    /// `is_wanted` returns true for the task, and otherwise an empty list.
+    /// `wants_findings` returns true for the task, and otherwise an empty list.
     async fn inspect(
         &mut self,
         key: TaskKey,
-        is_wanted: impl FnOnce(&SurveyedTask) -> bool,
+        wants_findings: impl FnOnce(&SurveyedTask) -> bool,
     ) -> Result<Vec<HealthFinding>, StoreError> {
         if self.report.is_full() {
             self.propose().await;
@@ -283,7 +288,7 @@ impl<'g> Reporter<'g> {
             return Ok(Vec::new());
         };
         let assessment = task.assess(&self.context);
-        self.items += assessment.owed_count();
+        self.assessed_items += assessment.owed_count();
 
         let is_first_visit = self.seen.insert(key);
         if is_first_visit {
@@ -291,7 +296,7 @@ impl<'g> Reporter<'g> {
         }
 
         let findings = assessment.findings();
-        if findings.is_empty() || !is_wanted(&task) {
+        if findings.is_empty() || !wants_findings(&task) {
             return Ok(Vec::new());
         }
         Ok(findings)
@@ -339,6 +344,7 @@ pub(crate) async fn report_now(
             let after_jump = task.assess(&context_after_jump);
             next_ms = next_ms.into_iter().chain(after_jump.next_report_ms(now_ms)).min();
             if after_jump.overdue_count() > 0 {
+                // Only raise the alerts. Findings for the health report are not needed here.
                 reporter.inspect(key, |_| false).await?;
             }
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, stream};
 
-use crate::features::alerts::leader::{Leader, TICK};
+use crate::features::alerts::leader::{ALL_ROWS, Leader, TICK};
 use xcron_cluster::router::alerts::alert_rows;
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
@@ -30,30 +30,30 @@ pub(super) struct Relay<'l> {
     leader: &'l Leader,
     /// The version of the alert rules stored in this Raft group, and the version of the cluster-wide rules, when the
     /// two sets were last found equal.
-    agreed: Option<(u64, u64)>,
+    equal_versions: Option<(u64, u64)>,
     /// Monotonic time since which the alert rules stored in this Raft group have been newer than this node's copy of
     /// the cluster-wide rules.
     ahead_since: Option<Duration>,
     /// The rule version for which obsolete rows have already been removed.
-    tidied: Option<u64>,
+    tidied_version: Option<u64>,
     /// Applied log index at which the outboxes were found empty. They are not read again until the index changes.
-    empty_at: Option<u64>,
+    empty_at_index: Option<u64>,
 }
 
 impl<'l> Relay<'l> {
     pub fn new(leader: &'l Leader) -> Self {
         Self {
             leader,
-            agreed: None,
+            equal_versions: None,
             ahead_since: None,
-            tidied: None,
-            empty_at: None,
+            tidied_version: None,
+            empty_at_index: None,
         }
     }
 
     /// Syncs rules and forwards events on every tick. Returns once there are no rules.
     pub async fn run(&mut self) -> Result<(), StoreError> {
-        while self.keep_rules().await? {
+        while self.sync_rules().await? {
             self.forward_all().await?;
             tokio::time::sleep(TICK).await;
         }
@@ -62,7 +62,7 @@ impl<'l> Relay<'l> {
 
     /// Updates the alert rules stored in this Raft group from the directory (the replicated cluster settings), and
     /// removes obsolete rows. Returns whether the group or the directory has any rules.
-    pub async fn keep_rules(&mut self) -> Result<bool, StoreError> {
+    pub async fn sync_rules(&mut self) -> Result<bool, StoreError> {
         let shared = &self.leader.shared;
         let mut stored = self.leader.rules()?;
         let Some(wanted) = shared.wanted() else {
@@ -78,14 +78,14 @@ impl<'l> Relay<'l> {
             return Ok(has_rules);
         }
 
-        if self.agreed != Some((stored.version, wanted.version)) {
+        if self.equal_versions != Some((stored.version, wanted.version)) {
             self.update(&stored, &wanted).await;
             stored = self.leader.rules()?;
         }
 
-        let needs_tidying = self.tidied != Some(stored.version) && stored.rules == wanted.rules;
-        if needs_tidying && self.tidy(&stored).await? {
-            self.tidied = Some(stored.version);
+        let needs_tidying = self.tidied_version != Some(stored.version) && stored.rules == wanted.rules;
+        if needs_tidying && self.remove_obsolete_rows(&stored).await? {
+            self.tidied_version = Some(stored.version);
         }
 
         Ok(has_rules)
@@ -98,7 +98,7 @@ impl<'l> Relay<'l> {
         let ahead_since = self.ahead_since.take().unwrap_or(now);
 
         if stored.version <= wanted.version && stored.rules == wanted.rules {
-            self.agreed = Some((stored.version, wanted.version));
+            self.equal_versions = Some((stored.version, wanted.version));
             return;
         }
 
@@ -134,17 +134,17 @@ impl<'l> Relay<'l> {
     }
 
     /// Removes alert rows that `rules` no longer need. Returns whether every removal succeeded.
-    async fn tidy(&self, rules: &RuleSet) -> Result<bool, StoreError> {
+    async fn remove_obsolete_rows(&self, rules: &RuleSet) -> Result<bool, StoreError> {
         let store = self.leader.group.store();
 
         // A restore into a different number of groups leaves rule copies that belonged to the old groups.
-        let mut unneeded = keys(alert_rows::<RuleSet>(store, &[]).await?);
+        let mut unneeded = keys(alert_rows::<RuleSet>(store, ALL_ROWS).await?);
         unneeded.retain(|row| row.home != store.home());
 
         // The keys of these rows begin with the id of their rule.
-        let outboxes = keys(alert_rows::<Outbox>(store, &[]).await?);
-        let collected = keys(alert_rows::<Collected>(store, &[]).await?);
-        let sent = keys(alert_rows::<SentMessages>(store, &[]).await?);
+        let outboxes = keys(alert_rows::<Outbox>(store, ALL_ROWS).await?);
+        let collected = keys(alert_rows::<Collected>(store, ALL_ROWS).await?);
+        let sent = keys(alert_rows::<SentMessages>(store, ALL_ROWS).await?);
         for row in outboxes.into_iter().chain(collected).chain(sent) {
             let rule = row.order.first_chunk().and_then(|id| rules.get(RuleId(*id)));
             if rule.is_none() {
@@ -153,8 +153,8 @@ impl<'l> Relay<'l> {
         }
 
         // These rows are shared by all rules of a namespace.
-        let shared_outboxes = keys(alert_rows::<SharedOutbox>(store, &[]).await?);
-        let inboxes = keys(alert_rows::<EventInbox>(store, &[]).await?);
+        let shared_outboxes = keys(alert_rows::<SharedOutbox>(store, ALL_ROWS).await?);
+        let inboxes = keys(alert_rows::<EventInbox>(store, ALL_ROWS).await?);
         for row in shared_outboxes.into_iter().chain(inboxes) {
             let has_rule = rules.rules.iter().any(|rule| rule.namespace.as_bytes() == row.order);
             if !has_rule {
@@ -162,7 +162,8 @@ impl<'l> Relay<'l> {
             }
         }
 
-        for (row, mailbox) in alert_rows::<Mailbox>(store, &[]).await? {
+        // A mailbox holds one rule's unsent events for one channel. Its log of incidents is removed with it.
+        for (row, mailbox) in alert_rows::<Mailbox>(store, ALL_ROWS).await? {
             if mailbox.id.rule_in(rules).is_some() {
                 continue;
             }
@@ -190,20 +191,21 @@ impl<'l> Relay<'l> {
         Ok(join_all(discards).await.into_iter().all(|is_done| is_done))
     }
 
-    /// Forwards one batch of events from each of the group's outboxes, several outboxes at a time.
+    /// Forwards one batch from each of the group's outboxes (stored queues of alert events) to the Raft group that
+    /// sends the messages. An [`Outbox`] belongs to one rule, and a [`SharedOutbox`] to all rules of a namespace.
     async fn forward_all(&mut self) -> Result<(), StoreError> {
         let leader = self.leader;
 
         // Empty outboxes stay empty until the group applies another log entry.
         let applied_index = leader.group.applied_index();
-        if self.empty_at == Some(applied_index) {
+        if self.empty_at_index == Some(applied_index) {
             return Ok(());
         }
 
-        let rule_outboxes = keys(alert_rows::<Outbox>(leader.group.store(), &[]).await?);
-        let shared_outboxes = keys(alert_rows::<SharedOutbox>(leader.group.store(), &[]).await?);
+        let rule_outboxes = keys(alert_rows::<Outbox>(leader.group.store(), ALL_ROWS).await?);
+        let shared_outboxes = keys(alert_rows::<SharedOutbox>(leader.group.store(), ALL_ROWS).await?);
         let is_empty = rule_outboxes.is_empty() && shared_outboxes.is_empty();
-        self.empty_at = is_empty.then_some(applied_index);
+        self.empty_at_index = is_empty.then_some(applied_index);
 
         let mut transfers = Vec::new();
         for row in shared_outboxes {
@@ -253,10 +255,12 @@ async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Like [`forward`], but for an outbox whose events are shared by several rules.
+/// Forwards one batch from the outbox that a namespace's rules share to its home group, the Raft group that sends its
+/// messages. The batch stays in the outbox until the home group has committed it.
 async fn forward_shared(leader: &Leader, row: AuxKey) -> Result<(), StoreError> {
     let parts = &leader.shared.parts;
 
+    // Sealing fixes a batch's events and number, so that the home group can recognise a repeated transfer.
     let read_sealed = || -> Result<_, StoreError> {
         let outbox = leader.group.store().row::<SharedOutbox>(&row)?;
         Ok(outbox.and_then(|outbox| outbox.sealed))
@@ -270,11 +274,12 @@ async fn forward_shared(leader: &Leader, row: AuxKey) -> Result<(), StoreError> 
 
     // Drop the events whose rules have all been deleted.
     let rules = leader.rules()?;
-    events.0.retain_mut(|(audience, _)| {
-        audience.retain(|rule| rules.get(*rule).is_some());
-        !audience.is_empty()
+    events.0.retain_mut(|(rule_ids, _)| {
+        rule_ids.retain(|rule| rules.get(*rule).is_some());
+        !rule_ids.is_empty()
     });
 
+    // The row's sort key is the name of its namespace.
     let namespace = String::from_utf8_lossy(&row.order).into_owned();
     let home = parts.groups.group_of(home_of(&namespace));
     let collect = SharedOp::Collect {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::features::alerts::leader::{Leader, TICK};
+use crate::features::alerts::leader::{ALL_ROWS, Leader, TICK};
 use xcron_cluster::router::alerts::alert_rows;
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::directory::Directory;
@@ -33,7 +33,7 @@ const GATHERING_MAX: Duration = Duration::from_secs(30);
 
 /// Sending state of one alert channel that has a mailbox (one rule's unsent events for the channel) in this Raft group.
 #[derive(Default)]
-struct Outlet {
+struct ChannelState {
     pacer: Pacer,
     sending: Option<AbortHandle>,
     /// While set, the channel is counted in the gauge of failing channels.
@@ -42,34 +42,34 @@ struct Outlet {
 
 struct Sender<'l> {
     leader: &'l Leader,
-    outlets: BTreeMap<String, Outlet>,
+    channel_states: BTreeMap<String, ChannelState>,
     sends: JoinSet<()>,
     /// For each namespace, the earliest monotonic time at which its newly arrived alert events may next be distributed
     /// to its channels.
     next_distribution: BTreeMap<String, Duration>,
     /// For each mailbox (one rule's unsent events for one channel), the monotonic time since which its message has been
     /// delayed to collect more events about overdue work.
-    gathering: BTreeMap<AuxKey, Duration>,
+    gathering_since: BTreeMap<AuxKey, Duration>,
 }
 
 /// Sends the alerts of the namespaces whose home is the leader's group, until the store fails.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let mut sender = Sender {
         leader,
-        outlets: BTreeMap::new(),
+        channel_states: BTreeMap::new(),
         sends: JoinSet::new(),
         next_distribution: BTreeMap::new(),
-        gathering: BTreeMap::new(),
+        gathering_since: BTreeMap::new(),
     };
 
     // The applied log index at which there was nothing to send. Rows are not read again until it changes.
-    let mut idle_at = None;
+    let mut idle_at_index = None;
     loop {
         let applied_index = leader.group.applied_index();
-        if idle_at != Some(applied_index) {
+        if idle_at_index != Some(applied_index) {
             let has_new_events = sender.distribute().await?;
             let has_unsent = sender.start_sends().await?;
-            idle_at = if has_new_events || has_unsent {
+            idle_at_index = if has_new_events || has_unsent {
                 None
             } else {
                 Some(applied_index)
@@ -78,7 +78,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 
         tokio::select! {
             biased;
-            Some(_) = sender.sends.join_next() => idle_at = None,
+            Some(_) = sender.sends.join_next() => idle_at_index = None,
             () = tokio::time::sleep(TICK) => {}
         }
     }
@@ -94,11 +94,12 @@ impl Sender<'_> {
         let now = leader.shared.parts.clock.monotonic();
         self.next_distribution.retain(|_, at| *at > now);
 
-        let mut inboxes = alert_rows::<EventInbox>(leader.group.store(), &[]).await?;
+        let mut inboxes = alert_rows::<EventInbox>(leader.group.store(), ALL_ROWS).await?;
         inboxes.retain(|(_, inbox)| !inbox.events.0.is_empty());
 
         let mut proposals = Vec::new();
         for (row, inbox) in &inboxes {
+            // The row's sort key is the name of its namespace.
             let namespace = String::from_utf8_lossy(&row.order).into_owned();
             let Entry::Vacant(next_distribution) = self.next_distribution.entry(namespace.clone()) else {
                 continue;
@@ -123,18 +124,18 @@ impl Sender<'_> {
     /// recorded failure.
     async fn start_sends(&mut self) -> Result<bool, StoreError> {
         // Collect finished sends before reading the mailboxes, so that the rows include their results.
-        for outlet in self.outlets.values_mut() {
-            if outlet.sending.take_if(|send| send.is_finished()).is_some() {
-                outlet.pacer.count(self.leader.shared.parts.clock.monotonic_ms());
+        for channel_state in self.channel_states.values_mut() {
+            if channel_state.sending.take_if(|send| send.is_finished()).is_some() {
+                channel_state.pacer.count(self.leader.shared.parts.clock.monotonic_ms());
             }
         }
 
         let mut by_channel = BTreeMap::<String, Vec<Mailbox>>::new();
-        for mailbox in self.mailboxes().await? {
+        for mailbox in self.compose_due_messages().await? {
             let key = mailbox.id.channel_key();
             by_channel.entry(key).or_default().push(mailbox);
         }
-        self.outlets.retain(|key, _| by_channel.contains_key(key));
+        self.channel_states.retain(|key, _| by_channel.contains_key(key));
 
         let directory = self.leader.shared.directory();
         for (key, mailboxes) in &by_channel {
@@ -150,13 +151,13 @@ impl Sender<'_> {
         let leader = self.leader;
         let parts = &leader.shared.parts;
 
-        let outlet = self.outlets.entry(key.to_owned()).or_default();
+        let channel_state = self.channel_states.entry(key.to_owned()).or_default();
         if mailboxes.iter().all(|mailbox| mailbox.failure.is_none()) {
-            outlet.failing = None;
-        } else if outlet.failing.is_none() {
-            outlet.failing = Some(parts.metrics.alert_channels_failing.hold());
+            channel_state.failing = None;
+        } else if channel_state.failing.is_none() {
+            channel_state.failing = Some(parts.metrics.alert_channels_failing.hold());
         }
-        if outlet.sending.is_some() {
+        if channel_state.sending.is_some() {
             return;
         }
 
@@ -170,8 +171,8 @@ impl Sender<'_> {
         let Some(mailbox) = next_to_send(channel, mailboxes, parts.trusted_clock.best_ms()) else {
             return;
         };
-        let is_within_rate = outlet.pacer.allows(channel.pace(), parts.clock.monotonic_ms());
-        if !is_within_rate || !mailboxes.iter().any(|mailbox| passes_hold(directory, mailbox)) {
+        let is_within_rate = channel_state.pacer.allows(channel.pace(), parts.clock.monotonic_ms());
+        if !is_within_rate || !mailboxes.iter().any(|mailbox| hold_allows_sending(directory, mailbox)) {
             return;
         }
 
@@ -179,7 +180,7 @@ impl Sender<'_> {
         // and would be sent again without end.
         if parts.router.supports_alerts() && leader.group.may_alert() {
             let sending = send(leader.clone(), key.to_owned(), channel.clone(), mailbox.clone());
-            outlet.sending = Some(self.sends.spawn(sending));
+            channel_state.sending = Some(self.sends.spawn(sending));
         }
     }
 
@@ -193,7 +194,7 @@ impl Sender<'_> {
         }
         let now = parts.clock.monotonic();
         let is_arriving = parts.trusted_clock.best_ms() < pending.last_ms + GATHERING_QUIET_MS;
-        is_arriving && now < *self.gathering.entry(row.clone()).or_insert(now) + GATHERING_MAX
+        is_arriving && now < *self.gathering_since.entry(row.clone()).or_insert(now) + GATHERING_MAX
     }
 
     /// Whether the mailbox's messages are composed by the review of incidents (`server/incidents.rs`).
@@ -208,10 +209,10 @@ impl Sender<'_> {
 
     /// Composes the alert messages that are due, and returns the mailboxes (each holds one rule's unsent events for one
     /// channel) whose rules still exist.
-    async fn mailboxes(&mut self) -> Result<Vec<Mailbox>, StoreError> {
+    async fn compose_due_messages(&mut self) -> Result<Vec<Mailbox>, StoreError> {
         let leader = self.leader;
         let store = leader.group.store();
-        let mut rows = alert_rows::<Mailbox>(store, &[]).await?;
+        let mut rows = alert_rows::<Mailbox>(store, ALL_ROWS).await?;
         if rows.is_empty() {
             return Ok(Vec::new());
         }
@@ -221,7 +222,7 @@ impl Sender<'_> {
         let directory = leader.shared.directory();
 
         // A mailbox without pending events has no message to delay.
-        self.gathering.retain(|key, _| {
+        self.gathering_since.retain(|key, _| {
             rows.iter()
                 .any(|(row, mailbox)| row == key && !mailbox.pending.is_empty())
         });
@@ -229,7 +230,7 @@ impl Sender<'_> {
         let mut proposals = Vec::new();
         for (row, mailbox) in &rows {
             let Some(directory) = &directory else { break };
-            if !passes_hold(directory, mailbox) {
+            if !hold_allows_sending(directory, mailbox) {
                 continue;
             }
 
@@ -256,7 +257,7 @@ impl Sender<'_> {
 
         let has_changed = join_all(proposals).await.contains(&true);
         if has_changed {
-            rows = alert_rows(store, &[]).await?;
+            rows = alert_rows(store, ALL_ROWS).await?;
         }
 
         let mailboxes = rows.into_iter().map(|(_, mailbox)| mailbox);
@@ -272,7 +273,7 @@ impl Sender<'_> {
 /// While runs are on hold or the cluster is frozen, messages wait until work becomes overdue, which suggests that an
 /// operator forgot to lift the hold. A cluster that was restored as a rehearsal never sends, because its channels are
 /// those of the production cluster.
-fn passes_hold(directory: &Directory, mailbox: &Mailbox) -> bool {
+fn hold_allows_sending(directory: &Directory, mailbox: &Mailbox) -> bool {
     if directory.is_rehearsal() {
         return false;
     }
@@ -280,7 +281,7 @@ fn passes_hold(directory: &Directory, mailbox: &Mailbox) -> bool {
         return true;
     }
 
-    // The review of incidents has already allowed for the hold.
+    // A notice about an incident is composed elsewhere, by code that has already allowed for the hold.
     let message = mailbox.message.as_ref();
     if message.is_some_and(|message| message.notice().is_some()) {
         return true;
@@ -288,17 +289,20 @@ fn passes_hold(directory: &Directory, mailbox: &Mailbox) -> bool {
 
     let composed_events = message.map(|message| &message.events);
     let mut digests = composed_events.into_iter().chain([&mailbox.pending]);
-    digests.any(|events| events.total_overdue() > 0 && Some(events.last_ms) > directory.firing_held_ms)
+    digests.any(|events| {
+        let is_since_hold = directory.firing_held_ms.is_none_or(|held_ms| events.last_ms > held_ms);
+        events.total_overdue() > 0 && is_since_hold
+    })
 }
 
 /// Makes one attempt to send the mailbox's message, and records its result.
-async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
+async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Mailbox) {
     let parts = &leader.shared.parts;
     let _guard = parts.failure.on_panic("sending an alert");
     let Some(message) = &mailbox.message else { return };
     let rule = message.rule.as_str();
 
-    let result = parts.messenger.send_with_receipt(&key, &channel, message).await;
+    let result = parts.messenger.send_with_receipt(&channel_key, &channel, message).await;
     let at_ms = parts.trusted_clock.best_ms();
     let label = if result.is_ok() { "sent" } else { "failed" };
     parts.metrics.alert_messages.inc(label);
@@ -316,17 +320,18 @@ async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
         Ok(receipt) if may_close && receipt.is_partial => {
             let reply = receipt.reply;
             tracing::warn!(
-                channel = key,
+                channel = channel_key,
                 rule,
                 reply,
                 "the mail server refused some recipients of an alert"
             );
-            let failure = failed(None, &channel, NotSent::transient(reply), at_ms);
+            let earlier_failure = None;
+            let failure = failed(earlier_failure, &channel, NotSent::transient(reply), at_ms);
             close(MessageEnd::Partly(failure))
         }
         Ok(_) => {
             if mailbox.failure.is_some() {
-                tracing::info!(channel = key, rule, "an alert channel works again");
+                tracing::info!(channel = channel_key, rule, "an alert channel works again");
             }
             AlertOp::Sent {
                 mailbox: mailbox.id.clone(),
@@ -340,7 +345,7 @@ async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
 
             if may_close && let Some(ending) = ending {
                 tracing::warn!(
-                    channel = key,
+                    channel = channel_key,
                     rule,
                     cause,
                     "cannot send an alert; later ones no longer wait for it"
@@ -350,7 +355,13 @@ async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
                 // Log ever more rarely while the channel keeps failing.
                 let attempts = failure.attempts;
                 if attempts.is_power_of_two() {
-                    tracing::warn!(channel = key, rule, attempts, cause, "cannot send an alert; retrying");
+                    tracing::warn!(
+                        channel = channel_key,
+                        rule,
+                        attempts,
+                        cause,
+                        "cannot send an alert; retrying"
+                    );
                 }
                 AlertOp::NotSent {
                     mailbox: mailbox.id.clone(),

@@ -43,14 +43,14 @@ struct Pass<P> {
     /// Where the scan resumes. `None` between passes.
     next: Option<P>,
     /// When the scan last read a page of the index. `None` before the first page.
-    stepped_ms: Option<u64>,
+    last_step_ms: Option<u64>,
 }
 
 impl<P> Pass<P> {
     const fn new() -> Self {
         Self {
             next: None,
-            stepped_ms: None,
+            last_step_ms: None,
         }
     }
 
@@ -62,7 +62,7 @@ impl<P> Pass<P> {
             return false;
         };
         let pause_ms = ALERT_SWEEP_PAUSE_MS_MAX.min(shortest_ms / PAUSE_DIVISOR);
-        self.next.is_some() || self.stepped_ms.is_none_or(|ms| now_ms.abs_diff(ms) >= pause_ms)
+        self.next.is_some() || self.last_step_ms.is_none_or(|ms| now_ms.abs_diff(ms) >= pause_ms)
     }
 
     /// Reads the next page of candidates if a step is due, and otherwise returns an empty list.
@@ -78,7 +78,7 @@ impl<P> Pass<P> {
 
         let (keys, next) = read(self.next.take())?;
         self.next = next;
-        self.stepped_ms = Some(now_ms);
+        self.last_step_ms = Some(now_ms);
         Ok(keys)
     }
 }
@@ -87,9 +87,9 @@ impl<P> Pass<P> {
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let shared = &leader.shared;
     let store = leader.group.store();
-    let mut due = Pass::new();
-    let mut running = Pass::new();
-    let mut recurring = Pass::new();
+    let mut due_pass = Pass::new();
+    let mut running_pass = Pass::new();
+    let mut recurring_pass = Pass::new();
     let mut late_runs = late::LateRuns::default();
     let mut own_tasks = OwnTasks::default();
 
@@ -101,36 +101,40 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
             continue;
         };
         let rules = leader.rules()?;
-        let limit = leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND);
+        let tasks_per_step = leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND);
         let mut candidates = BTreeSet::new();
 
         let late_ms = rules.shortest_ms(|when| when.late_ms);
-        if due.is_due(late_ms, now_ms) {
+        if due_pass.is_due(late_ms, now_ms) {
             let namespaces = namespaces_with(&rules, |when| when.late_ms);
             let due_before_ms = now_ms.saturating_sub(late_ms.unwrap_or(0));
-            candidates.extend(late_runs.step(store, &namespaces, due_before_ms, limit).await?);
+            candidates.extend(
+                late_runs
+                    .step(store, &namespaces, due_before_ms, tasks_per_step)
+                    .await?,
+            );
 
             // `late_runs` keeps its own position, so the pass only records whether there is one.
-            due.next = late_runs.has_more().then_some(());
-            due.stepped_ms = Some(now_ms);
+            due_pass.next = late_runs.has_more().then_some(());
+            due_pass.last_step_ms = Some(now_ms);
         }
 
         // The `late` condition needs a scan of running jobs too, because a job that started late no longer has a past
         // entry in the due index.
         let running_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());
-        let read_running = |from| with_facet(store, Facet::Running, from, limit);
-        candidates.extend(running.step(running_ms, now_ms, read_running)?);
+        let read_running = |from| with_facet(store, Facet::Running, from, tasks_per_step);
+        candidates.extend(running_pass.step(running_ms, now_ms, read_running)?);
 
         let no_success_ms = rules.shortest_ms(|when| when.no_success_for_ms);
-        let read_recurring = |from| with_facet(store, Facet::Label(periodic()), from, limit);
-        candidates.extend(recurring.step(no_success_ms, now_ms, read_recurring)?);
+        let read_recurring = |from| with_facet(store, Facet::Label(periodic()), from, tasks_per_step);
+        candidates.extend(recurring_pass.step(no_success_ms, now_ms, read_recurring)?);
 
         // One namespace's backlog can make those scans long, so meanwhile each namespace also scans its own tasks.
-        if due.next.is_some() || running.next.is_some() || recurring.next.is_some() {
+        if due_pass.next.is_some() || running_pass.next.is_some() || recurring_pass.next.is_some() {
             let namespaces = namespaces_with(&rules, |when| {
                 when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)
             });
-            candidates.extend(own_tasks.step(store, &namespaces, limit)?);
+            candidates.extend(own_tasks.step(store, &namespaces, tasks_per_step)?);
         }
 
         raise_alerts(leader, &rules, candidates, now_ms).await?;
@@ -152,7 +156,7 @@ async fn raise_alerts(
 ) -> Result<(), StoreError> {
     let mut proposals = Vec::new();
     for (count, key) in (1..).zip(candidates) {
-        if let Some(op) = inspection(leader, rules, key, now_ms)? {
+        if let Some(op) = alert_op_for(leader, rules, key, now_ms)? {
             proposals.push(leader.propose(op));
         }
         if count % TASKS_AT_ONCE == 0 {
@@ -181,6 +185,7 @@ impl OwnTasks {
 
         let mut keys = Vec::new();
         for &namespace in namespaces {
+            // With an empty id, this is the prefix of all task ids in the namespace.
             let id_prefix = id_text((namespace != DEFAULT).then_some(namespace), "");
             let from = positions.get(namespace).map(Vec::as_slice).unwrap_or_default();
 
@@ -197,6 +202,7 @@ impl OwnTasks {
     }
 }
 
+/// Reads up to `limit` tasks that a secondary index lists under `facet`, starting at `from` or else at the beginning.
 pub(super) fn with_facet(
     store: &GroupStore,
     facet: Facet,
@@ -207,13 +213,14 @@ pub(super) fn with_facet(
     let Some(rows) = store.with_facet_bounded(facet, &from.unwrap_or_default(), limit + 1)? else {
         return Ok((Vec::new(), None));
     };
+    // One extra row was read, at which the next page starts.
     let next = rows.found.get(limit).map(|(position, _)| position.clone());
     let keys = rows.found.iter().take(limit).map(|(_, key)| *key);
     Ok((keys.collect(), next.or(rows.stopped_at)))
 }
 
 /// Returns the operation that raises alerts for the task, or `None` if no rule has anything new to report.
-fn inspection(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Result<Option<AlertOp>, StoreError> {
+fn alert_op_for(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Result<Option<AlertOp>, StoreError> {
     // Check for a request in flight before reading the state, so that a request that ends in between is not missed.
     let window = leader.shared.parts.windows.of(leader.group.id());
     let is_sending = window.with(|window| window.has_begun(key)) == Some(true);
@@ -239,7 +246,8 @@ fn inspection(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Res
         return Ok(Some(AlertOp::Inspect(key, look)));
     }
 
-    // The remaining check is for tasks with periods, and older releases cannot read its operation.
+    // The remaining check is for a task that was edited so that each due time now covers several periods (`coarsened`).
+    // Older releases cannot read its operation.
     if state.ledger.is_none() || !leader.shared.parts.router.supports(Feature::Incidents) {
         return Ok(None);
     }

@@ -20,7 +20,9 @@ const REMINDER_MS: u64 = 7 * 24 * HOUR_MS;
 /// Maps each calendar version to the time and rule version of the last search for matching tasks. Searches are
 /// throttled because each may read all of the calendar's tasks.
 #[derive(Default)]
-pub(super) struct ExpiryWarnings(BTreeMap<(CalendarId, u64), (u64, u64)>);
+pub(super) struct ExpiryWarnings {
+    recent_searches: BTreeMap<(CalendarId, u64), (u64, u64)>,
+}
 
 impl ExpiryWarnings {
     /// Raises the calendar's expiry alert if it is due, and some task of the leader's group uses the calendar.
@@ -43,12 +45,12 @@ impl ExpiryWarnings {
 
         // Search at most once an hour, unless the calendar or the rules have changed.
         let RuleSet { version, rules } = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
-        self.0
+        self.recent_searches
             .retain(|_, (searched_ms, rule_version)| now_ms < *searched_ms + HOUR_MS && *rule_version == version);
-        if self.0.contains_key(&(seen.id, seen.since_ms)) {
+        if self.recent_searches.contains_key(&(seen.id, seen.since_ms)) {
             return Ok(());
         }
-        self.0.insert((seen.id, seen.since_ms), (now_ms, version));
+        self.recent_searches.insert((seen.id, seen.since_ms), (now_ms, version));
 
         let (namespace, _) = parts_of(&copy.key);
         let tasks = matching_tasks(leader, namespace, seen.id, rules).await?;
@@ -82,6 +84,7 @@ async fn matching_tasks(
     while !rules.is_empty()
         && let Some(from) = position.take()
     {
+        // Namespaces take turns at background work, so that a large one cannot hold up the others.
         let _turn = leader.group.turn(namespace).await;
         let (keys, next) = leader.tasks_of(calendar, &from)?;
         position = next;

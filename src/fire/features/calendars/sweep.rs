@@ -20,8 +20,8 @@ const TASKS_AT_ONCE: usize = 8;
 /// Scan progress for each calendar that still has tasks scheduled under an older version.
 #[derive(Default)]
 pub(super) struct Sweeps {
-    next: BTreeMap<CalendarId, Vec<u8>>,
-    has_left_any: bool,
+    resume_positions: BTreeMap<CalendarId, Vec<u8>>,
+    has_missed_tasks: bool,
 }
 
 impl Sweeps {
@@ -32,8 +32,8 @@ impl Sweeps {
         calendars: &BTreeMap<String, CalendarCopy>,
     ) -> Result<bool, StoreError> {
         let store = leader.group.store();
-        let mut positions = std::mem::take(&mut self.next);
-        self.has_left_any = false;
+        let mut positions = std::mem::take(&mut self.resume_positions);
+        self.has_missed_tasks = false;
 
         for (calendar_key, copy) in calendars {
             let seen = seen(copy);
@@ -60,21 +60,22 @@ impl Sweeps {
             drop(turn);
 
             if let Some(next) = next {
-                self.next.insert(seen.id, next);
+                self.resume_positions.insert(seen.id, next);
             } else {
-                self.has_left_any |= is_behind(store, seen)?;
+                self.has_missed_tasks |= is_behind(store, seen)?;
             }
         }
 
-        Ok(!self.next.is_empty())
+        Ok(!self.resume_positions.is_empty())
     }
 
     /// Returns whether a finished scan left outdated tasks, because they changed during the scan.
-    pub(super) fn has_left_any(&self) -> bool {
-        self.has_left_any
+    pub(super) fn has_missed_tasks(&self) -> bool {
+        self.has_missed_tasks
     }
 }
 
+/// Whether some task that uses the calendar is still scheduled under another version than `seen`.
 pub(super) fn is_behind(store: &GroupStore, seen: SeenCalendar) -> Result<bool, StoreError> {
     Ok(store.facet_count(seen.id.users())? != store.facet_count(seen.id.users_as_of(seen.since_ms))?)
 }
@@ -96,7 +97,8 @@ async fn move_of(leader: &Leader, seen: SeenCalendar, key: TaskKey) -> Result<Op
         return Ok(None);
     }
 
-    // The change of the calendar may also affect which periods the task owes.
+    // The calendar may also decide which periods (days, weeks or months) the task must process, so update its record of
+    // them.
     if state.ledger.is_some() {
         let restored = RestoredLedgers::read(store.as_ref())?;
         if let Some(op) = review(&task, &state, restored, parts.trusted_clock.best_ms()) {
@@ -106,7 +108,7 @@ async fn move_of(leader: &Leader, seen: SeenCalendar, key: TaskKey) -> Result<Op
 
     let retention_ms = task.definition.retention_ms.unwrap_or(parts.retention_ms);
     let expire_ms = parts.trusted_clock.best_ms() + retention_ms;
-    let compute = move |task: &Task, state: &TaskState| {
+    let reschedule = move |task: &Task, state: &TaskState| {
         // Skip a task whose schedule this release cannot parse. The dispatcher reports that error at the task's stored
         // due time.
         let timetable = task.timetable().ok()??;
@@ -114,5 +116,5 @@ async fn move_of(leader: &Leader, seen: SeenCalendar, key: TaskKey) -> Result<Op
     };
 
     let namespace = task.id.namespace();
-    Ok(parts.searches.patiently(namespace, (&task, &state), compute).await)
+    Ok(parts.searches.patiently(namespace, (&task, &state), reschedule).await)
 }

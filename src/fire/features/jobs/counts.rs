@@ -23,6 +23,7 @@ const LINGER_US: u64 = 3_000_000;
 pub fn count_jobs(group: &Group, flow: Option<Target>) -> u64 {
     // Read errors can be ignored here, because an unreadable group stops the node anyway.
     let count = |place| group.store().facet_count(Facet::job(flow, place)).ok();
+    // The index counts the tasks with more than 0 jobs, more than 1, and so on. Their sum is the number of jobs.
     let counts = (0..=u8::MAX).map_while(count).map(|count| count.tasks);
     counts.take_while(|tasks| *tasks > 0).sum()
 }
@@ -45,7 +46,7 @@ pub(crate) struct JobCounts {
     /// For each watched flow, the number of running jobs in every group that has any.
     flows: BTreeMap<Facet, (Target, BTreeMap<GroupId, u64>)>,
     /// For each counted group, its leadership generation and the last time this node led it, in microseconds.
-    led: BTreeMap<GroupId, (u64, u64)>,
+    led_groups: BTreeMap<GroupId, (u64, u64)>,
 }
 
 impl JobCounts {
@@ -54,7 +55,7 @@ impl JobCounts {
             groups,
             changed,
             flows: BTreeMap::new(),
-            led: BTreeMap::new(),
+            led_groups: BTreeMap::new(),
         }
     }
 
@@ -63,6 +64,7 @@ impl JobCounts {
         let mut previous = std::mem::take(&mut self.flows);
 
         for flow in flows {
+            // Changes are reported under this index key, that of the flow's tasks with more than 0 jobs.
             let facet = Facet::job(Some(flow), 0);
             if let Some(counts) = previous.remove(&facet) {
                 self.flows.insert(facet, counts);
@@ -71,7 +73,7 @@ impl JobCounts {
 
             // The flow is new, so the next update must count its jobs in every group.
             self.flows.insert(facet, (flow, BTreeMap::new()));
-            let uncounted = self.led.keys().map(|group| (*group, facet));
+            let uncounted = self.led_groups.keys().map(|group| (*group, facet));
             self.changed.0.lock().extend(uncounted);
         }
     }
@@ -80,28 +82,31 @@ impl JobCounts {
     pub(crate) fn update(&mut self, now_us: u64) {
         let mut stale = std::mem::take(&mut *self.changed.0.lock());
         if self.flows.is_empty() {
-            self.led.clear();
+            self.led_groups.clear();
             return;
         }
 
         // All counts of a group are stale when this node has just become its leader.
         for group in self.groups.with_tasks() {
             let Some(lead) = group.leads() else { continue };
-            let previous = self.led.insert(group.id(), (lead.generation, now_us));
+            let previous = self.led_groups.insert(group.id(), (lead.generation, now_us));
             if previous.is_none_or(|(generation, _)| generation != lead.generation) {
                 stale.extend(self.flows.keys().map(|flow| (group.id(), *flow)));
             }
         }
 
         // Forget a lost group only once its new leader has had time to report its jobs.
-        for (lost_group, _) in self.led.extract_if(.., |_, (_, led_us)| now_us >= *led_us + LINGER_US) {
+        for (lost_group, _) in self
+            .led_groups
+            .extract_if(.., |_, (_, last_led_us)| now_us >= *last_led_us + LINGER_US)
+        {
             for (_, jobs) in self.flows.values_mut() {
                 jobs.remove(&lost_group);
             }
         }
 
         for (group_id, facet) in stale {
-            if self.led.contains_key(&group_id)
+            if self.led_groups.contains_key(&group_id)
                 && let Some((flow, jobs)) = self.flows.get_mut(&facet)
                 && let Some(group) = self.groups.get(group_id)
             {

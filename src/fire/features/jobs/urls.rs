@@ -77,6 +77,8 @@ impl ReportUrls {
         self.verified(token)?.1
     }
 
+    /// Checks a token's signature, and returns the id of the cluster that issued it, its namespace and its ticket. The
+    /// older token format has no namespace. Returns `None` for a malformed or forged token.
     fn verified(&self, token: &str) -> Option<(u128, Option<Namespace>, JobTicket)> {
         let (fire_id, signed) = token.split_once('.')?;
         let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;

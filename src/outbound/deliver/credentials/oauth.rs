@@ -29,7 +29,7 @@ use xcron_core::target::is_callable;
 use xcron_types::limits::{OAUTH_ANSWER_BYTES_MAX, OAUTH_PAUSE_MS};
 
 /// Assumed lifetime of a token whose response has no `expires_in`.
-const LIFE_UNTOLD: Duration = Duration::from_mins(5);
+const DEFAULT_LIFETIME: Duration = Duration::from_mins(5);
 const LIFE_MAX: Duration = Duration::from_hours(24);
 /// A token is retired this long before it expires, or halfway through a short lifetime, so that it is still valid when
 /// it reaches the target.
@@ -95,7 +95,7 @@ struct State {
     running: Option<watch::Receiver<Option<TokenResult>>>,
     /// No token request begins before this monotonic time. Otherwise a callback target that rejects every token would
     /// make this node flood the token endpoint.
-    next: Duration,
+    next_request_at: Duration,
     /// The number of consecutive failed token requests, and the latest failure.
     failed: Option<(u32, Failure)>,
 }
@@ -163,7 +163,7 @@ impl Tokens {
 
             // If the backoff before the next token request is long, return the last failure now. Waiting would end in a
             // timeout that hides the real cause.
-            let pause = state.next.saturating_sub(now);
+            let pause = state.next_request_at.saturating_sub(now);
             if let Some((_, failure)) = &state.failed
                 && pause > self.clients.attempt_time() / 2
             {
@@ -174,7 +174,7 @@ impl Tokens {
             // result.
             let request = match state.running.take() {
                 Some(running) if running.has_changed().is_ok() => running,
-                _ => self.begin(pause),
+                _ => self.spawn_request(pause),
             };
             state.running = Some(request.clone());
             request
@@ -198,29 +198,29 @@ impl Tokens {
     }
 
     /// Requests a token in the background after `pause`, and returns the channel that will have the result.
-    fn begin(self: &Arc<Self>, pause: Duration) -> watch::Receiver<Option<TokenResult>> {
+    fn spawn_request(self: &Arc<Self>, pause: Duration) -> watch::Receiver<Option<TokenResult>> {
         let (sender, receiver) = watch::channel(None);
         let tokens = self.clone();
 
         tokio::spawn(async move {
             sleep(pause).await;
             let began = tokens.clients.now();
-            let response = tokens.exchange().await;
+            let response = tokens.send_request().await;
             let retry_after_ms = response.as_ref().ok().and_then(|response| response.retry_after_ms);
-            let result = tokens.read(response, began).map(Arc::new);
+            let result = tokens.parse_token(response, began).map(Arc::new);
 
             let mut state = tokens.state.lock();
             state.running = None;
             match &result {
                 Ok(token) => {
                     state.token = Some(token.clone());
-                    state.next = began + Duration::from_millis(OAUTH_PAUSE_MS);
+                    state.next_request_at = began + Duration::from_millis(OAUTH_PAUSE_MS);
                     state.failed = None;
                 }
                 Err(failure) => {
                     let earlier_failures = state.failed.as_ref().map_or(0, |(count, _)| *count);
                     state.token = None;
-                    state.next = tokens.clients.now() + backoff(earlier_failures, retry_after_ms);
+                    state.next_request_at = tokens.clients.now() + backoff(earlier_failures, retry_after_ms);
                     state.failed = Some((earlier_failures.saturating_add(1), failure.clone()));
                 }
             }
@@ -230,18 +230,22 @@ impl Tokens {
         receiver
     }
 
-    fn read(&self, response: Result<ServiceResponse, Failure>, began: Duration) -> Result<Token, Failure> {
-        let who = format!("the token endpoint {}", self.url.origin().ascii_serialization());
+    /// Extracts the token from the endpoint's response. Its lifetime counts from `began`, the start of the request, and
+    /// is shortened so that the token is still valid when it reaches the target.
+    fn parse_token(&self, response: Result<ServiceResponse, Failure>, began: Duration) -> Result<Token, Failure> {
+        let endpoint = format!("the token endpoint {}", self.url.origin().ascii_serialization());
         let response = response
             .inspect_err(|_| self.clients.look_up_again_soon(self.url.as_str()))
-            .map_err(|failure| failure.at(&who, Cause::TokenFailed))?;
-        let read = token_in(response.status, &response.body.bytes);
-        let (header, life) = read.map_err(|(cause, what)| Failure::caused(cause, format!("{who} {what}")))?;
+            .map_err(|failure| failure.at(&endpoint, Cause::TokenFailed))?;
+        let parsed = token_in(response.status, &response.body.bytes);
+        let (header, life) =
+            parsed.map_err(|(cause, problem)| Failure::caused(cause, format!("{endpoint} {problem}")))?;
         let until = began + life.saturating_sub(MARGIN.min(life / 2));
         Ok(Token { header, until })
     }
 
-    async fn exchange(&self) -> Result<ServiceResponse, Failure> {
+    /// Posts the token request. Fails if the endpoint's address is blocked, or a successful response is too large.
+    async fn send_request(&self) -> Result<ServiceResponse, Failure> {
         if !self.clients.permits(&self.url) {
             return Err(Failure::new(NoAnswer::NotAllowed, "address is always blocked"));
         }
@@ -304,7 +308,7 @@ fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), 
         return Err(unusable("a `token_type` other than Bearer"));
     }
 
-    Ok((header, lifetime(&json["expires_in"]).unwrap_or(LIFE_UNTOLD)))
+    Ok((header, lifetime(&json["expires_in"]).unwrap_or(DEFAULT_LIFETIME)))
 }
 
 fn bearer_header(token: &str) -> Option<HeaderValue> {

@@ -41,6 +41,7 @@ impl Lookup for Getaddrinfo {
 }
 
 impl Getaddrinfo {
+    /// Runs the blocking lookup `resolve` on another thread, once fewer than [`CALLS_MAX`] lookups are running.
     fn call(&self, resolve: impl FnOnce() -> io::Result<Vec<IpAddr>> + Send + 'static) -> Asked {
         let calls = self.calls.clone();
         Box::pin(async move {

@@ -92,12 +92,13 @@ impl Permits {
 }
 
 impl Ticket<'_> {
+    /// Applies `change` to the lookups of the ticket's namespace, and then redistributes the permits.
     fn change<T>(&self, change: impl FnOnce(&mut Share) -> T) {
         let state = &mut *self.permits.0.lock();
         let share = state.shares.entry(self.namespace.clone()).or_default();
-        let had = share.running.len();
+        let running_before = share.running.len();
         change(share);
-        state.free += had - share.running.len();
+        state.free += running_before - share.running.len();
         if share.running.is_empty() && share.waiting.is_empty() {
             state.shares.remove(&self.namespace);
         }
@@ -145,9 +146,9 @@ impl State {
         // A difference of one permit counts as fair. Otherwise the permit would move back and forth.
         let candidates = self.shares.values_mut().filter(|share| {
             let held = share.running.len();
-            let is_needed = held > fewest_held + 1 || !share.waiting.is_empty();
+            let has_entitled_waiter = held > fewest_held + 1 || !share.waiting.is_empty();
             let is_among_largest = held + 1 >= most_held;
-            !share.slow.is_empty() && is_needed && is_among_largest
+            !share.slow.is_empty() && has_entitled_waiter && is_among_largest
         });
         let Some(share) = candidates.max_by_key(|share| share.running.len()) else {
             return false;

@@ -58,20 +58,21 @@ fn normalised(bytes: Vec<u8>, offsets: Vec<usize>) -> (Vec<u8>, Vec<usize>) {
 /// If `text` ends with an escape sequence, returns its length and decoded bytes.
 fn last_escape(text: &[u8]) -> Option<(usize, Vec<u8>)> {
     // Reads the hexadecimal digits between two distances from the end of the text.
-    let hex = |from: usize, to: usize| number(&text[text.len() - from..text.len() - to], 16);
-    let last_byte = || u8::try_from(hex(2, 0)?).ok();
+    let hex_from_end = |from: usize, to: usize| parse_number(&text[text.len() - from..text.len() - to], 16);
+    let escaped_byte = || u8::try_from(hex_from_end(2, 0)?).ok();
 
     let (length, code_point) = match text {
         // `%2F` and `\x2F` stand for one byte, and the other escapes for one character.
-        [.., b'%', _, _] if last_byte().is_some() => return Some((3, vec![last_byte()?])),
-        [.., b'\\', b'x', _, _] => return Some((4, vec![last_byte()?])),
+        [.., b'%', _, _] if escaped_byte().is_some() => return Some((3, vec![escaped_byte()?])),
+        [.., b'\\', b'x', _, _] => return Some((4, vec![escaped_byte()?])),
         [.., b';'] => last_html_entity(text)?,
         [.., b'\\', b'u', _, _, _, _, b'\\', b'u', _, _, _, _] => {
-            let high_surrogate = hex(10, 6)? & 0x3ff;
-            let low_surrogate = hex(4, 0)? & 0x3ff;
+            // A UTF-16 surrogate pair, such as `\ud83d\ude00`. Each half carries ten bits of the character.
+            let high_surrogate = hex_from_end(10, 6)? & 0x3ff;
+            let low_surrogate = hex_from_end(4, 0)? & 0x3ff;
             (12, 0x1_0000 + (high_surrogate << 10) + low_surrogate)
         }
-        [.., b'\\', b'u', _, _, _, _] => (6, hex(4, 0)?),
+        [.., b'\\', b'u', _, _, _, _] => (6, hex_from_end(4, 0)?),
         _ => return None,
     };
 
@@ -86,8 +87,8 @@ fn last_html_entity(text: &[u8]) -> Option<(usize, u32)> {
     let content = &text[text.len() - length + 1..text.len() - 1];
 
     let code_point = match content {
-        [b'#', b'x' | b'X', digits @ ..] => number(digits, 16)?,
-        [b'#', digits @ ..] => number(digits, 10)?,
+        [b'#', b'x' | b'X', digits @ ..] => parse_number(digits, 16)?,
+        [b'#', digits @ ..] => parse_number(digits, 10)?,
         name => {
             let (_, character) = NAMED.iter().find(|(known, _)| known.as_bytes() == name)?;
             u32::from(*character)
@@ -96,7 +97,7 @@ fn last_html_entity(text: &[u8]) -> Option<(usize, u32)> {
     Some((length, code_point))
 }
 
-fn number(digits: &[u8], radix: u32) -> Option<u32> {
+fn parse_number(digits: &[u8], radix: u32) -> Option<u32> {
     let mut value = 0_u32;
     for digit in digits {
         let digit = char::from(*digit).to_digit(radix)?;

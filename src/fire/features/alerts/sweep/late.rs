@@ -22,16 +22,16 @@ type Position = (u64, TaskKey);
 pub(super) struct LateRuns {
     /// Where the current pass resumes in the due index. `None` between passes.
     next: Option<Position>,
-    /// Where each namespace ran out of budget in the previous pass, and so resumes in this one. `stopped` collects
-    /// these positions for the next pass.
-    resumed: BTreeMap<String, Position>,
-    stopped: BTreeMap<String, Position>,
-    owners: BTreeMap<Target, String>,
+    /// Where each namespace ran out of budget in the previous pass, and so resumes in this one.
+    resume_from: BTreeMap<String, Position>,
+    /// Where each namespace has run out of budget in this pass.
+    out_of_budget_at: BTreeMap<String, Position>,
+    flow_namespaces: BTreeMap<Target, String>,
 }
 
 impl LateRuns {
     pub(super) fn has_more(&self) -> bool {
-        self.next.is_some() || !self.stopped.is_empty()
+        self.next.is_some() || !self.out_of_budget_at.is_empty()
     }
 
     /// Continues the scan, and returns up to about `limit` tasks that were due before `before_ms` and belong to the
@@ -45,14 +45,14 @@ impl LateRuns {
     ) -> Result<Vec<TaskKey>, StoreError> {
         if self.next.is_none() {
             // Start a new pass. Each namespace resumes where it ran out of budget in the last one.
-            self.resumed = std::mem::take(&mut self.stopped);
+            self.resume_from = std::mem::take(&mut self.out_of_budget_at);
             self.next = Some((store.low_water_ms(), TaskKey([0; 16])));
         }
-        if self.owners.len() > WATCHED_FLOWS_MAX {
-            self.owners.clear();
+        if self.flow_namespaces.len() > WATCHED_FLOWS_MAX {
+            self.flow_namespaces.clear();
         }
 
-        let share = limit.div_ceil(watching.len().max(1));
+        let tasks_per_namespace = limit.div_ceil(watching.len().max(1));
         let mut cost_in_rows = 0;
         let mut by_namespace = BTreeMap::<&str, Vec<TaskKey>>::new();
 
@@ -73,28 +73,31 @@ impl LateRuns {
                 }
 
                 // Read one task of each new flow, to learn the flow's namespace.
-                if let Entry::Vacant(owner) = self.owners.entry(entry.target) {
+                if let Entry::Vacant(owner) = self.flow_namespaces.entry(entry.target) {
                     cost_in_rows += ALERT_SWEEP_ROWS_PER_TASK;
                     if let Some(id) = store.state(key)?.and_then(|state| state.extract.id) {
                         owner.insert(id.namespace().to_owned());
                     }
                 }
-                let owner = self.owners.get(&entry.target);
+                let owner = self.flow_namespaces.get(&entry.target);
                 let Some(&namespace) = owner.and_then(|owner| watching.get(owner.as_str())) else {
                     continue;
                 };
 
                 let position = (at_ms, key);
-                let was_returned = self.resumed.get(namespace).is_some_and(|resumed| position < *resumed);
-                if was_returned || self.stopped.contains_key(namespace) {
+                let was_in_earlier_pass = self
+                    .resume_from
+                    .get(namespace)
+                    .is_some_and(|resumed| position < *resumed);
+                if was_in_earlier_pass || self.out_of_budget_at.contains_key(namespace) {
                     continue;
                 }
 
                 let keys = by_namespace.entry(namespace).or_default();
-                if keys.len() < share {
+                if keys.len() < tasks_per_namespace {
                     keys.push(key);
                 } else {
-                    self.stopped.insert(namespace.to_owned(), position);
+                    self.out_of_budget_at.insert(namespace.to_owned(), position);
                 }
             }
             tokio::task::yield_now().await;
