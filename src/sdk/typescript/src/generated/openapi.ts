@@ -2508,7 +2508,7 @@ export interface components {
         };
         /** @description The HTTP request that each run sends. */
         Callback: {
-            /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion`, `success_if` or `template`. */
+            /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion`, `period`, `success_if` or `template`. */
             batch?: components["schemas"]["Batching"] | null;
             /** @description Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no body. A patch merges an object into the stored one. */
             body?: unknown;
@@ -2551,7 +2551,7 @@ export interface components {
         };
         /** @description A merge patch of `callback`. Setting one kind of body removes the others. */
         CallbackPatch: {
-            /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion`, `success_if` or `template`. */
+            /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion`, `period`, `success_if` or `template`. */
             batch?: components["schemas"]["BatchingPatch"] | null;
             /** @description Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no body. A patch merges an object into the stored one. */
             body?: unknown;
@@ -2753,6 +2753,13 @@ export interface components {
             /** @description The `join` addresses that did not respond. Another cluster may exist there. */
             silent: string[];
         };
+        /** @description A problem of the cluster. The other fields depend on `code`, and hold the values in its message. */
+        ClusterProblem: {
+            /** @description The kind of problem, such as `no_leader` or `node_dead`. Later releases may add codes. */
+            code: string;
+        } & {
+            [key: string]: unknown;
+        };
         /** @description The settings with which the nodes run. */
         ClusterSettings: {
             /** @description The settings by node id. A node is missing if it has not responded, or if its release is older than 0.4.0. */
@@ -2776,6 +2783,8 @@ export interface components {
             };
             /** @description The nodes discovered through gossip. */
             nodes: components["schemas"]["NodeStatus"][];
+            /** @description The code and the values of each entry of `problems`, in the same order. */
+            problem_details?: components["schemas"]["ClusterProblem"][];
             /** @description The cluster's problems, most severe first. Empty if the cluster is healthy. */
             problems: string[];
         };
@@ -3502,6 +3511,8 @@ export interface components {
             namespace?: string | null;
             /** @description The labels of the 8 oldest affected periods. */
             periods?: string[];
+            /** @description The code and the values of `message`, for a problem that `GET /v1/cluster` lists too. */
+            problem?: components["schemas"]["ClusterProblem"] | null;
             /** @description How the last attempt ended, such as `http_503`. For a channel, its latest error. */
             reason?: string | null;
             /** @description Whether the task is recurring. */
@@ -4233,7 +4244,7 @@ export interface components {
         PeriodPolicy: {
             /** @description The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older periods become `missed`. Default: 31. */
             catch_up?: number | null;
-            /** @description The label of the first period to process, at most ten years back. Can be corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the first due time. */
+            /** @description The label of the first period to process, at most ten years back or one year ahead. Can be corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the first due time. */
             first?: string | null;
             /** @description Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`. */
             in_order?: boolean;
@@ -4249,7 +4260,7 @@ export interface components {
         PeriodPolicyPatch: {
             /** @description The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older periods become `missed`. Default: 31. */
             catch_up?: number | null;
-            /** @description The label of the first period to process, at most ten years back. Can be corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the first due time. */
+            /** @description The label of the first period to process, at most ten years back or one year ahead. Can be corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the first due time. */
             first?: string | null;
             /** @description Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`. */
             in_order?: boolean;

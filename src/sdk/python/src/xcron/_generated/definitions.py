@@ -244,8 +244,8 @@ class PeriodPolicy(TypedDict):
     """The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older
     periods become `missed`. Default: 31."""
     first: NotRequired[str | None]
-    """The label of the first period to process, at most ten years back. Can be corrected until the task has opened
-    its first period, that is, recorded it as due. Default: the period of the first due time."""
+    """The label of the first period to process, at most ten years back or one year ahead. Can be corrected until the
+    task has opened its first period, that is, recorded it as due. Default: the period of the first due time."""
     in_order: NotRequired[bool]
     """Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`."""
     offset: NotRequired[int | None]
@@ -263,8 +263,8 @@ class PeriodPolicyPatch(TypedDict):
     """The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older
     periods become `missed`. Default: 31."""
     first: NotRequired[str | None]
-    """The label of the first period to process, at most ten years back. Can be corrected until the task has opened
-    its first period, that is, recorded it as due. Default: the period of the first due time."""
+    """The label of the first period to process, at most ten years back or one year ahead. Can be corrected until the
+    task has opened its first period, that is, recorded it as due. Default: the period of the first due time."""
     in_order: NotRequired[bool]
     """Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`."""
     offset: NotRequired[int | None]
@@ -279,7 +279,7 @@ class Callback(TypedDict):
 
     batch: NotRequired[Batching | None]
     """Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined
-    with `at_most_once`, `completion`, `success_if` or `template`."""
+    with `at_most_once`, `completion`, `period`, `success_if` or `template`."""
     body: NotRequired[Any]
     """Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no
     body. A patch merges an object into the stored one."""
@@ -327,7 +327,7 @@ class CallbackPatch(TypedDict):
 
     batch: NotRequired[BatchingPatch | None]
     """Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined
-    with `at_most_once`, `completion`, `success_if` or `template`."""
+    with `at_most_once`, `completion`, `period`, `success_if` or `template`."""
     body: NotRequired[Any]
     """Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no
     body. A patch merges an object into the stored one."""
