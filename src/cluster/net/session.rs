@@ -1,11 +1,13 @@
 //! Proves that both nodes know the secret of the cluster and have the keys of their ids, and encrypts the connection: Noise
-//! `XXpsk0`, with the crate `snow`. Only this file uses that crate.
+//! `XXpsk0`, with the crate `snow`. Only this module uses that crate.
 //!
 //! Owns the three handshake messages, each with a length of 16 bits in front, and the division of the plaintext into
 //! encrypted messages. Has no timeouts; the callers set them (`link.rs`, `server.rs`).
 //!
 //! An attacker can record and repeat the first message. So the side that accepts believes nothing of the hello in it before the
 //! third message, which proves the keys.
+
+mod cipher;
 
 use std::fmt;
 use std::io;
@@ -20,6 +22,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::net::frame::Breach;
 use crate::net::hello::{Hello, HelloRefusal, judge};
+use crate::net::session::cipher::{ChaChaPoly, TAG_BYTES};
 use crate::net::{LogMark, Remember};
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::secret::Key;
@@ -31,8 +34,6 @@ const PROLOGUE: &[u8] = b"xcron peer connection 2";
 /// Longest handshake message, in bytes: two keys, two tags, and a hello with room for new fields. The first bytes of other
 /// protocols, read as a length, are nearly always larger.
 const HANDSHAKE_BYTES_MAX: usize = 512;
-/// Number of bytes that encryption adds.
-const TAG_BYTES: usize = 16;
 /// Longest encrypted message in bytes, as defined by Noise.
 pub(super) const SEALED_BYTES_MAX: usize = 65_535;
 /// Maximum plaintext in one encrypted message, in bytes.
@@ -316,7 +317,7 @@ impl Opener {
     }
 }
 
-/// The cryptography of the library, with the node's own random numbers.
+/// The cryptography of the library, with the node's own random numbers and a faster cipher.
 struct Resolver(Arc<dyn Entropy>);
 
 impl CryptoResolver for Resolver {
@@ -333,7 +334,10 @@ impl CryptoResolver for Resolver {
     }
 
     fn resolve_cipher(&self, choice: &CipherChoice) -> Option<Box<dyn Cipher>> {
-        DefaultResolver.resolve_cipher(choice)
+        if *choice != CipherChoice::ChaChaPoly {
+            return None;
+        }
+        Some(Box::new(ChaChaPoly::default()))
     }
 }
 

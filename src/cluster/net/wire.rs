@@ -2,10 +2,13 @@
 //! Owns the buffers and the timeout of a silent connection. `link.rs` and `server.rs` define the meaning of the frames.
 
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use futures_util::future::poll_immediate;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use crate::net::frame::{Breach, Decoder, PeerFrame};
@@ -153,7 +156,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         let mut rest = &self.sealed[..];
         // Each write has its own timeout, because a slow network is not a dead one.
         while !rest.is_empty() {
-            match timeout(SILENCE, self.io.write(rest)).await {
+            match unless_silent(self.io.write(rest)).await {
                 Err(_) => return Err(End::Silent),
                 Ok(Ok(0)) => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
                 Ok(Ok(written)) => rest = &rest[written..],
@@ -161,8 +164,17 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
             }
         }
         self.sealed.clear();
-        timeout(SILENCE, self.io.flush()).await.map_err(|_| End::Silent)??;
+        unless_silent(self.io.flush()).await.map_err(|_| End::Silent)??;
         Ok(())
+    }
+}
+
+/// Waits at most [`SILENCE`] for a write. Most writes complete at once, and then no timer is made.
+async fn unless_silent<T>(write: impl Future<Output = T>) -> Result<T, Elapsed> {
+    let mut write = pin!(write);
+    match poll_immediate(&mut write).await {
+        Some(result) => Ok(result),
+        None => timeout(SILENCE, write).await,
     }
 }
 

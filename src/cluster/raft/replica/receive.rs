@@ -86,7 +86,11 @@ impl Replica {
     pub(super) fn learn_commit(&mut self, commit: LogId) {
         let follows = self.raft.state == StateRole::Follower;
         if follows && commit.term != 0 && self.raft.raft_log.maybe_commit(commit.index, commit.term) {
-            self.changed();
+            self.observe();
+            // A follower collects entries before it applies them, so most commits need no turn of the engine.
+            if self.writes.has_new_members || self.machine.has_proposals() || self.has_collected_a_batch() {
+                self.wake.add(self.id);
+            }
         }
     }
 }

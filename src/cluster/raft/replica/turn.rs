@@ -125,12 +125,17 @@ impl Replica {
         }
         self.send(turn);
         self.find_jobs(turn);
-        let entries = self.durable_commit() - self.writes.scheduled;
         if self.leader.is_some() || has_new_members || self.machine.has_proposals() {
             self.apply(Priority::Awaited, turn);
-        } else if entries >= COLLECTED_ENTRIES || self.writes.collected_bytes >= COLLECTED_BYTES {
+        } else if self.has_collected_a_batch() {
             self.apply(Priority::Background, turn);
         }
+    }
+
+    /// Whether a follower has enough committed entries that applying them is worth a write.
+    pub(super) fn has_collected_a_batch(&self) -> bool {
+        let entries = self.durable_commit() - self.writes.scheduled;
+        entries >= COLLECTED_ENTRIES || self.writes.collected_bytes >= COLLECTED_BYTES
     }
 
     /// Called once for each heartbeat.
