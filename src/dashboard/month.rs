@@ -42,7 +42,7 @@ pub(crate) struct Month {
     pub(crate) calendar: Option<Calendar>,
     days: BTreeMap<Date, Day>,
     /// The due time of the first run after this month, if there is one.
-    next_run_after_month: Option<Timestamp>,
+    first_later_run: Option<Timestamp>,
     /// The error, if any, that kept some of the month's runs from being loaded.
     pub(crate) error: Option<String>,
 }
@@ -112,7 +112,7 @@ impl Month {
             asked: asked_day,
             calendar: None,
             days: BTreeMap::new(),
-            next_run_after_month: None,
+            first_later_run: None,
             error: None,
         };
 
@@ -202,7 +202,7 @@ impl Month {
 
         // Fetch due times in batches, each starting just after the last known one, until one lies beyond the month.
         for _ in 0..PREVIEWS_MAX {
-            if self.next_run_after_month.is_some() || runs_left == Some(0) {
+            if self.first_later_run.is_some() || runs_left == Some(0) {
                 return Ok(());
             }
 
@@ -235,7 +235,7 @@ impl Month {
 
     fn add_coming_run(&mut self, at: Timestamp, end: Timestamp) {
         if at >= end {
-            self.next_run_after_month.get_or_insert(at);
+            self.first_later_run.get_or_insert(at);
         } else {
             let date = self.times.zoned(at).date();
             self.days.entry(date).or_default().coming.push(at);
@@ -309,7 +309,7 @@ impl Month {
         };
 
         let next_in_month = self.days.range(date..).find_map(|(_, day)| day.coming.first().copied());
-        let next_run_text = match next_in_month.or(self.next_run_after_month) {
+        let next_run_text = match next_in_month.or(self.first_later_run) {
             Some(at) => visit
                 .t("The next one after that is on {}.")
                 .with(self.times.absolute(at))

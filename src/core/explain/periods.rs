@@ -15,7 +15,7 @@ const WAITS_SHOWN: usize = 3;
 const DAYS_SEARCHED: usize = 2 * 366;
 
 /// The task's next due times that open a period, that is, make a new day, week or month ready to run. Its other due
-/// times send nothing. `None` for a task without `period_index`.
+/// times send nothing. `None` for a task without `period`.
 pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = u64>> {
     let TaskView { task, state } = view;
     let ledger = state.ledger.as_deref()?;

@@ -121,11 +121,11 @@ impl Dispatcher {
     fn announce_to_limiter(&self, flows: &BTreeMap<Target, FlowForecast>, to_monotonic: impl Fn(u64) -> Duration) {
         let limited = self.0.flow_connections.lock();
         for (target, flow) in flows.iter().filter(|(target, _)| limited.contains_key(target)) {
-            let counts_by_due_ms = flow
+            let counts_by_due_time = flow
                 .counts_by_due_ms
                 .iter()
                 .map(|(at_ms, count)| (to_monotonic(*at_ms), *count));
-            self.0.expected.lock().insert(*target, counts_by_due_ms.collect());
+            self.0.expected.lock().insert(*target, counts_by_due_time.collect());
             self.0.wanted.notify_one();
         }
     }

@@ -325,8 +325,7 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
                 reply,
                 "the mail server refused some recipients of an alert"
             );
-            let earlier_failure = None;
-            let failure = failed(earlier_failure, &channel, NotSent::transient(reply), at_ms);
+            let failure = failed(None, &channel, NotSent::transient(reply), at_ms);
             close(MessageEnd::Partly(failure))
         }
         Ok(_) => {
