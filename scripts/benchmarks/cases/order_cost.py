@@ -11,11 +11,12 @@ from datetime import UTC, datetime
 from typing import Any
 
 from benchmarks.node import read_message, start_receiver
-from benchmarks.trial import Figures, Trial, until
+from benchmarks.trial import Figures, Trial, call, until
 
 CONNECTIONS = 64
 COUNTED_ORDERS = 1_280
 TIMED_ORDERS = 20_000
+STARTUP_SECS = 30
 IDLE_SECS = 10
 UNPAID = {"after": "30m"}
 
@@ -101,11 +102,20 @@ class InstructionCounter:
         return (total - secs * self.idle_per_sec) / COUNTED_ORDERS
 
 
+def elections(trial: Trial) -> list[bytes]:
+    """Returns each node's count of elections."""
+    pages = b"".join(call(api, "/metrics") for api in trial.apis[: len(trial.nodes)])
+    return re.findall(rb"^xcron_\w*elections_total (\d+)", pages, re.MULTILINE)
+
+
 async def count_instructions(trial: Trial) -> Figures:
     delivered: set[bytes] = set()
     url = await start_receiver(200, lambda _, body: delivered.add(body))
     await send(trial, creates("warm", COUNTED_ORDERS // 4, UNPAID, url))
-    await asyncio.sleep(2)
+
+    # New leaders check the due times of all groups, which must count neither as idle work nor as an order's.
+    await asyncio.sleep(STARTUP_SECS)
+    elections_before = elections(trial)
     counter = InstructionCounter(trial)
     counter.measure_idle()
 
@@ -125,7 +135,11 @@ async def count_instructions(trial: Trial) -> Figures:
     await send(trial, creates("unpaid", COUNTED_ORDERS, {"at": due.isoformat()}, url))
     await asyncio.to_thread(until, lambda: len(delivered) == COUNTED_ORDERS)
     await asyncio.sleep(6)
-    return {"create": create, "delete": delete, "run": counter.per_order() - create}
+    figures = {"create": create, "delete": delete, "run": counter.per_order() - create}
+
+    if elections(trial) != elections_before or min(figures.values()) <= 0:
+        raise SystemExit("the counts are invalid, because the nodes were too slow to keep their leaders: use an idle machine")
+    return figures
 
 
 def instructions(trial: Trial) -> Figures:
