@@ -334,7 +334,12 @@ async fn new_tasks_do_not_take_the_space_of_the_next_merge() {
     // 12 MB of tables, which a merge writes again.
     for number in 0..200 {
         let task = one_shot(&format!("large-{number}"), FAR_SECS, "http://127.0.0.1:9/", &body);
-        client.create(task).await.done();
+        // On a busy machine, these small memtables fill faster than they are flushed, and the node asks to retry.
+        eventually("the store has room", async || match client.create(task.clone()).await {
+            CallResult::Refused(1009, _) => None,
+            result => Some(result.done()),
+        })
+        .await;
     }
     // 4 MiB more than the reserve of an empty store.
     leave_free(&disk.0.join("ballast"), 100 << 20);
