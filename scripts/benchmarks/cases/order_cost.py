@@ -137,8 +137,10 @@ async def count_instructions(trial: Trial) -> Figures:
     await asyncio.sleep(6)
     figures = {"create": create, "delete": delete, "run": counter.per_order() - create}
 
-    if elections(trial) != elections_before or min(figures.values()) <= 0:
-        raise SystemExit("the counts are invalid, because the nodes were too slow to keep their leaders: use an idle machine")
+    if elections(trial) != elections_before:
+        raise SystemExit("the counts are invalid: the nodes were too slow under valgrind to keep their leaders")
+    if min(figures.values()) <= 0:
+        raise SystemExit("the counts are invalid: the nodes did more work while idle than under load")
     return figures
 
 
