@@ -175,10 +175,8 @@ async fn check_key(location: &str, key: Option<&BackupKey>) -> anyhow::Result<()
 }
 
 async fn save(api: &Api, location: &str, keep: Option<NonZeroUsize>, keys: &KeyFile) -> anyhow::Result<String> {
-    let (now_ms, key) = (
-        SystemClock::default().wall_ms(),
-        keys.source().read()?.into_iter().next(),
-    );
+    let now_ms = SystemClock::default().wall_ms();
+    let key = keys.source().read()?.into_iter().next();
     let mut written = match keep {
         Some(_) => Location::prepare(location).await?.child(&rotation::name_at(now_ms))?,
         None => Location::create(location).await?,

@@ -63,7 +63,7 @@ pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> B
             // The replica has found an inconsistency among its own rows.
             Some(fault) if has_intact_voter => Some(Integrity::Damaged(fault.clone())),
             Some(fault) => Some(Integrity::Disputed(format!("{fault}, and no intact replica is known"))),
-            // Its rows are consistent, but may still differ from those of the other replicas.
+            // The replica's rows are consistent, but may still differ from those of the other replicas.
             None => compare_with_others(check, majority, checks, voters),
         };
         if let Some(verdict) = verdict {

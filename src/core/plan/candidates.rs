@@ -6,10 +6,10 @@ use xcron_types::id::NodeId;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub node: NodeId,
-    /// What fails together with it, such as its rack, room or site; empty if not set.
+    /// The node's failure domain, such as its rack, room or site; empty if not set.
     pub zone: String,
-    /// It has been dead for so long that another node should replace it, but there is none. It keeps its replicas and gets no
-    /// others.
+    /// Whether the node has been dead long enough to be replaced, but no other node can take over. A lost node keeps its
+    /// replicas and gets no others.
     pub is_lost: bool,
 }
 
@@ -21,10 +21,10 @@ pub const SETTLED_MS: u64 = 3_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
     pub node: NodeId,
-    /// What fails together with it, such as a rack; empty if not set.
+    /// The node's failure domain, such as a rack; empty if not set.
     pub zone: String,
     pub is_alive: bool,
-    /// It is draining.
+    /// Whether the node is draining.
     pub is_leaving: bool,
     /// How long it has been alive, or dead, in milliseconds.
     pub unchanged_ms: u64,
