@@ -19,7 +19,9 @@ mod state;
 mod task;
 
 pub use directory::{decode_directory, directory_revision, encode_directory};
-pub use state::{decode_page, decode_state, encode_page, encode_state, has_ledger, is_state_recurring};
+pub use state::{
+    StateOutline, decode_page, decode_state, encode_page, encode_state, is_state_recurring, outline_state,
+};
 pub(crate) use task::extract_as;
 pub use task::{
     DefinitionRecord, decode_task, encode_new_task, encode_task, extract_of, has_rezoned_exclusion, is_plain_one_shot,

@@ -222,10 +222,23 @@ pub fn is_state_recurring(bytes: &[u8]) -> Result<bool, RecordError> {
     Ok(has_label_bytes && decode_state(bytes)?.is_recurring())
 }
 
-/// Whether an encoded state has any kind of ledger. This decodes none of its sections.
-pub fn has_ledger(bytes: &[u8]) -> Result<bool, RecordError> {
-    let StateV1 { sections, .. } = decode(WHAT, STATE_V1, bytes)?;
-    Ok(sections.has(LEDGER) || sections.has(PACKED_LEDGER) || sections.has(RETIRED_LEDGER))
+/// The facts about a task's state that can be read without decoding its sections.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct StateOutline {
+    /// Whether the task has a ledger, whether active or retired.
+    pub has_ledger: bool,
+    /// Whether the task has had at most one due time, has none left, and is not paused, like a deleted or finished order.
+    pub is_past_only_due_time: bool,
+}
+
+pub fn outline_state(bytes: &[u8]) -> Result<StateOutline, RecordError> {
+    let record: StateV1<'_> = decode(WHAT, STATE_V1, bytes)?;
+    let sections = &record.sections;
+    Ok(StateOutline {
+        has_ledger: sections.has(LEDGER) || sections.has(PACKED_LEDGER) || sections.has(RETIRED_LEDGER),
+        is_past_only_due_time: record.next_due_ms.is_none() && record.dues_past < 2 && !sections.has(PAUSE),
+    })
 }
 
 pub fn encode_page(page: &HistoryPage) -> Vec<u8> {

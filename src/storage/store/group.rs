@@ -255,11 +255,17 @@ impl GroupStore {
     /// have a ledger. Those tasks count towards `limit`.
     pub fn schedules_bounded(&self, from: &[u8], limit: usize) -> Result<(Vec<TaskRow>, Option<Vec<u8>>), StoreError> {
         self.states_where(from, limit, |row_key, state| {
-            let task = self.kv.get(Table::Task, row_key)?;
-            if task.is_some_and(|task| !stored::is_plain_one_shot(&task)) {
+            let outline = self.decoded(stored::outline_state(state))?;
+            if outline.has_ledger {
                 return Ok(true);
             }
-            self.decoded(stored::has_ledger(state))
+            // Most states belong to ended orders, and looking for their definitions could read the disk.
+            if outline.is_past_only_due_time {
+                return Ok(false);
+            }
+
+            let task = self.kv.get(Table::Task, row_key)?;
+            Ok(task.is_some_and(|task| !stored::is_plain_one_shot(&task)))
         })
     }
 
