@@ -12,7 +12,6 @@ use crate::output::table::{Column, Table, optional, rows};
 use xcron_core::flow::timers_flow_of;
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, PauseFlow};
 use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
-use xcron_types::tasks::Filter;
 use xcron_types::v1::TaskStatus;
 
 pub(super) const EXAMPLES: &str = "\
@@ -158,7 +157,6 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.pause_flow(&name, &PauseFlow { note }).raw().await?;
             let message = format!("paused {name}; due runs wait until 'xcron flow resume {name}'");
             show.done(&name, &response.body, &message)?;
-            warn_if_unused(api, &name).await;
             if name.contains("://") && !api.only_prints() {
                 note_other_flows(api, &name).await;
             }
@@ -215,26 +213,6 @@ async fn note_other_flows(api: &Api, target: &str) {
     }
     if !is_complete {
         complain("note: not all tasks of the target were checked; this pause stops none that names its own flow");
-    }
-}
-
-/// A flow need not be created, so the server accepts a misspelt name.
-async fn warn_if_unused(api: &Api, name: &str) {
-    let (target, flow) = if name.contains("://") {
-        (Some(name.to_owned()), None)
-    } else {
-        (None, Some(name.to_owned()))
-    };
-    let filter = Filter {
-        target,
-        flow,
-        ..Filter::default()
-    };
-    let page = api.lookup().tasks().list().query(&filter).page_size(1).await;
-    if page.is_ok_and(|page| page.tasks.is_empty() && page.next_page_token.is_none()) {
-        complain(&format!(
-            "warning: no task belongs to {name}; 'xcron flow list' shows the flows in use"
-        ));
     }
 }
 

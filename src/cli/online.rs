@@ -73,7 +73,6 @@ pub(super) struct Api {
     url: String,
     ca_file: Option<PathBuf>,
     builder: Builder,
-    has_token: bool,
     /// From the flag or the environment.
     pub(crate) namespace: Option<Namespace>,
     /// From the flag alone.
@@ -156,7 +155,6 @@ impl Online {
             lookup,
             url: endpoint_url(&profile.api),
             ca_file,
-            has_token: token.is_some(),
             namespace,
             flagged_namespace: self.namespace.clone(),
             is_only_printed: self.curl,
@@ -167,12 +165,6 @@ impl Online {
     /// Whether a flag is given that makes sense only with a node.
     pub(super) fn has_node_flag(&self) -> bool {
         self.url.is_some() || self.profile.is_some() || self.token_file.is_some() || self.curl
-    }
-
-    /// Whether the environment or the current profile names a node.
-    pub(super) fn has_default_node() -> bool {
-        variable_of(API_VARIABLE).is_some()
-            || Profiles::read().is_ok_and(|profiles| !matches!(profiles.in_use(), Ok(None)))
     }
 
     fn profile(&self) -> anyhow::Result<Profile> {
@@ -266,10 +258,6 @@ impl Api {
             .endpoints(others)
             .retries(FAILOVER_RETRIES)
             .build()?)
-    }
-
-    pub(super) fn has_token(&self) -> bool {
-        self.has_token
     }
 
     /// Limits a request about the whole cluster to the namespace in `--namespace`. The variable does not count here: it is often set

@@ -27,7 +27,7 @@ Examples:
   xcron task create --sign-with billing --after 5s --to http://127.0.0.1:9000/
 
 The secret is requested from a node if you pass --api, --profile or --token-file, or if there is no ./xcron-data.
-If ./xcron-data belongs to a stopped node and another runs at 127.0.0.1:8000, the running node's secret is printed.
+If ./xcron-data belongs to a stopped node and another answers at $XCRON_API (default: 127.0.0.1:8000), the running node's secret is printed.
 While the cluster secret is being rotated, two secrets are printed: receivers should accept both.";
 
 #[derive(Debug, clap::Args)]
@@ -81,12 +81,6 @@ async fn find_secrets(args: &Args, name: &str) -> anyhow::Result<Vec<String>> {
 
     let computed = compute(file, &api, name)?;
     if file.data.is_some() {
-        return Ok(computed);
-    }
-    if api.has_token() || Online::has_default_node() {
-        complain(&format!(
-            "warning: this is the secret of ./{DATA}; to ask your node instead, pass --api or --profile"
-        ));
         return Ok(computed);
     }
     Ok(confirm(computed, &api, name).await)

@@ -201,6 +201,10 @@ async fn the_command_line_warns_of_what_would_go_unnoticed() {
             "alert set a --channel chat --label team=typo",
             "warning: no task has these labels yet\n",
         ),
+        (
+            "flow pause typo",
+            "note: no task uses the flow \"typo\" yet; 'xcron flow list' shows those in use\n",
+        ),
         ("task update t --timeout 1m", ""),
         (
             "task update t --every 1h",
@@ -227,6 +231,24 @@ async fn the_secret_of_a_local_directory_is_not_taken_for_that_of_the_node() {
     std::fs::create_dir(other.path("xcron-data")).expect("writable");
     std::fs::write(other.path("xcron-data/secret"), "the secret of another cluster").expect("writable");
     assert!(secret()[1].starts_with("warning: this is the secret of ./xcron-data"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_secret_of_the_node_in_the_environment_wins_over_a_stopped_node() {
+    let place = Place::new();
+    let stopped = Launch::new(&place.path("xcron-data"), &place.path("stopped.log"));
+    stopped.start().await.kill();
+    let node = place.node().start().await;
+
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_xcron"))
+        .args(["secret", "worker"])
+        .current_dir(place.path(""))
+        .env("XCRON_API", node.address().to_string())
+        .output()
+        .expect("the program is built");
+
+    let expected = ends(&format!("secret worker --api {}", node.address()), 0, "whsec_");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
 }
 
 #[test]

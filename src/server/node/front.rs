@@ -9,6 +9,7 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -138,7 +139,8 @@ impl ApiServer {
             crate::serve(listener, parts, std::future::pending())
         });
         let monitoring = OptionFuture::from(monitoring);
-        let serving = crate::serve(listeners.api, parts, async move { drop(stopped.await) });
+        let stopped = stopped.map(drop).shared();
+        let serving = crate::serve(listeners.api, parts, stopped.clone());
         let runtime = basics
             .api_runtime
             .clone()
@@ -146,7 +148,7 @@ impl ApiServer {
         let secret = basics.secret.clone();
         let task = runtime.spawn(async move {
             if shown.awaits_secret {
-                wait_for_secret(&secret).await;
+                wait_for_secret(&secret, stopped).await;
             }
             tokio::select! {
                 () = serving => {}
@@ -207,14 +209,18 @@ fn access(config: &Config, basics: &Basics) -> crate::Access {
     crate::Access::new(rules, Arc::new(is_operator), basics.clock.clone())
 }
 
-/// Waits until the operator token can be verified. Meanwhile, clients wait in the listener's backlog.
-async fn wait_for_secret(secret: &OnceLock<ClusterSecret>) {
+/// Waits until the operator token can be verified, or the node stops. Meanwhile, clients wait in the listener's backlog.
+async fn wait_for_secret(secret: &OnceLock<ClusterSecret>, stopped: impl Future<Output = ()>) {
     let polling = async {
         while secret.get().is_none() {
             tokio::time::sleep(SECRET_POLL_INTERVAL).await;
         }
     };
-    let _ = tokio::time::timeout(SECRET_TIMEOUT, polling).await;
+    tokio::select! {
+        biased;
+        _ = tokio::time::timeout(SECRET_TIMEOUT, polling) => {}
+        () = stopped => {}
+    }
 }
 
 #[cfg(test)]
@@ -225,7 +231,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_api_waits_until_the_secret_is_read() {
         let secret = OnceLock::new();
-        let mut waiting = std::pin::pin!(wait_for_secret(&secret));
+        let mut waiting = std::pin::pin!(wait_for_secret(&secret, std::future::pending()));
         assert!(tokio::time::timeout(SECRET_TIMEOUT / 4, &mut waiting).await.is_err());
 
         secret.get_or_init(|| ClusterSecret::generate(&SystemEntropy::default()).1);
@@ -233,10 +239,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_stop_ends_the_wait_for_the_secret() {
+        let secret = OnceLock::new();
+        let waiting = wait_for_secret(&secret, std::future::ready(()));
+        assert!(waiting.now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_secret_that_is_never_read_does_not_block_the_api() {
         let secret = OnceLock::new();
         assert!(
-            tokio::time::timeout(2 * SECRET_TIMEOUT, wait_for_secret(&secret))
+            tokio::time::timeout(2 * SECRET_TIMEOUT, wait_for_secret(&secret, std::future::pending()))
                 .await
                 .is_ok()
         );
