@@ -11,6 +11,7 @@ use xcron_types::id::NodeId;
 
 mod bursts;
 mod catching_up;
+mod collecting;
 mod damaged;
 mod fences;
 mod removed;

@@ -3,8 +3,10 @@
 use super::{
     Bounds, Callback, Definition, Delivery, HistoryLimit, Misfire, Overlap, Schedule, Task, TaskState, TaskView,
 };
+use crate::features::periods::ledger::{PeriodLedger, Upkeep};
 use crate::stored::{encode_task, extract_of};
 use crate::target::target_in;
+use xcron_schedule::period::Unit;
 use xcron_types::id::TaskId;
 
 /// A one-shot at this instant, with this URL and an empty body.
@@ -66,4 +68,16 @@ pub fn view(task: Task, due_ms: u64) -> TaskView {
         )
     };
     TaskView { task, state }
+}
+
+/// An empty ledger of days, in the format of release 0.3.0.
+pub fn old_ledger() -> PeriodLedger {
+    PeriodLedger::new(Unit::Day, 0)
+}
+
+/// An empty ledger of days, in the current format.
+pub fn upgraded_ledger() -> PeriodLedger {
+    let mut ledger = old_ledger();
+    ledger.upkeep = Some(Upkeep::default());
+    ledger
 }

@@ -178,6 +178,8 @@ fn a_table_that_lacks_a_commit_is_refused() {
     assert!(matches!(reopened, Err(StoreError::Torn { .. })), "{reopened:?}");
 }
 
+mod caches;
+mod schedules;
 mod stress;
 
 #[test]

@@ -1,0 +1,180 @@
+//! Tests that the markers and facet counts that a group's store caches always agree with its rows.
+
+use std::ops::Range;
+
+use super::*;
+use crate::store::departure;
+use crate::store::testing::Failing;
+use xcron_core::apply::FacetChange;
+use xcron_core::op::tracking::TrackingOp;
+use xcron_core::secondary_index::Facet;
+use xcron_types::limits::TARGET_ROWS_MAX;
+
+const TARGET: Facet = Facet::Target(7);
+
+fn threads() -> Arc<dyn Blocking> {
+    Arc::new(Threads::start().expect("threads"))
+}
+
+/// An operation that writes both of the [`markers`].
+fn start_tracking() -> Op<'static> {
+    Op::Tracking(Box::new(TrackingOp::Start))
+}
+
+/// Reads, and so caches, the two markers that decide how operations are applied.
+fn markers(store: &GroupStore) -> [bool; 2] {
+    [
+        store.records_runs().expect("readable"),
+        store.is_tracking().expect("readable"),
+    ]
+}
+
+/// Commits one batch that adds the tasks with these numbers to [`TARGET`], or removes them from it.
+fn change_target(store: &GroupStore, numbers: Range<u64>, is_there: bool) {
+    let mut changes = Changes::default();
+    for number in numbers {
+        let key = key_of(&format!("t{number}"));
+        changes.facets.push(FacetChange {
+            facet: TARGET,
+            key,
+            is_there,
+        });
+    }
+    store.commit(&GroupMeta::default(), &mut changes).expect("writable");
+}
+
+fn stored_count(store: &GroupStore) -> u64 {
+    store.facet_count(TARGET).expect("readable").tasks
+}
+
+/// Installs a snapshot that has no marker, and in which [`TARGET`] has five tasks.
+async fn install_five_tasks(store: GroupStore) -> Arc<GroupStore> {
+    let fixture = Fixture::new();
+    let (source, meta) = fixture.open();
+    change_target(&source, 0..5, true);
+    let snapshot = Snapshot::take(&source, meta);
+
+    let store = Arc::new(store);
+    store.install(&snapshot, &threads()).await.expect("installs");
+    store
+}
+
+#[test]
+fn a_marker_that_exists_is_read_only_once() {
+    let fixture = Fixture::new();
+    let (store, mut meta) = fixture.open();
+    run(&store, &mut meta, &start_tracking());
+    let kv = Failing::new(store.kv().clone());
+    let counted = GroupStore::unchecked(kv.clone(), store.groups(), store.group());
+
+    for _ in 0..3 {
+        assert_eq!(markers(&counted), [true, true]);
+    }
+
+    assert_eq!(kv.rows_read.load(Ordering::SeqCst), 2);
+}
+
+#[test]
+fn a_discarded_batch_leaves_no_marker() {
+    let fixture = Fixture::new();
+    let (store, meta) = fixture.open();
+
+    let mut batch = Batch::new(&store, meta.state);
+    batch.apply(&start_tracking()).expect("readable");
+    drop(batch.finish());
+
+    assert_eq!(markers(&store), [false, false]);
+}
+
+#[test]
+fn markers_are_found_after_a_restart() {
+    let fixture = Fixture::new();
+    let (store, mut meta) = fixture.open();
+    run(&store, &mut meta, &start_tracking());
+    drop(store);
+
+    let (store, _) = fixture.open();
+    assert_eq!(markers(&store), [true, true]);
+}
+
+#[tokio::test]
+async fn markers_that_a_snapshot_lacks_are_forgotten() {
+    let fixture = Fixture::new();
+    let (store, mut meta) = fixture.open();
+    run(&store, &mut meta, &start_tracking());
+    assert_eq!(markers(&store), [true, true]);
+
+    let store = install_five_tasks(store).await;
+
+    assert_eq!(markers(&store), [false, false]);
+}
+
+#[test]
+fn a_count_follows_consecutive_batches_through_zero() {
+    let fixture = Fixture::new();
+    let (store, _) = fixture.open();
+
+    for (numbers, is_there, count) in [(0..2, true, 2), (2..3, true, 3), (0..3, false, 0), (0..1, true, 1)] {
+        change_target(&store, numbers, is_there);
+        assert_eq!(stored_count(&store), count);
+    }
+}
+
+#[test]
+fn a_count_continues_after_a_restart() {
+    let fixture = Fixture::new();
+    let (store, _) = fixture.open();
+    change_target(&store, 0..2, true);
+    drop(store);
+
+    let (store, _) = fixture.open();
+    change_target(&store, 2..3, true);
+
+    assert_eq!(stored_count(&store), 3);
+}
+
+#[tokio::test]
+async fn a_count_continues_from_an_installed_snapshot() {
+    let fixture = Fixture::new();
+    let (store, _) = fixture.open();
+    change_target(&store, 0..2, true);
+
+    let store = install_five_tasks(store).await;
+    change_target(&store, 5..6, true);
+
+    assert_eq!(stored_count(&store), 6);
+}
+
+#[tokio::test]
+async fn a_common_target_is_counted_again_if_it_is_rare_in_a_snapshot() {
+    let fixture = Fixture::new();
+    let (store, _) = fixture.open();
+    let too_many = TARGET_ROWS_MAX + 1;
+    change_target(&store, 0..too_many, true);
+    // The writer adds a target to its common facets only in the following batch.
+    change_target(&store, 0..1, false);
+
+    let store = install_five_tasks(store).await;
+    change_target(&store, 5..6, true);
+
+    assert_eq!(stored_count(&store), 6);
+}
+
+#[tokio::test]
+async fn a_new_replica_inherits_nothing_from_a_removed_one() {
+    let fixture = Fixture::new();
+    let (old, mut meta) = fixture.open();
+    run(&old, &mut meta, &start_tracking());
+    change_target(&old, 0..2, true);
+    assert_eq!(markers(&old), [true, true]);
+
+    old.close();
+    departure::remove(old.kv(), old.groups(), old.group(), &threads())
+        .await
+        .expect("writable");
+    let (store, _) = GroupStore::open(old.kv().clone(), old.groups(), old.group()).expect("undamaged");
+    change_target(&store, 0..1, true);
+
+    assert_eq!(markers(&store), [false, false]);
+    assert_eq!(stored_count(&store), 1);
+}
