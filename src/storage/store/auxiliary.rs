@@ -16,22 +16,22 @@ use xcron_types::id::TaskKey;
 impl GroupStore {
     /// Whether the group is known to have applied an operation that release 0.1.0 cannot read.
     pub fn is_recording(&self) -> bool {
-        self.has_marker::<Recording>(&self.was_recording)
+        self.has_marker::<Recording>(&self.found_markers.recording)
     }
 
     /// Whether the group is known to have applied an operation that release 0.2.0 cannot read.
     pub fn has_started_tracking(&self) -> bool {
-        self.has_marker::<GroupTracking>(&self.was_tracking)
+        self.has_marker::<GroupTracking>(&self.found_markers.tracking)
     }
 
     /// Whether the group is known to have applied an operation that release 0.3.0 cannot read.
     pub fn has_started_ledgers(&self) -> bool {
-        self.has_marker::<LedgersKept>(&self.was_keeping_ledgers)
+        self.has_marker::<LedgersKept>(&self.found_markers.ledgers)
     }
 
     /// Whether the group is known to keep the causes of open failures, which release 0.4.0 does not do.
     pub fn keeps_causes(&self) -> bool {
-        self.has_row(CausesKept::row, &self.was_keeping_causes)
+        self.has_row(CausesKept::row, &self.found_markers.causes)
     }
 
     fn has_marker<R: AuxRow>(&self, was_found: &AtomicBool) -> bool {

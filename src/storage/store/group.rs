@@ -35,6 +35,30 @@ pub type Due = (u64, TaskKey, DueEntry);
 /// A row of the state table: its stored key, the key of the task, and its state.
 pub type TaskRow = (Vec<u8>, TaskKey, TaskState);
 
+/// Caches which of a group's marker rows have been found. No operation removes a marker, but a snapshot may lack it.
+#[derive(Debug, Default)]
+pub(super) struct FoundMarkers {
+    pub recording: AtomicBool,
+    pub tracking: AtomicBool,
+    pub ledgers: AtomicBool,
+    pub causes: AtomicBool,
+}
+
+impl FoundMarkers {
+    fn forget_all(&self) {
+        // The pattern names every field, so that the compiler points here when a marker is added.
+        let Self {
+            recording,
+            tracking,
+            ledgers,
+            causes,
+        } = self;
+        for was_found in [recording, tracking, ledgers, causes] {
+            was_found.store(false, Ordering::Relaxed);
+        }
+    }
+}
+
 /// One group's rows in the store.
 #[derive(Debug)]
 pub struct GroupStore {
@@ -48,12 +72,7 @@ pub struct GroupStore {
     mark: Mutex<Mark>,
     /// A copy of the mark's instant for readers. Changed under the lock.
     low_water_ms: AtomicU64,
-    /// Set once the row of `Recording` was found. It is never removed.
-    pub(super) was_recording: AtomicBool,
-    /// Likewise.
-    pub(super) was_tracking: AtomicBool,
-    pub(super) was_keeping_ledgers: AtomicBool,
-    pub(super) was_keeping_causes: AtomicBool,
+    pub(super) found_markers: FoundMarkers,
     prepared: Prepared,
     /// A copy of what the row of [`Freeze`] says, because each write and each attempt asks.
     freeze: Mutex<FreezeStage>,
@@ -104,10 +123,7 @@ impl GroupStore {
             group,
             header_keys: HeaderKeys::default(),
             low_water_ms: AtomicU64::new(at_ms),
-            was_recording: AtomicBool::new(false),
-            was_tracking: AtomicBool::new(false),
-            was_keeping_ledgers: AtomicBool::new(false),
-            was_keeping_causes: AtomicBool::new(false),
+            found_markers: FoundMarkers::default(),
             prepared: Prepared::default(),
             freeze: Mutex::new(FreezeStage::Ended),
             mark: Mutex::new(Mark {
@@ -411,9 +427,8 @@ impl GroupStore {
         self.kv.commit(writes)?;
         self.expire_prepared(u64::MAX);
         self.read_freeze();
-        // These decide how operations are applied, so they must follow the new rows.
-        self.was_recording.store(false, Ordering::Relaxed);
-        self.was_tracking.store(false, Ordering::Relaxed);
+        // Markers decide which operations are proposed and how they are applied, so they must follow the new rows.
+        self.found_markers.forget_all();
         mark.rows = Rows::Whole;
         Ok(())
     }
@@ -536,11 +551,11 @@ impl View for GroupStore {
     }
 
     fn records_runs(&self) -> Result<bool, StoreError> {
-        self.read_marker(|home| Recording::key([], home), &self.was_recording)
+        self.read_marker(|home| Recording::key([], home), &self.found_markers.recording)
     }
 
     fn is_tracking(&self) -> Result<bool, StoreError> {
-        self.read_marker(|home| GroupTracking::key([], home), &self.was_tracking)
+        self.read_marker(|home| GroupTracking::key([], home), &self.found_markers.tracking)
     }
 
     fn home(&self) -> TaskKey {

@@ -101,12 +101,17 @@ fn markers_are_found_after_a_restart() {
 async fn markers_that_a_snapshot_lacks_are_forgotten() {
     let fixture = Fixture::new();
     let (store, mut meta) = fixture.open();
-    run(&store, &mut meta, &start_tracking());
+    let write_all_markers = Op::Tracking(Box::new(TrackingOp::KeepCauses));
+    run(&store, &mut meta, &write_all_markers);
     assert_eq!(markers(&store), [true, true]);
+    assert!(store.has_started_ledgers());
+    assert!(store.keeps_causes());
 
     let store = install_five_tasks(store).await;
 
     assert_eq!(markers(&store), [false, false]);
+    assert!(!store.has_started_ledgers());
+    assert!(!store.keeps_causes());
 }
 
 #[test]
