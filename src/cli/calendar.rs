@@ -60,7 +60,7 @@ pub(super) enum Command {
     /// Create or change a calendar; dates that are not given are kept
     Set {
         #[command(flatten)]
-        change: Change,
+        edit_flags: EditFlags,
         /// Dates that are not business days, such as 2100-01-01; repeat it or separate them with commas
         #[arg(long, value_name = "DATE", value_parser = date_list)]
         holiday: Vec<Box<[Date]>>,
@@ -83,7 +83,7 @@ pub(super) enum Command {
     /// misread or have no effect get a warning.
     Import {
         #[command(flatten)]
-        change: Change,
+        edit_flags: EditFlags,
         /// The file, or '-' for standard input
         file: PathBuf,
         #[command(flatten)]
@@ -97,7 +97,7 @@ pub(super) enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Change {
+pub(super) struct EditFlags {
     #[arg(help = NAME)]
     name: String,
     /// The days of the week that are not business days, or `none` [default for a new calendar: SAT,SUN]
@@ -177,16 +177,20 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             show.one(&response.body, "name")
         }
         Command::Set {
-            change,
+            edit_flags,
             holiday,
             workday,
             remove,
         } => {
             let mut dates = Dates::of_lists(&holiday.concat(), &workday.concat()).map_err(usage)?;
             dates.removed = remove.concat();
-            set_dates(api, show, &change, &dates).await
+            set_dates(api, show, &edit_flags, &dates).await
         }
-        Command::Import { change, file, flags } => import_file(api, show, &change, &file, &flags).await,
+        Command::Import {
+            edit_flags,
+            file,
+            flags,
+        } => import_file(api, show, &edit_flags, &file, &flags).await,
         Command::Delete { name } => {
             let response = client.delete_calendar(segment(&name, "calendar")?).raw().await?;
             show.done(&name, &response.body, &format!("deleted {name}"))
@@ -194,10 +198,10 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
     }
 }
 
-/// `xcron calendar set`: adds and removes single dates.
-async fn set_dates(api: &Api, show: Show, change: &Change, dates: &Dates) -> anyhow::Result<()> {
+/// `xcron calendar set`: adds and removes the single dates in `dates`.
+async fn set_dates(api: &Api, show: Show, edit_flags: &EditFlags, dates: &Dates) -> anyhow::Result<()> {
     // The change is applied to `base`: a copy of the stored calendar, or an empty one with `--replace`.
-    let (stored, base) = change.stored(api).await?;
+    let (stored, base) = edit_flags.fetch_stored_and_base(api).await?;
     for date in &dates.removed {
         if !base.holidays.contains(date) && !base.workdays.contains(date) {
             return Err(usage(format!(
@@ -206,28 +210,29 @@ async fn set_dates(api: &Api, show: Show, change: &Change, dates: &Dates) -> any
         }
     }
 
-    let new = change.applied(dates, &base);
-    let lines = if change.dry_run {
+    let new = edit_flags.merged_calendar(dates, &base);
+    // A dry run previews every difference. A real change only confirms the removals, before its summary.
+    let lines = if edit_flags.dry_run {
         dates.differences(&stored, &new)
     } else {
         dates.removed.iter().map(|date| format!("removed {date}")).collect()
     };
-    change.write(api, show, &new, dates, lines).await
+    edit_flags.save_and_report(api, show, &new, dates, lines).await
 }
 
 /// `xcron calendar import`: replaces the stored dates in the range that the file covers.
 async fn import_file(
     api: &Api,
     show: Show,
-    change: &Change,
+    edit_flags: &EditFlags,
     file: &Path,
     flags: &entry::ImportFlags,
 ) -> anyhow::Result<()> {
     // The file is applied to `base`: a copy of the stored calendar, or an empty one with `--replace`.
-    let (stored, base) = change.stored(api).await?;
+    let (stored, base) = edit_flags.fetch_stored_and_base(api).await?;
     let defaults = CalendarDefinition {
-        weekend: change.weekend().or(base.weekend.clone()),
-        valid_until: change.valid_until,
+        weekend: edit_flags.weekend().or(base.weekend.clone()),
+        valid_until: edit_flags.valid_until,
         ..CalendarDefinition::default()
     };
 
@@ -237,8 +242,9 @@ async fn import_file(
         complain(&format!("not imported: {}", escaped(skipped)));
     }
 
-    let dates = dates.replacing_span(&base);
-    let new = change.applied(&dates, &base);
+    // Within the file's range, the stored dates that the file omits are to be removed.
+    let dates = dates.with_removals_and_validity(&base);
+    let new = edit_flags.merged_calendar(&dates, &base);
     for line in dates.differences(&stored, &new) {
         // Keep standard output clean if it carries JSON, YAML or a curl command.
         if show.is_for_people() && !api.only_prints() {
@@ -249,7 +255,7 @@ async fn import_file(
     }
 
     // The differences are printed already, so no further lines go with the result.
-    change.write(api, show, &new, &dates, Vec::new()).await
+    edit_flags.save_and_report(api, show, &new, &dates, Vec::new()).await
 }
 
 fn read(file: &Path, flags: &entry::ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
@@ -261,14 +267,14 @@ fn read(file: &Path, flags: &entry::ImportFlags, given: &CalendarDefinition) -> 
     import::parse(&bytes.map_err(|error| error.to_string())?, flags, given)
 }
 
-impl Change {
+impl EditFlags {
     fn weekend(&self) -> Option<Vec<String>> {
         let days = self.weekend.as_ref()?;
         Some(days.iter().filter(|day| *day != "none").cloned().collect())
     }
 
     /// Returns the stored calendar, and the calendar to apply the change to: a copy, or an empty one with `--replace`.
-    async fn stored(&self, api: &Api) -> anyhow::Result<(CalendarDefinition, CalendarDefinition)> {
+    async fn fetch_stored_and_base(&self, api: &Api) -> anyhow::Result<(CalendarDefinition, CalendarDefinition)> {
         let request = api.lookup().get_calendar(segment(&self.name, "calendar")?);
         match request.await.map_err(anyhow::Error::new) {
             Ok(calendar) if self.replace => Ok((calendar.definition, CalendarDefinition::default())),
@@ -278,7 +284,8 @@ impl Change {
         }
     }
 
-    fn applied(&self, dates: &Dates, stored: &CalendarDefinition) -> CalendarDefinition {
+    /// Merges `dates` into the `stored` calendar, and applies `--valid-until` and `--weekend`.
+    fn merged_calendar(&self, dates: &Dates, stored: &CalendarDefinition) -> CalendarDefinition {
         let mut new = dates.applied_to(stored);
         new.valid_until = self.valid_until.or(new.valid_until);
         new.weekend = self.weekend().or(new.weekend);
@@ -287,7 +294,7 @@ impl Change {
 
     /// Saves the calendar `new`, or previews it with `--dry-run`. Prints `lines` before the result, and then warns of
     /// likely mistakes in `dates`, the user's input.
-    async fn write(
+    async fn save_and_report(
         &self,
         api: &Api,
         show: Show,
@@ -304,7 +311,7 @@ impl Change {
         let response = request.send().await?;
         let calendar = response.value;
 
-        lines.extend(dates.business_days(new));
+        lines.extend(dates.business_days_summary(new));
         lines.extend(calendar.effect.map(|effect| describe_dry_run(name, effect)));
         if !self.dry_run {
             lines.push(describe_saved(name, new));
@@ -312,7 +319,8 @@ impl Change {
         if show.is_for_people() {
             print(&(lines.join("\n") + "\n"))?;
         } else {
-            show.one(&response.body, "name")?;
+            let id_field = "name";
+            show.one(&response.body, id_field)?;
         }
 
         let mut warnings = Vec::from_iter(calendar.warning);
@@ -322,7 +330,7 @@ impl Change {
                 "the tasks of groups {groups:?} follow the old calendar until their group has a leader"
             ));
         }
-        warnings.extend(dates.doubts(new));
+        warnings.extend(dates.likely_mistakes(new));
         warnings.extend(serde_json::from_slice::<Notes>(&response.body)?.notes);
 
         for warning in warnings {

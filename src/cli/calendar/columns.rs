@@ -5,11 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xcron_types::json::Date;
 
-use crate::calendar::entry::{ImportFlags, assigned, read_date};
-use crate::calendar::words::{self, Column, Mark};
+use crate::calendar::entry::{ImportFlags, read_date, user_choice_for};
+use crate::calendar::words::{self, Column, DayType};
 
-/// A table row: its position in the file, such as `line 5`, and the heading and text of each non-empty cell.
-pub(super) type Row = (String, Vec<(String, String)>);
+/// One row of a table.
+pub(super) struct Row {
+    /// The row's position in the file, for messages, such as `line 5`.
+    pub(super) place: String,
+    /// The heading and the text of each non-empty cell.
+    pub(super) cells: Vec<(String, String)>,
+}
 
 /// The characters between several dates in one cell.
 pub(super) const SEPARATORS: [char; 6] = [',', ';', '|', '、', '，', '；'];
@@ -53,15 +58,15 @@ pub(super) fn date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Op
 
     let mut candidates = FORMATS.to_vec();
     let mut example = None;
-    for (place, cells) in rows {
+    for Row { place, cells } in rows {
         for (heading, cell) in cells {
             let needs_format = cell.starts_with(char::is_numeric) && cell.parse::<Date>().is_err();
-            if !needs_format || assigned(&flags.columns, heading) == Some(Column::Ignored) {
+            if !needs_format || user_choice_for(&flags.columns, heading) == Some(Column::Ignored) {
                 continue;
             }
 
             // A cell that fits no format is not a date, so it rules out none of them.
-            let fits = |format: &&str| read_date(cell, Some(format)).is_some();
+            let fits = |date_format: &&str| read_date(cell, Some(date_format)).is_some();
             if FORMATS.iter().any(fits) {
                 candidates.retain(fits);
                 example.get_or_insert((place, cell));
@@ -92,10 +97,10 @@ struct Cell<'r> {
     date: Option<Date>,
 }
 
-fn by_heading<'r>(rows: &'r [Row], format: Option<&str>) -> BTreeMap<&'r str, Vec<Cell<'r>>> {
+fn by_heading<'r>(rows: &'r [Row], date_format: Option<&str>) -> BTreeMap<&'r str, Vec<Cell<'r>>> {
     let mut columns = BTreeMap::<&str, Vec<Cell<'_>>>::new();
-    for (place, cells) in rows {
-        let date = cells.iter().find_map(|(_, text)| read_date(text, format));
+    for Row { place, cells } in rows {
+        let date = cells.iter().find_map(|(_, text)| read_date(text, date_format));
         for (heading, text) in cells {
             columns.entry(heading).or_default().push(Cell { text, place, date });
         }
@@ -117,12 +122,12 @@ fn is_length(cell: &Cell<'_>) -> bool {
     length(cell.text).is_some() || cell.text.parse::<f64>().is_ok_and(|days| days < 1.0)
 }
 
-fn has_dates(cells: &[Cell<'_>], format: Option<&str>) -> bool {
+fn has_dates(cells: &[Cell<'_>], date_format: Option<&str>) -> bool {
     cells.iter().any(|cell| {
         cell.text
             .split(SEPARATORS)
             .chain([cell.text])
-            .any(|text| read_date(text, format).is_some())
+            .any(|text| read_date(text, date_format).is_some())
     })
 }
 
@@ -154,14 +159,14 @@ impl UnclearContent {
 
 /// Maps each heading to its column's role. Fails if a column with an unknown role could affect the dates.
 ///
-/// A role comes from `--column`, or else from a known heading, or else from the cells. `Column::Other` stands for an
-/// unknown role. `format` is the file's date format.
+/// A role comes from `--column`, or else from a known heading, or else from the cells. The main column of dates
+/// needs no role, because the row parser reads dates from columns of unknown role too.
 pub(super) fn roles<'r>(
     rows: &'r [Row],
     flags: &ImportFlags,
-    format: Option<&str>,
+    date_format: Option<&str>,
 ) -> Result<BTreeMap<&'r str, Column>, String> {
-    let mut columns = by_heading(rows, format);
+    let mut columns = by_heading(rows, date_format);
     if columns.len() > COLUMNS_MAX {
         return Err(format!("it has more than {COLUMNS_MAX} columns"));
     }
@@ -170,33 +175,33 @@ pub(super) fn roles<'r>(
     for (&heading, cells) in &columns {
         let role = match words::column(heading) {
             // Some tables use the date as the row's id.
-            Column::Ignored if words::is_in("id index", heading) && has_dates(cells, format) => Column::Other,
+            Column::Ignored if is_id_heading(heading) && has_dates(cells, date_format) => Column::Unknown,
             role => role,
         };
-        roles.insert(heading, assigned(&flags.columns, heading).unwrap_or(role));
+        roles.insert(heading, user_choice_for(&flags.columns, heading).unwrap_or(role));
     }
 
     // Set the start dates aside, and judge the other columns by their content.
-    let start_heading = start_column(&columns, &roles, rows.len(), format);
+    let start_heading = start_column(&columns, &roles, rows.len(), date_format);
     if let Some(heading) = start_heading {
         columns.remove(heading);
     }
     for (&heading, cells) in &columns {
         let unclear_content = match roles[heading] {
-            Column::Other | Column::Remark if has_dates(cells, format) => UnclearContent::Dates,
-            Column::Other if cells.len() == rows.len() && is_redundant(cells) => {
+            Column::Unknown | Column::Remark if has_dates(cells, date_format) => UnclearContent::Dates,
+            Column::Unknown if cells.len() == rows.len() && repeats_row_number_or_date(cells) => {
                 roles.insert(heading, Column::Ignored);
                 continue;
             }
-            Column::Other if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) => {
+            Column::Unknown if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) => {
                 // For compatibility, accept this column if `--as` already says what the dates are.
-                if flags.meaning.is_some() {
+                if flags.as_flag.is_some() {
                     continue;
                 }
                 UnclearContent::YesOrNo
             }
-            Column::Other | Column::Remark if cells.iter().all(is_length) => UnclearContent::Durations,
-            Column::Other if start_heading.is_some() && cells.iter().all(|cell| is_meant_as_date(cell.text)) => {
+            Column::Unknown | Column::Remark if cells.iter().all(is_length) => UnclearContent::Durations,
+            Column::Unknown if start_heading.is_some() && cells.iter().all(|cell| is_meant_as_date(cell.text)) => {
                 UnclearContent::UnreadableDates
             }
             _ => continue,
@@ -211,23 +216,30 @@ pub(super) fn roles<'r>(
     Ok(roles)
 }
 
-/// Chooses the column of start dates. Prefers a recognised heading, then the most cells, then the earliest first date.
+fn is_id_heading(heading: &str) -> bool {
+    words::is_in("id index", heading)
+}
+
+/// Chooses the table's main column of dates, which has each holiday's only or first day. Prefers a recognised heading,
+/// then the most cells, then the earliest first date.
 fn start_column<'r>(
     columns: &BTreeMap<&'r str, Vec<Cell<'r>>>,
     roles: &BTreeMap<&str, Column>,
     row_count: usize,
-    format: Option<&str>,
+    date_format: Option<&str>,
 ) -> Option<&'r str> {
     let candidates = columns.iter().filter(|(heading, cells)| {
-        // The heading is unknown, or announces holidays or business days.
-        let may_hold_starts = matches!(roles[*heading], Column::Other | Column::Of(Mark::Off | Mark::Listed));
-        may_hold_starts && has_dates(cells, format)
+        let may_hold_starts = matches!(
+            roles[*heading],
+            Column::Unknown | Column::ForDayType(DayType::DayOff | DayType::ListedBusinessDay)
+        );
+        may_hold_starts && has_dates(cells, date_format)
     });
 
     let (heading, _) = candidates.min_by_key(|(heading, cells)| {
-        let is_unrecognised = roles[*heading] == Column::Other;
+        let is_unrecognised = roles[*heading] == Column::Unknown;
         let empty_cells = row_count.saturating_sub(cells.len());
-        let first_date = read_date(cells[0].text, format);
+        let first_date = read_date(cells[0].text, date_format);
         (is_unrecognised, empty_cells, first_date)
     })?;
     Some(heading)
@@ -242,7 +254,7 @@ fn guess_name_column<'r>(
     let mut best_variety = 0;
     for (&heading, cells) in columns {
         let variety = variety(cells);
-        if roles[heading] == Column::Other && variety > best_variety {
+        if roles[heading] == Column::Unknown && variety > best_variety {
             best_heading = Some(heading);
             best_variety = variety;
         }
@@ -264,7 +276,7 @@ pub(super) fn length(text: &str) -> Option<u16> {
 }
 
 /// Whether a column only numbers the rows, or repeats a part of each date, such as its day of the week in any language.
-fn is_redundant(cells: &[Cell<'_>]) -> bool {
+fn repeats_row_number_or_date(cells: &[Cell<'_>]) -> bool {
     const DATE_PARTS: [&str; 7] = ["%A", "%a", "%Y", "%-m", "%B", "%b", "%-d"];
 
     let counts_up = cells
@@ -273,7 +285,7 @@ fn is_redundant(cells: &[Cell<'_>]) -> bool {
         .all(|(cell, number)| cell.text.parse() == Ok(number));
     let numbers_rows = cells.len() > 3 && counts_up;
 
-    numbers_rows || names_weekdays(cells) || DATE_PARTS.iter().any(|format| repeats_date_part(cells, format))
+    numbers_rows || names_weekdays(cells) || DATE_PARTS.iter().any(|part| repeats_date_part(cells, part))
 }
 
 /// Whether the cells' texts correspond one to one to the weekdays of their rows' dates.
@@ -286,16 +298,16 @@ fn names_weekdays(cells: &[Cell<'_>]) -> bool {
     has_evidence && weekdays.len() == pairs.len() && texts.len() == pairs.len()
 }
 
-fn repeats_date_part(cells: &[Cell<'_>], format: &str) -> bool {
+fn repeats_date_part(cells: &[Cell<'_>], date_format: &str) -> bool {
     cells
         .iter()
-        .all(|cell| date_part(cell, format).eq_ignore_ascii_case(cell.text.trim_start_matches('0')))
+        .all(|cell| date_part(cell, date_format).eq_ignore_ascii_case(cell.text.trim_start_matches('0')))
 }
 
-/// The date of the cell's row in a strftime `format`. Empty if the row has no date.
-fn date_part(cell: &Cell<'_>, format: &str) -> String {
+/// The date of the cell's row in a strftime `date_format`. Empty if the row has no date.
+fn date_part(cell: &Cell<'_>, date_format: &str) -> String {
     match cell.date {
-        Some(date) => date.0.strftime(format).to_string(),
+        Some(date) => date.0.strftime(date_format).to_string(),
         None => String::new(),
     }
 }

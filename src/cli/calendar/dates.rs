@@ -33,7 +33,7 @@ pub(super) struct Dates {
     pub(super) weekend: Option<Vec<String>>,
     pub(super) valid_until: Option<Date>,
     /// The inclusive date range in which the file classifies every day. `None` if the file lists only exceptions.
-    pub(super) covers: Option<(Date, Date)>,
+    pub(super) fully_listed_range: Option<(Date, Date)>,
     /// Messages for the user about the parts of the file that were not imported.
     pub(super) skipped: Vec<String>,
     /// Messages about the parts of the file that may have been misread, or that have no effect.
@@ -51,7 +51,7 @@ impl Dates {
 
     /// The first and last date that the input covers. `None` if it has no dates.
     pub(super) fn span(&self) -> Option<(Date, Date)> {
-        self.covers
+        self.fully_listed_range
             .or_else(|| Some((*self.days.keys().next()?, *self.days.keys().next_back()?)))
     }
 
@@ -63,7 +63,7 @@ impl Dates {
     }
 
     /// A summary line with the number of business days that `new` has in each year of the input, up to `valid_until`.
-    pub(super) fn business_days(&self, new: &CalendarDefinition) -> Option<String> {
+    pub(super) fn business_days_summary(&self, new: &CalendarDefinition) -> Option<String> {
         let (first, last) = self.span()?;
         let weekend = weekend_of(new.weekend.as_ref()).ok()?;
 
@@ -88,11 +88,11 @@ impl Dates {
     ///
     /// Only the kinds of dates that the file contains are replaced. So next year's file leaves this year's dates alone,
     /// and a file of workdays leaves the holidays alone.
-    pub(super) fn replacing_span(mut self, stored: &CalendarDefinition) -> Self {
+    pub(super) fn with_removals_and_validity(mut self, stored: &CalendarDefinition) -> Self {
         let Some((first, last)) = self.span() else { return self };
-        let covers_every_day = self.covers.is_some();
-        let has_holidays = covers_every_day || self.of(Kind::Holiday).next().is_some();
-        let has_workdays = covers_every_day || self.of(Kind::Workday).next().is_some();
+        let lists_every_day = self.fully_listed_range.is_some();
+        let has_holidays = lists_every_day || self.of(Kind::Holiday).next().is_some();
+        let has_workdays = lists_every_day || self.of(Kind::Workday).next().is_some();
 
         let mut removed: Vec<Date> = Vec::new();
         if has_holidays {
@@ -117,8 +117,8 @@ impl Dates {
     /// The date up to which `stored` is complete after the import of a file that ends on `last`.
     fn infer_valid_until(&self, last: Date, stored: &CalendarDefinition) -> Date {
         let mut end = last;
-        let lists_only_exceptions = self.covers.is_none();
-        if lists_only_exceptions {
+        // A list of every day ends exactly on `last`, whereas a list of holidays does not say how far it is complete.
+        if self.fully_listed_range.is_none() {
             // Assume that the file is complete up to the end of its last date's year. A last date in January does not
             // count for that year, because files often end with the next New Year's Day.
             let year_end = Date(last.0.saturating_sub(1.month()).last_of_year());
@@ -153,7 +153,7 @@ impl Dates {
     }
 
     /// Warnings about likely mistakes in the input, about dates after `valid_until`, and about a year without holidays.
-    pub(super) fn doubts(&self, new: &CalendarDefinition) -> Vec<String> {
+    pub(super) fn likely_mistakes(&self, new: &CalendarDefinition) -> Vec<String> {
         let mut warnings = self.warnings.clone();
         if let Some(last) = self.days.keys().next_back()
             && let Some(until) = new.valid_until

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use jiff::civil::Weekday;
 use xcron_types::json::Date;
 
-use crate::calendar::words::{self, Column, Mark};
+use crate::calendar::words::{self, Column, DayType};
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct ImportFlags {
     /// What the dates are that the file does not mark; also accepts an unusual number of holidays
     #[arg(long = "as", value_name = "KIND")]
-    pub(super) meaning: Option<Meaning>,
+    pub(super) as_flag: Option<FileContent>,
     /// Also take the holidays of these comma-separated regions, as the file names them; `none` takes only those that apply everywhere
     #[arg(long, value_name = "NAME")]
     pub(super) region: Option<String>,
@@ -23,7 +23,7 @@ pub(crate) struct ImportFlags {
     pub(super) encoding: Option<String>,
     /// Meaning of rows with this kind or name: `holiday`, `workday` or `skip`; the kind * stands for all other unclear rows; can be repeated
     #[arg(long = "kind", value_name = "KIND=MEANING", value_parser = |text: &str| assignment(text, &MEANINGS), allow_hyphen_values = true)]
-    pub(super) kinds: Vec<(String, Mark)>,
+    pub(super) kinds: Vec<(String, DayType)>,
     /// Content of a column: `holiday` or `workday` (dates, or yes and no), `end`, `days`, `observed`, `region`, `kind`, `name`, or `ignore`; can be repeated
     #[arg(long = "column", value_name = "HEADING=ROLE", value_parser = |text: &str| assignment(text, &ROLES), allow_hyphen_values = true)]
     pub(super) columns: Vec<(String, Column)>,
@@ -32,17 +32,17 @@ pub(crate) struct ImportFlags {
     pub(super) end: Option<End>,
 }
 
-const MEANINGS: [(&str, Mark); 3] = [
-    ("holiday", Mark::Off),
-    ("workday", Mark::Worked),
-    ("skip", Mark::Ordinary),
+const MEANINGS: [(&str, DayType); 3] = [
+    ("holiday", DayType::DayOff),
+    ("workday", DayType::Workday),
+    ("skip", DayType::ObservanceOrHalfDay),
 ];
 const ROLES: [(&str, Column); 9] = [
-    ("holiday", Column::Of(Mark::Off)),
-    ("workday", Column::Of(Mark::Worked)),
-    ("end", Column::Last),
-    ("days", Column::Length),
-    ("observed", Column::Observed),
+    ("holiday", Column::ForDayType(DayType::DayOff)),
+    ("workday", Column::ForDayType(DayType::Workday)),
+    ("end", Column::EndDate),
+    ("days", Column::DayCount),
+    ("observed", Column::ObservedDate),
     ("region", Column::Region),
     ("kind", Column::Kind),
     ("name", Column::Name),
@@ -61,7 +61,7 @@ fn assignment<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<(String, T),
 }
 
 /// Looks up `name`, ignoring case, among the `NAME=CHOICE` values of a repeated flag. The last one wins.
-pub(super) fn assigned<T: Copy>(flags: &[(String, T)], name: &str) -> Option<T> {
+pub(super) fn user_choice_for<T: Copy>(flags: &[(String, T)], name: &str) -> Option<T> {
     flags
         .iter()
         .rfind(|(own, _)| *own == name.trim().to_lowercase())
@@ -82,7 +82,7 @@ pub(super) fn end_question(place: &str, first: Date, end: Date) -> String {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Meaning {
+pub(super) enum FileContent {
     /// Days off
     Holidays,
     /// Days of the weekend that are worked
@@ -129,10 +129,10 @@ pub(super) struct Entry {
     pub(super) spans: Vec<(Date, Date)>,
     pub(super) names: Vec<String>,
     /// The kind of day, as stated by a heading, a whole cell or an iCalendar property. `None` if the row does not say.
-    pub(super) mark: Option<Mark>,
-    /// True if the kind of day in `mark` comes from an explicit day-type field, such as a `type` column. If a file
+    pub(super) day_type: Option<DayType>,
+    /// True if the kind of day in `day_type` comes from an explicit day-type field, such as a `type` column. If a file
     /// labels its holidays this way, its rows without a label cannot be assumed to be holidays.
-    pub(super) is_typed: bool,
+    pub(super) has_explicit_type: bool,
     /// The regions in which the entry applies. Empty means everywhere.
     pub(super) regions: BTreeSet<String>,
     /// If true, the entry applies everywhere except in `regions`.
@@ -142,14 +142,14 @@ pub(super) struct Entry {
     /// The row's country, which `--region` can name if the file has several countries.
     pub(super) country: Option<String>,
     /// The file's own word for this kind of day, which `--kind` can name.
-    pub(super) kind: Option<String>,
+    pub(super) kind_label: Option<String>,
     /// True if the kind of day is ambiguous. The import then fails unless `--kind` or `--as` resolves it.
     pub(super) is_unclear: bool,
     /// The kind of day that the user chose with `--kind`. The texts of such a row need no warning.
-    pub(super) assigned: Option<Mark>,
+    pub(super) user_chosen_type: Option<DayType>,
     /// The row's texts that the import does not recognise, each with the field that it came from. They are compared
     /// across rows to find fields that sort the rows into kinds of days, such as a type column in an unknown language.
-    pub(super) unread: Vec<(Field, String)>,
+    pub(super) unrecognised_texts: Vec<(Field, String)>,
 }
 
 impl Entry {
@@ -160,7 +160,7 @@ impl Entry {
         }
 
         let label: String = kind.chars().take(60).collect();
-        self.kind = Some(label.trim().to_owned());
+        self.kind_label = Some(label.trim().to_owned());
         self.is_unclear = true;
     }
 
@@ -202,7 +202,7 @@ impl Entry {
 
     /// Infers or refines the kind of day from markers in the entry's names, such as "(regional holiday)". A suspicious
     /// name flags the entry as ambiguous.
-    pub(super) fn read_names(&mut self, weekend: &[Weekday]) {
+    pub(super) fn infer_type_from_names(&mut self, weekend: &[Weekday]) {
         let is_weekend = self
             .spans
             .iter()
@@ -210,41 +210,50 @@ impl Entry {
             .all(|date| weekend.contains(&date.0.weekday()));
 
         // Prefer a name that is a marker as a whole to a marker within a name.
-        let mut name_mark = self.names.iter().find_map(|name| words::mark(name));
-        if name_mark.is_none() {
-            name_mark = self.names.iter().find_map(|name| words::mark_in_name(name, is_weekend));
+        let mut type_from_name = self.names.iter().find_map(|name| words::day_type(name));
+        if type_from_name.is_none() {
+            type_from_name = self
+                .names
+                .iter()
+                .find_map(|name| words::day_type_in_name(name, is_weekend));
 
-            // Chinese calendars tag their days off with 休 ("rest"), which serves as a type column.
+            // Chinese calendars tag their days off with 休 ("rest"). That counts as an explicit type, so the file's
+            // untagged rows will not be assumed to be holidays.
             let has_rest_tag = self
                 .names
                 .iter()
                 .flat_map(|name| words::parts(name))
                 .any(|part| part == "休");
-            self.is_typed |= name_mark.is_some() && has_rest_tag;
+            self.has_explicit_type |= type_from_name.is_some() && has_rest_tag;
         }
 
-        // A name can restrict a stated holiday, or turn an ordinary day into a workday.
-        let name_overrides = match self.mark {
+        // A name can restrict a stated holiday, or turn an observance into a workday.
+        let name_overrides = match self.day_type {
             None => true,
-            Some(Mark::Off) => matches!(name_mark, Some(Mark::Regional | Mark::Ordinary)),
-            Some(Mark::Ordinary) => name_mark == Some(Mark::Worked),
+            Some(DayType::DayOff) => matches!(
+                type_from_name,
+                Some(DayType::RegionalHoliday | DayType::ObservanceOrHalfDay)
+            ),
+            Some(DayType::ObservanceOrHalfDay) => type_from_name == Some(DayType::Workday),
             Some(_) => false,
         };
         if name_overrides {
-            self.mark = name_mark;
+            self.day_type = type_from_name;
         }
 
-        if self.mark.is_none() {
+        if self.day_type.is_none() {
             let doubtful_name = self.names.iter().find(|name| words::is_doubtful(name, is_weekend));
             if let Some(name) = doubtful_name.cloned() {
                 self.mark_unclear(&name);
             }
         }
-        self.read_name_parts();
+
+        // A remark in brackets, such as "(afternoon)", can make the entry ambiguous too.
+        self.examine_name_prefix_and_suffix();
     }
 
-    /// Records both parts of a name such as "Short day (New Year)", because either may give the kind of day.
-    fn read_name_parts(&mut self) {
+    /// Examines both parts of a name such as "Short day (New Year)", because either may give the kind of day.
+    fn examine_name_prefix_and_suffix(&mut self) {
         let Some(name) = self.names.first() else { return };
         let Some((prefix, suffix)) = name.split_once(['(', '（', '[', ':']) else {
             return;
@@ -256,11 +265,15 @@ impl Entry {
         // day. If it starts with a capital letter, it is probably just another name of the holiday.
         let is_quantity = suffix.starts_with(|c: char| c.is_ascii_digit()) && suffix.contains(' ');
         let is_remark = is_quantity || suffix.starts_with(char::is_lowercase) || suffix.ends_with(" only");
-        if is_remark && self.mark.is_none() && !words::is_in(words::NEUTRAL, &suffix) {
+        if is_remark && self.day_type.is_none() && !words::is_in(words::NEUTRAL, &suffix) {
             self.mark_unclear(&suffix);
         }
 
-        self.unread.push((Field::Prose("prefix".to_owned()), prefix));
-        self.unread.push((Field::Prose("suffix".to_owned()), suffix));
+        // Keep both parts for a later comparison of all rows: a part that many share, such as "Short day", is a
+        // category.
+        self.unrecognised_texts
+            .push((Field::Prose("prefix".to_owned()), prefix));
+        self.unrecognised_texts
+            .push((Field::Prose("suffix".to_owned()), suffix));
     }
 }

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 
 use jiff::civil::{self, Weekday};
 
-use crate::calendar::entry::{End, Entry, Field, ImportFlags, assigned, end_question};
-use crate::calendar::words::{self, Column, Mark};
+use crate::calendar::entry::{End, Entry, Field, ImportFlags, end_question, user_choice_for};
+use crate::calendar::words::{self, Column, DayType};
 use xcron_types::instant::read_duration;
 use xcron_types::json::Date;
 use xcron_types::limits::CALENDAR_YEAR_MAX;
 
 /// The iCalendar property with which Apple's calendars mark days off and make-up workdays (weekend days that are worked
 /// in exchange for a holiday). In those calendars, events without the property are not days off.
-const APPLE: &str = "X-APPLE-SPECIAL-DAY";
+const APPLE_DAY_TYPE: &str = "X-APPLE-SPECIAL-DAY";
 /// The heading by which `--column` refers to an event's `LOCATION`.
 pub(super) const LOCATION: &str = "location";
-const TIMED: &str = "event with a time of day";
+const TIMED_EVENT_LABEL: &str = "event with a time of day";
 const DAY_MS: u64 = 86_400_000;
 
 /// An iCalendar event: its first line number, and the values of its properties by name.
@@ -28,7 +28,7 @@ struct Event {
 
 /// Repairs iCalendar lines that were folded in the middle of a UTF-8 character, as some programs do, by moving the fold
 /// before that character.
-pub(super) fn with_whole_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
+pub(super) fn rejoin_split_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
     const HEADER: &[u8] = b"BEGIN:VCALENDAR";
 
     // A byte order mark or blank lines may precede the header.
@@ -68,7 +68,7 @@ pub(super) fn read(
         check_ends_are_exclusive(&events)?;
     }
 
-    let is_apple_file = text.contains(APPLE);
+    let is_apple_file = text.contains(APPLE_DAY_TYPE);
     let mut entries = Vec::new();
     for event in &events {
         let line = event.line;
@@ -198,7 +198,7 @@ impl Event {
         let name = self.text("SUMMARY");
         for (bracket, _) in name.match_indices('(').take(8) {
             if let Some(list) = name[bracket + 1..].strip_suffix(')')
-                && words::normal(list) == words::normal(regions)
+                && words::normalised(list) == words::normalised(regions)
             {
                 return Some(list.to_uppercase());
             }
@@ -240,12 +240,11 @@ impl Event {
         Ok((ms.div_ceil(DAY_MS).cast_signed(), ms.is_multiple_of(DAY_MS)))
     }
 
-    /// Builds an entry with the event's name, kind of day and regions, but no dates. Publishers put the kind of day at
-    /// the start of the description.
+    /// Builds an entry with the event's name, type of day and regions, but no dates.
     ///
-    /// `Mark::Ordinary` is a day that is not off, such as an observance. In Apple's files, that is every event without
-    /// Apple's own property for days off and workdays.
-    fn described(&self, is_apple_file: bool) -> Entry {
+    /// Publishers label the type in a category, or at the start of the description. The entry keeps both the label,
+    /// such as "Public holiday", to which the user can refer with `--kind`, and the [`DayType`] that it means.
+    fn undated_entry(&self, is_apple_file: bool) -> Entry {
         let description = self.text("DESCRIPTION");
         let first_line = description.split("\\n").next().unwrap_or_default();
         let headline = first_line.split(" -").next().unwrap_or_default();
@@ -257,29 +256,32 @@ impl Event {
         let categories = self.text("CATEGORIES");
         let category = categories
             .split(',')
-            .find(|word| words::mark(word).is_some_and(|mark| mark != Mark::Off));
-        let kind = category.unwrap_or(headline);
+            .find(|word| words::day_type(word).is_some_and(|day_type| day_type != DayType::DayOff));
+        let kind_label = category.unwrap_or(headline);
 
         // Google's Chinese calendars label observances with a word that means "holiday" in other files, so recognise
         // them by Google's hint on how to hide them ("如需隐藏") instead.
         let is_observance = description.contains("\\n如需隐藏") || headline.starts_with("Observance");
-        let mark = match self.get(APPLE) {
-            Some("WORK-HOLIDAY") => Some(Mark::Off),
-            Some("ALTERNATE-WORKDAY") => Some(Mark::Worked),
-            _ if is_apple_file || is_observance => Some(Mark::Ordinary),
+        let day_type = match self.get(APPLE_DAY_TYPE) {
+            Some("WORK-HOLIDAY") => Some(DayType::DayOff),
+            Some("ALTERNATE-WORKDAY") => Some(DayType::Workday),
+            // Apple's files have that property on every day off and workday.
+            _ if is_apple_file || is_observance => Some(DayType::ObservanceOrHalfDay),
             // Thunderbird's calendars list a religious feast only where it is a public holiday.
-            _ if is_thunderbird && words::is_in("christian orthodox muslim hebrew hinduism", kind) => Some(Mark::Off),
-            _ if stated_regions.is_some() && category.is_none() => Some(Mark::Regional),
-            _ => words::mark_of_list(kind),
+            _ if is_thunderbird && words::is_in("christian orthodox muslim hebrew hinduism", kind_label) => {
+                Some(DayType::DayOff)
+            }
+            _ if stated_regions.is_some() && category.is_none() => Some(DayType::RegionalHoliday),
+            _ => words::day_type_of_terms(kind_label),
         };
 
         let mut entry = Entry {
             place: format!("line {}", self.line),
             names: vec![self.text("SUMMARY")],
-            mark,
-            is_typed: mark.is_some(),
-            kind: (mark.is_some() || is_thunderbird).then(|| kind.to_owned()),
-            unread: vec![
+            day_type,
+            has_explicit_type: day_type.is_some(),
+            kind_label: (day_type.is_some() || is_thunderbird).then(|| kind_label.to_owned()),
+            unrecognised_texts: vec![
                 (Field::Prose("description".to_owned()), headline.to_owned()),
                 (Field::Prose("categories".to_owned()), categories.clone()),
             ],
@@ -287,16 +289,17 @@ impl Event {
         };
 
         let regions = stated_regions.or(thunderbird_regions.as_deref()).unwrap_or_default();
-        if regions.starts_with(char::is_numeric) && mark != Some(Mark::Ordinary) {
-            // A count such as "15 states" makes the holiday regional without naming the regions.
-            entry.mark = Some(Mark::Regional);
-            entry.kind = Some(self.text("SUMMARY"));
+        if regions.starts_with(char::is_numeric) && day_type != Some(DayType::ObservanceOrHalfDay) {
+            // A count such as "15 states" makes the holiday regional without naming the regions. So the user must
+            // decide each such holiday separately, by its name.
+            entry.day_type = Some(DayType::RegionalHoliday);
+            entry.kind_label = Some(self.text("SUMMARY"));
         } else {
             entry.add_regions(regions);
         }
 
-        if mark.is_none()
-            && let Some(phrase) = restriction_in(&description)
+        if day_type.is_none()
+            && let Some(phrase) = phrase_limiting_day_off(&description)
         {
             entry.mark_unclear(phrase);
         }
@@ -307,12 +310,15 @@ impl Event {
     ///
     /// An endless series stops at `until`.
     fn entry(&self, until: Option<Date>, flags: &ImportFlags, is_apple_file: bool) -> Result<Entry, String> {
-        let mut entry = self.described(is_apple_file);
+        let mut entry = self.undated_entry(is_apple_file);
         let location = self.text("LOCATION");
-        match assigned(&flags.columns, LOCATION) {
+        match user_choice_for(&flags.columns, LOCATION) {
             Some(Column::Region) => entry.add_regions(&location),
             Some(Column::Ignored) => {}
-            _ => entry.unread.push((Field::Column(LOCATION.to_owned()), location)),
+            // Keep the location, because a comparison of all events may show that it divides them into categories.
+            _ => entry
+                .unrecognised_texts
+                .push((Field::Column(LOCATION.to_owned()), location)),
         }
 
         let (start, starts_at_midnight) = date_of(self.get("DTSTART").ok_or("it has no DTSTART")?)?;
@@ -327,10 +333,13 @@ impl Event {
         if !is_all_day {
             // A marker such as "workday" in a name counts only on a weekend. Here, accept it on any day.
             let assume_weekend = true;
-            let mark = entry.mark.or(words::mark_in_name(&entry.names[0], assume_weekend));
-            if !matches!(mark, Some(Mark::Worked | Mark::Ordinary)) {
-                entry.mark = Some(Mark::Ordinary);
-                entry.mark_unclear(TIMED);
+            let day_type = entry
+                .day_type
+                .or(words::day_type_in_name(&entry.names[0], assume_weekend));
+            if !matches!(day_type, Some(DayType::Workday | DayType::ObservanceOrHalfDay)) {
+                // Treat it as part of a day, unless the user decides otherwise with `--kind`.
+                entry.day_type = Some(DayType::ObservanceOrHalfDay);
+                entry.mark_unclear(TIMED_EVENT_LABEL);
             }
         }
 
@@ -366,7 +375,7 @@ fn regions_in_headline(headline: &str) -> Option<&str> {
 }
 
 /// Finds a phrase which suggests that an event is not a day off everywhere.
-fn restriction_in(description: &str) -> Option<&'static str> {
+fn phrase_limiting_day_off(description: &str) -> Option<&'static str> {
     let description = description.to_lowercase();
     let phrases = [
         "not a public holiday",

@@ -12,8 +12,8 @@ use xcron_types::limits::{CALENDAR_DATES_MAX, CALENDAR_YEAR_MAX};
 use xcron_types::text_file::{self, Comments};
 
 use crate::calendar::dates::{Dates, Kind, between, weekend_of};
-use crate::calendar::entry::{Entry, ImportFlags, Meaning};
-use crate::calendar::words::Mark;
+use crate::calendar::entry::{Entry, FileContent, ImportFlags};
+use crate::calendar::words::DayType;
 use crate::calendar::{icalendar, json, kinds, regions, spreadsheet, table, warnings};
 
 /// Limits above which an imported file has suspiciously many holidays, so that the user must confirm it with `--as`.
@@ -21,7 +21,15 @@ use crate::calendar::{icalendar, json, kinds, regions, spreadsheet, table, warni
 /// counted. For comparison, China's longest holiday closures have eight weekdays, and its years about twenty.
 const HOLIDAYS_MAX: [(usize, i32); 2] = [(40, 365), (14, 30)];
 /// A file that marks at least this many ordinary weekdays as workdays is taken to list every day, not just exceptions.
-const EVERY_DAY_MIN: usize = 15;
+const WEEKDAYS_IN_FULL_LIST_MIN: usize = 15;
+/// Fewest worked weekdays in a list of business days that is taken to cover a whole year.
+const WEEKDAYS_IN_FULL_YEAR_MIN: usize = 200;
+/// A year's first business day is expected by this day of the year, after the closure for New Year.
+const LATEST_FIRST_BUSINESS_DAY: i16 = 10;
+/// A year's last business day is expected on or after this day of the year, which is about 28 December.
+const EARLIEST_LAST_BUSINESS_DAY: i16 = 362;
+/// Lowest plausible ratio of worked weekdays to worked weekend days. A six-day week has 5, and a seven-day week 2.5.
+const WEEKDAYS_PER_WORKED_WEEKEND_DAY_MIN: usize = 4;
 /// Maximum number of dates, including duplicates, that all date ranges of a file may expand to.
 const EXPANDED_MAX: usize = 1 << 20;
 
@@ -35,21 +43,24 @@ pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, given: &CalendarDefinitio
 
     // Decide which entries apply, and which kind of day each is.
     for entry in &mut entries {
-        entry.read_names(&weekend);
+        entry.infer_type_from_names(&weekend);
     }
     regions::select(&mut entries, flags, &mut dates)?;
-    kinds::find_unclear(&mut entries, &weekend);
-    kinds::settle(&mut entries, flags)?;
+    kinds::mark_unclear_entries(&mut entries, &weekend);
+    kinds::apply_kind_flags(&mut entries, flags)?;
 
-    add_entries(&mut dates, &entries, flags.meaning)?;
+    add_entries(&mut dates, &entries, flags.as_flag)?;
+
+    // A remark such as "work on 9 October instead" is not parsed. If no row lists a workday, such days would be lost,
+    // unless the user has confirmed with `--as` that the rows are complete.
     let has_workdays = dates.of(Kind::Workday).next().is_some();
-    if !has_workdays && flags.meaning.is_none() {
-        refuse_remarks(&entries)?;
+    if !has_workdays && flags.as_flag.is_none() {
+        refuse_remarks_about_other_days(&entries)?;
     }
 
     // A file with `weekend` is in xcron's own API format, so it needs no inference or plausibility checks.
     if dates.weekend.is_none() {
-        infer_and_check(&mut dates, &entries, flags.meaning, &weekend)?;
+        infer_and_check(&mut dates, &entries, flags.as_flag, &weekend)?;
     }
 
     if dates.days.len() > CALENDAR_DATES_MAX {
@@ -59,7 +70,7 @@ pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, given: &CalendarDefinitio
 }
 
 /// Fails if a remark mentions further days, such as a make-up workday, which the import would miss.
-fn refuse_remarks(entries: &[Entry]) -> Result<(), String> {
+fn refuse_remarks_about_other_days(entries: &[Entry]) -> Result<(), String> {
     for Entry { place, remark, .. } in entries {
         if let Some(remark) = remark {
             return Err(format!(
@@ -72,11 +83,11 @@ fn refuse_remarks(entries: &[Entry]) -> Result<(), String> {
 
 /// Adds the dates that the file implies by omitting them, and fails or warns if the result is implausible.
 ///
-/// `meaning` is the value of `--as`.
+/// `as_flag` is the value of `--as`.
 fn infer_and_check(
     dates: &mut Dates,
     entries: &[Entry],
-    meaning: Option<Meaning>,
+    as_flag: Option<FileContent>,
     weekend: &[Weekday],
 ) -> Result<(), String> {
     if dates.days.is_empty() {
@@ -89,26 +100,26 @@ fn infer_and_check(
         ));
     }
 
-    add_worked_weekends(dates, meaning, weekend)?;
-    let unlisted_are_off = lists_business_days(entries, meaning);
+    add_worked_weekends(dates, as_flag, weekend)?;
+    let unlisted_are_off = lists_business_days(entries, as_flag);
     let implausibility =
         reduce_to_exceptions(dates, unlisted_are_off, weekend).or_else(|| excess_holidays(dates, weekend));
 
     // With `--as`, the user has confirmed the meaning of the dates.
-    match (implausibility, meaning) {
+    match (implausibility, as_flag) {
         (Some(implausibility), None) => {
             return Err(format!(
                 "{implausibility}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
             ));
         }
-        (Some(implausibility), Some(Meaning::BusinessDays)) => {
+        (Some(implausibility), Some(FileContent::BusinessDays)) => {
             let warning = format!("check that the file lists every business day: {implausibility}");
             dates.warnings.push(warning);
         }
         _ => {}
     }
 
-    let warnings = warnings::find(entries, dates, meaning, weekend);
+    let warnings = warnings::find(entries, dates, as_flag, weekend);
     dates.warnings.extend(warnings);
     Ok(())
 }
@@ -135,7 +146,7 @@ fn read_entries(
     };
     let headings = rows
         .iter()
-        .flat_map(|(_, cells)| cells)
+        .flat_map(|row| &row.cells)
         .map(|(heading, _)| heading.as_str());
     dates.warnings.extend(warnings::unused_columns(flags, headings));
 
@@ -153,6 +164,8 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
         return Err(format!("it is an Excel workbook (xls): {ADVICE}"));
     }
 
+    // Invalid bytes are tolerated in comment lines, because nothing reads those.
+    let decode_unicode = |bytes: &[u8]| text_file::decode(bytes, Comments::Lines);
     let text = if let Some(name) = encoding {
         let encoding =
             Encoding::for_label(name.as_bytes()).ok_or_else(|| format!("--encoding: {name:?} is unknown"))?;
@@ -160,7 +173,8 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
             .decode_without_bom_handling_and_without_replacement(bytes)
             .ok_or_else(|| format!("it is not in {}: pass another --encoding", encoding.name()))?
     } else {
-        match text_file::decode(&icalendar::with_whole_characters(bytes), Comments::Lines) {
+        // iCalendar's line wrapping may split a UTF-8 character. Files of other formats pass through unchanged.
+        match decode_unicode(&icalendar::rejoin_split_characters(bytes)) {
             Ok(text) => return Ok(text),
             Err(error) => decode_east_asian(bytes)
                 .ok_or_else(|| format!("{error}, or pass --encoding, such as gbk, shift-jis or windows-1252"))?,
@@ -168,7 +182,7 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
     };
 
     // The converted text still needs the clean-up that every text file gets.
-    text_file::decode(text.as_bytes(), Comments::Lines).map_err(|error| error.to_string())
+    decode_unicode(text.as_bytes()).map_err(|error| error.to_string())
 }
 
 /// Tries each East Asian encoding, and returns the only result that contains a common calendar word. Decoding one of
@@ -189,15 +203,15 @@ fn decode_east_asian(bytes: &[u8]) -> Option<Cow<'_, str>> {
 
 /// With `--as days-off`, adds the weekend days that the file omits as workdays. Without `--as`, fails if the file lists
 /// nearly all weekend days, because the missing ones are probably worked.
-fn add_worked_weekends(dates: &mut Dates, meaning: Option<Meaning>, weekend: &[Weekday]) -> Result<(), String> {
+fn add_worked_weekends(dates: &mut Dates, as_flag: Option<FileContent>, weekend: &[Weekday]) -> Result<(), String> {
     let covered_dates = dates.span().into_iter().flat_map(|(first, last)| between(first, last));
     let (listed, missing): (Vec<_>, Vec<_>) = covered_dates
         .filter(|date| weekend.contains(&date.0.weekday()))
         .partition(|date| dates.days.contains_key(date));
     let lists_nearly_all = listed.len() > 8 * missing.len();
 
-    match (meaning, missing.first()) {
-        (Some(Meaning::DaysOff), _) => missing.iter().try_for_each(|date| dates.add(*date, Kind::Workday, "")),
+    match (as_flag, missing.first()) {
+        (Some(FileContent::DaysOff), _) => missing.iter().try_for_each(|date| dates.add(*date, Kind::Workday, "")),
         (None, Some(date)) if lists_nearly_all => Err(format!(
             "it lists most weekend days, but not {date}: pass --as days-off if such days are worked, or else --as holidays"
         )),
@@ -206,35 +220,45 @@ fn add_worked_weekends(dates: &mut Dates, meaning: Option<Meaning>, weekend: &[W
 }
 
 /// Whether the file lists all business days, so that unlisted days are off.
-fn lists_business_days(entries: &[Entry], meaning: Option<Meaning>) -> bool {
-    match meaning {
-        Some(meaning) => meaning == Meaning::BusinessDays,
-        None => entries.iter().any(|entry| entry.mark == Some(Mark::Listed)),
+fn lists_business_days(entries: &[Entry], as_flag: Option<FileContent>) -> bool {
+    match as_flag {
+        Some(as_flag) => as_flag == FileContent::BusinessDays,
+        None => entries
+            .iter()
+            .any(|entry| entry.day_type == Some(DayType::ListedBusinessDay)),
     }
 }
 
-/// Decides whether an entry with this mark is a holiday or a workday. The error says why it is neither.
-fn kind_of(mark: Option<Mark>, meaning: Option<Meaning>, unlisted_are_off: bool) -> Result<Kind, &'static str> {
-    match (mark, meaning) {
-        (Some(Mark::Ordinary), _) if !unlisted_are_off => Err("it is not a full day off"),
-        (Some(Mark::Regional), _) => Err("it is regional"),
-        (Some(Mark::Off), _)
+/// Decides whether an entry of this type is a holiday or a workday. The error says why it is neither.
+fn holiday_or_workday(
+    day_type: Option<DayType>,
+    as_flag: Option<FileContent>,
+    unlisted_are_off: bool,
+) -> Result<Kind, &'static str> {
+    match (day_type, as_flag) {
+        (Some(DayType::ObservanceOrHalfDay), _) if !unlisted_are_off => Err("it is not a full day off"),
+        (Some(DayType::RegionalHoliday), _) => Err("it is regional"),
+        (Some(DayType::DayOff), _)
         | (None, None)
-        | (None | Some(Mark::Listed), Some(Meaning::Holidays | Meaning::DaysOff)) => Ok(Kind::Holiday),
+        | (None | Some(DayType::ListedBusinessDay), Some(FileContent::Holidays | FileContent::DaysOff)) => {
+            Ok(Kind::Holiday)
+        }
         _ => Ok(Kind::Workday),
     }
 }
 
-/// Expands the entries' spans into single days, and adds them to `dates`.
-fn add_entries(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -> Result<(), String> {
-    let unlisted_are_off = lists_business_days(entries, meaning);
+/// Expands the entries' spans into single days, and adds each to `dates` as a holiday or a workday.
+///
+/// `as_flag` is the user's statement of what the file lists, such as `--as workdays`, for entries that do not say.
+fn add_entries(dates: &mut Dates, entries: &[Entry], as_flag: Option<FileContent>) -> Result<(), String> {
+    let unlisted_are_off = lists_business_days(entries, as_flag);
     let mut total_days = 0;
     let mut days_before_1970 = 0;
 
     for entry in entries {
         let place = &entry.place;
         let name = entry.names.join(" ");
-        let kind = match kind_of(entry.mark, meaning, unlisted_are_off) {
+        let kind = match holiday_or_workday(entry.day_type, as_flag, unlisted_are_off) {
             Ok(kind) => kind,
             Err(reason) => {
                 dates.skipped.push(format!("{place}: {name:?}: {reason}"));
@@ -282,19 +306,19 @@ fn reduce_to_exceptions(dates: &mut Dates, unlisted_are_off: bool, weekend: &[We
     if unlisted_are_off {
         // If the file lists about a year of business days, extend its range to 1 January and 31 December. The days off
         // at both ends of the year lie outside the listed dates, and would otherwise not become holidays.
-        let spans_year = worked_weekdays.len() >= 200;
-        if spans_year && first.0.day_of_year() <= 10 {
+        let spans_year = worked_weekdays.len() >= WEEKDAYS_IN_FULL_YEAR_MIN;
+        if spans_year && first.0.day_of_year() <= LATEST_FIRST_BUSINESS_DAY {
             first = Date(first.0.first_of_year());
         }
-        if spans_year && last.0.day_of_year() >= 362 {
+        if spans_year && last.0.day_of_year() >= EARLIEST_LAST_BUSINESS_DAY {
             last = Date(last.0.last_of_year());
         }
 
         for date in between(first, last) {
             dates.days.entry(date).or_insert((Kind::Holiday, String::new()));
         }
-    } else if worked_weekdays.len() < EVERY_DAY_MIN {
-        // The file has only exceptions already.
+    } else if worked_weekdays.len() < WEEKDAYS_IN_FULL_LIST_MIN {
+        // A file that lists hardly any ordinary weekdays has only exceptions already.
         return None;
     } else if dates.of(Kind::Holiday).next().is_none() {
         return Some(format!(
@@ -304,14 +328,14 @@ fn reduce_to_exceptions(dates: &mut Dates, unlisted_are_off: bool, weekend: &[We
         ));
     }
 
-    dates.covers = Some((first, last));
+    dates.fully_listed_range = Some((first, last));
     dates.days.retain(|date, (kind, _)| match kind {
         Kind::Holiday => !is_weekend(date),
         Kind::Workday => is_weekend(date),
     });
 
     // Many worked weekends are suspicious: "Holiday: no" on a Sunday may only mean that it is not a named holiday.
-    if worked_weekends.len() * 4 > worked_weekdays.len() {
+    if worked_weekends.len() * WEEKDAYS_PER_WORKED_WEEKEND_DAY_MIN > worked_weekdays.len() {
         return Some(format!(
             "it makes {} weekend days business days, such as {}",
             worked_weekends.len(),

@@ -40,10 +40,13 @@ pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
 fn collect_rows(name: &str, value: &Value) -> Vec<Row> {
     // In a map from dates to names, each field is one row.
     if is_meant_as_date(name) {
-        let mut cells = cells("name", value);
+        let mut cells = cells_with_default_heading(value, "name");
         cells.retain(|(_, cell)| cell != name);
         cells.insert(0, ("date".to_owned(), name.to_owned()));
-        return vec![(name.to_owned(), cells)];
+        return vec![Row {
+            place: name.to_owned(),
+            cells,
+        }];
     }
 
     // Truncate the name to bound memory use, because every row gets a copy.
@@ -56,7 +59,10 @@ fn collect_rows(name: &str, value: &Value) -> Vec<Row> {
         Value::Array(items) if is_generic || text(value).split(',').any(is_meant_as_date) => {
             let list_name = if name.is_empty() { "the list" } else { name };
             for (number, item) in (1..).zip(items) {
-                rows.push((format!("item {number} of {list_name}"), cells("date", item)));
+                rows.push(Row {
+                    place: format!("item {number} of {list_name}"),
+                    cells: cells_with_default_heading(item, "date"),
+                });
             }
         }
         Value::Object(members) => {
@@ -76,14 +82,14 @@ fn collect_rows(name: &str, value: &Value) -> Vec<Row> {
         name if value["events"].is_array() => ("region", name),
         name => ("kind", name),
     };
-    for (_, cells) in &mut rows {
-        cells.push((heading.to_owned(), cell.to_owned()));
+    for row in &mut rows {
+        row.cells.push((heading.to_owned(), cell.to_owned()));
     }
     rows
 }
 
 /// Converts a JSON object into pairs of heading and text. Any other value becomes a single cell under `heading`.
-fn cells(heading: &str, item: &Value) -> Vec<(String, String)> {
+fn cells_with_default_heading(item: &Value, heading: &str) -> Vec<(String, String)> {
     let mut cells = match item {
         Value::Object(members) => members
             .iter()

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::civil::Weekday;
 
-use crate::calendar::entry::{Entry, Field, ImportFlags, assigned};
-use crate::calendar::words::{self, Mark, NEUTRAL};
+use crate::calendar::entry::{Entry, Field, ImportFlags, user_choice_for};
+use crate::calendar::words::{self, DayType, NEUTRAL};
 use xcron_types::text::{counted, escaped};
 
 /// Maximum number of kinds listed in one error message.
@@ -21,7 +21,11 @@ fn category_fields(entries: &[Entry]) -> BTreeSet<Field> {
     let mut rows_by_value = BTreeMap::<_, Vec<&Entry>>::new();
     let mut filled_cells = BTreeMap::<_, usize>::new();
     for entry in entries {
-        for (field, text) in entry.unread.iter().filter(|(_, text)| is_significant(text)) {
+        for (field, text) in entry
+            .unrecognised_texts
+            .iter()
+            .filter(|(_, text)| may_describe_day_type(text))
+        {
             rows_by_value.entry((field, text)).or_default().push(entry);
             *filled_cells.entry(field).or_default() += 1;
         }
@@ -43,7 +47,7 @@ fn category_fields(entries: &[Entry]) -> BTreeSet<Field> {
         // needs more evidence, and matters only if the kind of day of some row is still unknown.
         let is_category = match field {
             Field::Column(_) => distinct_names.len() >= 2 || filled_cells[field] < entries.len(),
-            Field::Prose(_) => distinct_names.len() >= 3 && rows.iter().any(|row| row.mark.is_none()),
+            Field::Prose(_) => distinct_names.len() >= 3 && rows.iter().any(|row| row.day_type.is_none()),
         };
         if is_category {
             fields.insert(field.clone());
@@ -53,15 +57,15 @@ fn category_fields(entries: &[Entry]) -> BTreeSet<Field> {
 }
 
 /// Whether an unrecognised text could say something about the kind of day.
-fn is_significant(text: &str) -> bool {
+fn may_describe_day_type(text: &str) -> bool {
     !text.is_empty() && !words::is_in(NEUTRAL, text)
 }
 
 /// Flags as ambiguous the entries that differ from the others in a way that the import does not understand.
-pub(super) fn find_unclear(entries: &mut [Entry], weekend: &[Weekday]) {
+pub(super) fn mark_unclear_entries(entries: &mut [Entry], weekend: &[Weekday]) {
     let conventions = FileConventions::of(entries, weekend);
     for entry in entries {
-        if let Some(kind) = conventions.unclear_kind(entry, weekend) {
+        if let Some(kind) = conventions.label_if_ambiguous(entry, weekend) {
             entry.mark_unclear(&kind);
         }
     }
@@ -71,86 +75,83 @@ pub(super) fn find_unclear(entries: &mut [Entry], weekend: &[Weekday]) {
 #[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 struct FileConventions {
     /// Whether some rows are explicitly typed as holidays, so that the others may not be.
-    marks_holidays: bool,
+    has_explicit_holidays: bool,
     /// Whether some typed holidays are not bank holidays, so that a bank holiday may be something less.
-    has_public_holidays: bool,
-    has_mixed_kinds: bool,
+    has_non_bank_holidays: bool,
+    has_different_labels: bool,
     /// Whether a row that says "not a holiday" is a workday. Otherwise it may be an observance.
-    denial_means_work: bool,
+    non_holidays_are_workdays: bool,
     category_fields: BTreeSet<Field>,
-    weekend_names: BTreeSet<Vec<String>>,
+    weekend_only_names: BTreeSet<Vec<String>>,
 }
 
 impl FileConventions {
     /// Observes how the file as a whole labels its days, so that rows that deviate can be found.
     fn of(entries: &[Entry], weekend: &[Weekday]) -> Self {
-        let is_typed_holiday = |entry: &Entry| entry.is_typed && entry.mark == Some(Mark::Off);
-        // These rows have "no" in a holiday column. They are workdays if all fall on weekends, or if the file lists
-        // every day.
-        let mut non_holidays = entries.iter().filter(|entry| denies_holiday(entry));
-        let all_on_weekends = non_holidays.all(|entry| starts_on_weekend(entry, weekend));
-
         Self {
-            marks_holidays: entries.iter().any(is_typed_holiday),
-            has_public_holidays: entries
-                .iter()
-                .any(|entry| is_typed_holiday(entry) && !is_bank_holiday(entry)),
-            has_mixed_kinds: entries.iter().any(|entry| entry.kind != entries[0].kind),
-            denial_means_work: all_on_weekends || lists_every_day(entries),
+            has_explicit_holidays: entries.iter().any(is_explicit_holiday),
+            has_non_bank_holidays: entries.iter().any(is_explicit_non_bank_holiday),
+            has_different_labels: entries.iter().any(|entry| entry.kind_label != entries[0].kind_label),
+            non_holidays_are_workdays: non_holidays_are_workdays(entries, weekend),
             category_fields: category_fields(entries),
-            weekend_names: weekend_names(entries, weekend),
+            weekend_only_names: weekend_only_names(entries, weekend),
         }
     }
 
-    /// The label by which `--kind` can refer to an ambiguous entry. `None` if the entry is clear.
-    ///
-    /// `entry.kind` is the file's own word for the day, and `entry.mark` is its meaning, if that was recognised.
-    fn unclear_kind(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
-        if let Some(kind) = &entry.kind {
-            let is_unknown = entry.mark.is_none() && self.has_mixed_kinds;
-            let may_be_for_banks_only = self.has_public_holidays && is_bank_holiday(entry);
-            let may_be_observance = denies_holiday(entry) && !self.denial_means_work;
-            if is_unknown || may_be_for_banks_only || may_be_observance {
-                return Some(kind.clone());
-            }
+    /// Checks whether it is unclear if an entry is a day off. If so, returns the label under which the user is asked to
+    /// decide it, as in `--kind LABEL=holiday`.
+    fn label_if_ambiguous(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
+        if let Some(label) = &entry.kind_label
+            && self.has_ambiguous_label(entry)
+        {
+            return Some(label.clone());
         }
-
-        if let Some(text) = self.suspicious_text(entry, weekend) {
+        if let Some(text) = self.text_casting_doubt(entry, weekend) {
             return Some(text);
         }
-
-        if entry.mark.is_some() {
-            None
-        } else if self.weekend_names.contains(&entry.names) {
-            // A name that recurs only on weekends may mean "working Saturday".
-            Some(entry.names.join(" "))
-        } else if self.marks_holidays || !self.category_fields.is_empty() {
-            // The file labels other rows, so one without a label may not be a holiday.
-            Some("unmarked".to_owned())
-        } else {
-            None
+        if entry.day_type.is_some() {
+            return None;
         }
+
+        // The row does not state its type. It is taken as a holiday, except in these two cases.
+        if self.weekend_only_names.contains(&entry.names) {
+            // A name that recurs only on weekends may mean "working Saturday".
+            return Some(entry.names.join(" "));
+        }
+        let other_rows_have_types = self.has_explicit_holidays || !self.category_fields.is_empty();
+        if other_rows_have_types {
+            return Some("unmarked".to_owned());
+        }
+        None
+    }
+
+    /// Whether the file's own word for this kind of day, such as "Bank holiday", leaves open how to import the entry.
+    fn has_ambiguous_label(&self, entry: &Entry) -> bool {
+        // An unknown label is harmless if every row has the same one.
+        let is_unknown = entry.day_type.is_none() && self.has_different_labels;
+        // In a file that has both public holidays and bank holidays, the latter may close only the banks.
+        let may_be_for_banks_only = self.has_non_bank_holidays && is_bank_holiday(entry);
+        // "Holiday: no" may stand for an extra workday, or for a mere observance such as Mother's Day.
+        let may_be_observance = says_not_a_holiday(entry) && !self.non_holidays_are_workdays;
+
+        is_unknown || may_be_for_banks_only || may_be_observance
     }
 
     /// Finds an unrecognised text that puts the entry in a category, or suggests that it is not a full day off.
-    fn suspicious_text(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
+    fn text_casting_doubt(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
         let is_weekend = starts_on_weekend(entry, weekend);
-        for (field, text) in &entry.unread {
-            // A column can cast doubt on a stated holiday, whereas prose matters only in an unmarked row.
-            let is_relevant = match entry.mark {
+        for (field, text) in &entry.unrecognised_texts {
+            // A column can cast doubt on a stated holiday, whereas prose matters only in a row of unknown type.
+            let is_relevant = match entry.day_type {
                 None => true,
-                Some(Mark::Off) => matches!(field, Field::Column(_)),
+                Some(DayType::DayOff) => matches!(field, Field::Column(_)),
                 Some(_) => false,
             };
-            if !is_relevant || !is_significant(text) {
+            if !is_relevant || !may_describe_day_type(text) {
                 continue;
             }
 
-            // Look for suspicious words only in short texts. Long ones describe customs and mention other days, as do
-            // texts with a number or with 调休 ("swapped day off").
-            let may_mean_work = is_weekend && !text.contains(char::is_numeric) && !text.contains("调休");
-            let is_doubtful = text.len() <= 40 && words::is_doubtful(text, may_mean_work);
-            if is_doubtful || self.category_fields.contains(field) {
+            if suggests_no_full_day_off(text, is_weekend) || self.category_fields.contains(field) {
                 return Some(match field {
                     Field::Column(heading) => format!("{heading}: {text}"),
                     Field::Prose(_) => text.clone(),
@@ -161,6 +162,31 @@ impl FileConventions {
     }
 }
 
+/// Whether a row's text has a word such as "half day" or, for a date on the weekend, "working".
+fn suggests_no_full_day_off(text: &str, is_weekend: bool) -> bool {
+    // Longer texts describe customs and mention other days.
+    const TEXT_BYTES_MAX: usize = 40;
+
+    // Beside a number or 调休 ("swapped day off"), a word for work probably refers to another date.
+    let may_mean_work = is_weekend && !text.contains(char::is_numeric) && !text.contains("调休");
+    text.len() <= TEXT_BYTES_MAX && words::is_doubtful(text, may_mean_work)
+}
+
+/// Whether the rows with "no" in a holiday column are workdays, as opposed to observances. That is so if they all fall
+/// on weekends, or if the file lists every day.
+fn non_holidays_are_workdays(entries: &[Entry], weekend: &[Weekday]) -> bool {
+    let mut non_holidays = entries.iter().filter(|entry| says_not_a_holiday(entry));
+    non_holidays.all(|entry| starts_on_weekend(entry, weekend)) || lists_every_day(entries)
+}
+
+fn is_explicit_holiday(entry: &Entry) -> bool {
+    entry.has_explicit_type && entry.day_type == Some(DayType::DayOff)
+}
+
+fn is_explicit_non_bank_holiday(entry: &Entry) -> bool {
+    is_explicit_holiday(entry) && !is_bank_holiday(entry)
+}
+
 fn starts_on_weekend(entry: &Entry, weekend: &[Weekday]) -> bool {
     entry
         .spans
@@ -169,11 +195,11 @@ fn starts_on_weekend(entry: &Entry, weekend: &[Weekday]) -> bool {
 }
 
 fn is_bank_holiday(entry: &Entry) -> bool {
-    words::is_in("bank bankholiday", entry.kind.as_deref().unwrap_or_default())
+    words::is_in("bank bankholiday", entry.kind_label.as_deref().unwrap_or_default())
 }
 
-fn denies_holiday(entry: &Entry) -> bool {
-    entry.kind.as_deref() == Some(words::NO_HOLIDAY)
+fn says_not_a_holiday(entry: &Entry) -> bool {
+    entry.kind_label.as_deref() == Some(words::NO_HOLIDAY)
 }
 
 /// Whether consecutive rows are never more than a weekend apart.
@@ -188,7 +214,7 @@ fn lists_every_day(entries: &[Entry]) -> bool {
 
 /// Finds the row names that occur only on weekends, and in several months of one year. Such a name may mean "working
 /// Saturday" in an unknown language, so its rows must not be assumed to be holidays.
-fn weekend_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<String>> {
+fn weekend_only_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<String>> {
     let mut dates_by_name = BTreeMap::<_, Vec<_>>::new();
     for entry in entries.iter().filter(|entry| !entry.names.is_empty()) {
         let starts = entry.spans.iter().map(|(first, _)| first.0);
@@ -205,39 +231,61 @@ fn weekend_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<String>
     dates_by_name.into_keys().cloned().collect()
 }
 
-/// Applies `--kind` and `--as` to the entries. Fails with a list of the kinds of rows that are still ambiguous.
-pub(super) fn settle(entries: &mut [Entry], flags: &ImportFlags) -> Result<(), String> {
-    let mut unclear = BTreeMap::new();
-    let mut known_labels = BTreeSet::from(["*".to_owned()]);
+/// Sets the type of each entry that the user has decided with a flag such as `--kind 'Bank holiday=skip'`. Fails if
+/// ambiguous entries remain, or if a flag matches no entry.
+pub(super) fn apply_kind_flags(entries: &mut [Entry], flags: &ImportFlags) -> Result<(), String> {
+    const ALL_UNCLEAR_ROWS: &str = "*";
 
-    for entry in entries {
-        // `--kind` can refer to a row by its name, by its kind, or by the wildcard for unclear rows.
-        let mut labels: Vec<&str> = entry.names.iter().chain(&entry.kind).map(String::as_str).collect();
+    let mut known_labels = BTreeSet::from([ALL_UNCLEAR_ROWS.to_owned()]);
+    for entry in &mut *entries {
+        // `--kind` can refer to a row by its name, by the file's word for its kind, or by the wildcard.
+        let mut labels: Vec<&str> = entry
+            .names
+            .iter()
+            .chain(&entry.kind_label)
+            .map(String::as_str)
+            .collect();
         if entry.is_unclear {
-            labels.push("*");
+            labels.push(ALL_UNCLEAR_ROWS);
         }
         known_labels.extend(labels.iter().map(|label| label.trim().to_lowercase()));
 
-        if let Some(mark) = labels.iter().find_map(|label| assigned(&flags.kinds, label)) {
-            entry.mark = Some(mark);
-            entry.assigned = Some(mark);
-        } else if entry.is_unclear && flags.meaning.is_none() {
-            let kind = entry.kind.clone().unwrap_or_default();
-            let rows = unclear.entry(kind).or_insert_with(|| UnclearRows {
-                count: 0,
-                example: entry.summary(),
-            });
-            rows.count += 1;
+        if let Some(day_type) = labels.iter().find_map(|label| user_choice_for(&flags.kinds, label)) {
+            entry.day_type = Some(day_type);
+            entry.user_chosen_type = Some(day_type);
         }
     }
 
-    if !unclear.is_empty() {
-        return Err(kind_question(&unclear));
+    // With a flag such as `--as holidays`, the user has said what all the remaining rows are.
+    if flags.as_flag.is_none() {
+        refuse_undecided_entries(entries)?;
     }
     if let Some((kind, _)) = flags.kinds.iter().find(|(kind, _)| !known_labels.contains(kind)) {
         return Err(format!("--kind: no row has the kind or name {kind:?}"));
     }
     Ok(())
+}
+
+/// Fails if the user has yet to decide some ambiguous entries. The error groups them by their label.
+fn refuse_undecided_entries(entries: &[Entry]) -> Result<(), String> {
+    let undecided = entries
+        .iter()
+        .filter(|entry| entry.is_unclear && entry.user_chosen_type.is_none());
+
+    let mut rows_by_label = BTreeMap::new();
+    for entry in undecided {
+        let label = entry.kind_label.clone().unwrap_or_default();
+        let rows = rows_by_label.entry(label).or_insert_with(|| UnclearRows {
+            count: 0,
+            example: entry.summary(),
+        });
+        rows.count += 1;
+    }
+
+    if rows_by_label.is_empty() {
+        return Ok(());
+    }
+    Err(kind_question(&rows_by_label))
 }
 
 /// The ambiguous rows of one kind.

@@ -11,7 +11,7 @@ use xcron_types::text::{counted, escaped};
 use crate::calendar::dates::Dates;
 use crate::calendar::entry::{Entry, ImportFlags};
 use crate::calendar::warnings::with_list;
-use crate::calendar::words::{Mark, normal};
+use crate::calendar::words::{DayType, normalised};
 
 /// The value of `--region` that takes only the days that apply everywhere.
 const NO_REGION: &str = "none";
@@ -33,8 +33,9 @@ pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut 
             .into_iter()
             .partition(|entry| selection.includes(entry));
 
-        report_nationwide_label(&kept, &dropped, flags, dates)?;
-        dates.warnings.extend(selection.related_labels(&kept, &dropped));
+        // A dropped "region" may really mean "everywhere", in words that the import does not know.
+        check_nationwide_rows_kept(&kept, &dropped, flags, dates)?;
+        dates.warnings.extend(selection.overlap_warning(&kept, &dropped));
         dates.skipped.extend(describe_dropped(&dropped));
         *entries = kept;
     } else if let Some(entry) = first_regional(entries) {
@@ -45,12 +46,16 @@ pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut 
     }
 
     // A regional holiday that is left applies to the user, unless it does not say which regions it is for.
-    for entry in entries.iter_mut().filter(|entry| entry.mark == Some(Mark::Regional)) {
-        if labels(entry).next().is_some() {
-            entry.mark = Some(Mark::Off);
-            entry.is_typed = false;
+    for entry in entries
+        .iter_mut()
+        .filter(|entry| entry.day_type == Some(DayType::RegionalHoliday))
+    {
+        if region_labels(entry).next().is_some() {
+            entry.day_type = Some(DayType::DayOff);
+            // The file has labelled only this exception, so its rows without a type can still be taken as holidays.
+            entry.has_explicit_type = false;
         } else if flags.region.as_deref() != Some(NO_REGION) {
-            entry.mark_unclear(&entry.kind.clone().unwrap_or_else(|| "regional".to_owned()));
+            entry.mark_unclear(&entry.kind_label.clone().unwrap_or_else(|| "regional".to_owned()));
         }
     }
 
@@ -70,7 +75,7 @@ fn forget_single_country(entries: &mut [Entry]) {
 }
 
 /// The entry's regions, or else its country. An entry without labels applies everywhere.
-fn labels(entry: &Entry) -> impl Iterator<Item = &str> {
+fn region_labels(entry: &Entry) -> impl Iterator<Item = &str> {
     let country = if entry.regions.is_empty() {
         entry.country.as_ref()
     } else {
@@ -82,46 +87,47 @@ fn labels(entry: &Entry) -> impl Iterator<Item = &str> {
 
 /// Finds an entry that does not apply wherever the others do.
 fn first_regional(entries: &[Entry]) -> Option<&Entry> {
-    let all: BTreeSet<&str> = entries.iter().flat_map(labels).collect();
-    let has_common_days = has_common_days(entries);
+    let all: BTreeSet<&str> = entries.iter().flat_map(region_labels).collect();
+    let has_nationwide_rows = has_nationwide_rows(entries);
 
     entries
         .iter()
-        .filter(|entry| entry.mark != Some(Mark::Ordinary))
+        .filter(|entry| entry.day_type != Some(DayType::ObservanceOrHalfDay))
         .find(|entry| {
-            let count = labels(entry).count();
-            count > 0 && (has_common_days || entry.excludes_regions || count < all.len())
+            let count = region_labels(entry).count();
+            count > 0 && (has_nationwide_rows || entry.excludes_regions || count < all.len())
         })
 }
 
-fn has_common_days(entries: &[Entry]) -> bool {
-    entries.iter().any(|entry| labels(entry).next().is_none())
+fn has_nationwide_rows(entries: &[Entry]) -> bool {
+    entries.iter().any(|entry| region_labels(entry).next().is_none())
 }
 
-/// Builds the error that lists the possible values of `--region`.
+/// Builds the error that lists the possible values of `--region`, after a `reason` such as `the file has no region
+/// "X"`.
 fn region_question(reason: &str, entries: &[Entry]) -> String {
-    let all_labels: BTreeSet<&str> = entries.iter().flat_map(labels).collect();
+    let all_labels: BTreeSet<&str> = entries.iter().flat_map(region_labels).collect();
     if all_labels.is_empty() {
         return format!("{reason}, nor any other: omit --region, or pass --column HEADING=region");
     }
 
     let mut choices: Vec<&str> = all_labels.into_iter().collect();
 
-    // The list may be cut, so cantons come before their towns.
+    // Only the start of a long list is shown, so put a region such as `BY` before its parts `BY-AU` and `BY (partly)`.
     choices.sort_by_key(|label| label.matches(['-', '(']).count());
     if entries.iter().any(|entry| entry.excludes_regions) {
         choices.insert(0, "other (for a region that the file does not name)");
     }
-    if has_common_days(entries) {
+    if has_nationwide_rows(entries) {
         choices.insert(0, NO_REGION);
     }
 
     format!("{reason}: pass --region with one or more of {}", join(&choices))
 }
 
-fn join(labels: &[&str]) -> String {
-    let listed = labels[..labels.len().min(LISTED_MAX)].join(", ");
-    let rest = if labels.len() > LISTED_MAX { ", ..." } else { "" };
+fn join(region_labels: &[&str]) -> String {
+    let listed = region_labels[..region_labels.len().min(LISTED_MAX)].join(", ");
+    let rest = if region_labels.len() > LISTED_MAX { ", ..." } else { "" };
 
     format!("{}{rest}", escaped(&listed))
 }
@@ -134,16 +140,16 @@ fn is_code(text: &str) -> bool {
 
 /// The normalised names of the regions in a label: the label itself, and the members of a list such as `BW/BY`.
 fn members(label: &str) -> Vec<String> {
-    let mut members = vec![normal(label)];
+    let mut members = vec![normalised(label)];
     for part in label
         .split(['/', '&', '+', '、', '，', '；', '\n'])
         .flat_map(|part| part.split(" and "))
     {
         // Spaces separate codes, as in "BW BY", but not the words of a name such as "New York".
         if part.split_whitespace().all(is_code) && !part.contains(char::is_lowercase) {
-            members.extend(part.split_whitespace().map(normal));
+            members.extend(part.split_whitespace().map(normalised));
         } else {
-            members.push(normal(part));
+            members.push(normalised(part));
         }
     }
 
@@ -151,7 +157,7 @@ fn members(label: &str) -> Vec<String> {
 }
 
 /// The normalised names of a region and of those that contain it: `BY` contains `BY-AU` and `BY (partly)`.
-fn with_parents(region: &str) -> BTreeSet<String> {
+fn with_enclosing_regions(region: &str) -> BTreeSet<String> {
     let unqualified = region.split_once('(').map_or(region, |(before, _)| before).trim();
     let prefixes = unqualified.match_indices('-').map(|(at, _)| &unqualified[..at]);
 
@@ -159,7 +165,7 @@ fn with_parents(region: &str) -> BTreeSet<String> {
     prefixes
         .filter(|prefix| is_code(prefix))
         .chain([region, unqualified])
-        .map(normal)
+        .map(normalised)
         .collect()
 }
 
@@ -193,11 +199,11 @@ impl Selection {
 
         // Start with the countries that the user has named. The loop adds those of the named regions.
         let mut countries = countries_of(entries);
-        countries.retain(|country| names.iter().any(|name| normal(name) == *country));
+        countries.retain(|country| names.iter().any(|name| normalised(name) == *country));
 
         let mut regions = Vec::new();
         for name in names {
-            let only_this_name = BTreeSet::from([normal(name)]);
+            let only_this_name = BTreeSet::from([normalised(name)]);
             let is_country = only_this_name.is_subset(&countries);
             let mut region_rows: Vec<&Entry> = entries
                 .iter()
@@ -208,7 +214,8 @@ impl Selection {
             }
 
             if !region_rows.is_empty() {
-                regions.push(with_parents(name));
+                // A town such as `BY-AU` also has the holidays of its state, `BY`.
+                regions.push(with_enclosing_regions(name));
             } else if !is_country {
                 return Err(region_question(&format!("the file has no region {name:?}"), entries));
             }
@@ -233,7 +240,7 @@ impl Selection {
     /// Whether the entry applies in one of the chosen regions or countries.
     fn includes(&self, entry: &Entry) -> bool {
         if let Some(country) = &entry.country
-            && !self.countries.contains(&normal(country))
+            && !self.countries.contains(&normalised(country))
         {
             return false;
         }
@@ -251,21 +258,24 @@ impl Selection {
         })
     }
 
-    /// Warns about the labels of dropped rows that may overlap a chosen region, such as `BY (partly)` for `BY`.
-    fn related_labels(&self, kept: &[Entry], dropped: &[Entry]) -> Option<String> {
+    /// Warns about dropped rows whose region may overlap one in this selection, such as `BY (partly)` for `--region
+    /// BY`.
+    fn overlap_warning(&self, kept: &[Entry], dropped: &[Entry]) -> Option<String> {
         let codes: BTreeSet<&str> = kept
             .iter()
             .chain(dropped)
-            .flat_map(labels)
+            .flat_map(region_labels)
             .filter(|label| is_code(label))
             .collect();
 
         let mut examples = BTreeMap::new();
+        // Skip rows such as "All except BY": they name the regions in which they do not apply.
         for entry in dropped.iter().filter(|entry| !entry.excludes_regions) {
             for label in &entry.regions {
-                // Words before a code, as in "außer BY", may mean all the other regions.
-                let may_exclude = label.contains(char::is_lowercase)
-                    && label.split_whitespace().skip(1).any(|word| codes.contains(word));
+                // Words before a code, as in "außer BY" (except BY), may mean all the other regions. Codes are usually
+                // in capitals, so lowercase letters tell such a phrase from a list such as "BW BY".
+                let has_words = label.contains(char::is_lowercase);
+                let may_exclude = has_words && label.split_whitespace().skip(1).any(|word| codes.contains(word));
                 if may_exclude || self.is_mentioned_in(label) {
                     examples
                         .entry(label)
@@ -283,8 +293,8 @@ impl Selection {
     /// Whether a label lies within a chosen region, or has its name as a word.
     fn is_mentioned_in(&self, label: &str) -> bool {
         // Cutting the label bounds the number of its parents.
-        let mut mentioned = with_parents(&format!("{label:.80}"));
-        mentioned.extend(label.split([' ', '(', ')']).map(normal));
+        let mut mentioned = with_enclosing_regions(&format!("{label:.80}"));
+        mentioned.extend(label.split([' ', '(', ')']).map(normalised));
 
         // The longest name is the chosen region itself. Its parents would also match its neighbours.
         let mut chosen = self
@@ -299,14 +309,18 @@ fn countries_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTreeSet<St
     entries
         .into_iter()
         .filter_map(|entry| entry.country.as_deref())
-        .map(normal)
+        .map(normalised)
         .collect()
 }
 
 /// Each label with the number of entries that apply under it, the most frequent first.
-fn count_labels(entries: &[Entry]) -> Vec<(&str, usize)> {
+fn labels_most_frequent_first(entries: &[Entry]) -> Vec<(&str, usize)> {
     let mut counts = BTreeMap::<&str, usize>::new();
-    for label in entries.iter().filter(|entry| !entry.excludes_regions).flat_map(labels) {
+    for label in entries
+        .iter()
+        .filter(|entry| !entry.excludes_regions)
+        .flat_map(region_labels)
+    {
         *counts.entry(label).or_default() += 1;
     }
 
@@ -315,61 +329,32 @@ fn count_labels(entries: &[Entry]) -> Vec<(&str, usize)> {
     counts
 }
 
-/// Looks for a dropped label that means "everywhere" in words that the import does not know, such as "Alle Länder".
-///
-/// Unlike a real region, such a label is never listed beside another, and shares no date with the chosen regions.
-///
-/// `kept` and `dropped` are the rows that `--region` selects and rejects. A likely label is an error unless `--as` is
-/// given. Any other becomes a warning in `dates`.
-fn report_nationwide_label(
+/// A label that `--region` has dropped, but that may mean "everywhere", such as "Alle Länder".
+struct SuspectedNationwideLabel<'a> {
+    label: &'a str,
+    row_count: usize,
+    has_strong_evidence: bool,
+}
+
+/// Warns if `--region` seems to have dropped the nationwide holidays, because the import took their label for a
+/// region. Fails instead if the evidence is strong, unless the user has confirmed the import with `--as`.
+fn check_nationwide_rows_kept(
     kept: &[Entry],
     dropped: &[Entry],
     flags: &ImportFlags,
     dates: &mut Dates,
 ) -> Result<(), String> {
-    // If a kept row has no region, the file marks its nationwide days in a way that the import understands.
-    if kept.is_empty() || kept.iter().any(|entry| entry.regions.is_empty()) {
-        return Ok(());
-    }
-
-    let multi_region_rows: Vec<&Entry> = kept
-        .iter()
-        .chain(dropped)
-        .filter(|entry| entry.regions.len() > 1)
-        .collect();
-    let kept_spans: BTreeSet<_> = kept.iter().flat_map(|entry| &entry.spans).collect();
-    let same_date_rows = dropped
-        .iter()
-        .filter(|entry| entry.spans.iter().any(|span| kept_spans.contains(span)));
-    let real_regions: BTreeSet<&str> = multi_region_rows
-        .iter()
-        .copied()
-        .chain(same_date_rows)
-        .flat_map(labels)
-        .collect();
-
-    let dropped_counts = count_labels(dropped);
-    let Some(&(label, row_count)) = dropped_counts.iter().find(|(label, _)| !real_regions.contains(label)) else {
+    let Some(suspect) = find_nationwide_label(kept, dropped) else {
         return Ok(());
     };
 
-    // A chosen label that looks nationwide too, and has more rows, is the likelier one.
-    let kept_counts = count_labels(kept);
-    let has_likelier_label = kept_counts.len() > 1
-        && kept_counts
-            .iter()
-            .any(|(chosen, count)| *count > row_count && !real_regions.contains(chosen));
-    if has_likelier_label {
-        return Ok(());
-    }
-
-    // Two unrelated markets may share no date either, so only a file that lists regions together is refused.
+    let label = suspect.label;
     let advice = format!(
         "--region leaves out {} of {label:?}: if that includes your region, add it to --region",
-        counted(row_count as u64, "row")
+        counted(suspect.row_count as u64, "row")
     );
-    let is_likely = !multi_region_rows.is_empty() && row_count >= NATIONWIDE_ROWS_MIN && row_count > kept.len();
-    if is_likely && flags.meaning.is_none() {
+    let is_confirmed = flags.as_flag.is_some();
+    if suspect.has_strong_evidence && !is_confirmed {
         return Err(format!("{advice}; if not, pass --as holidays"));
     }
 
@@ -377,12 +362,62 @@ fn report_nationwide_label(
     Ok(())
 }
 
+/// Looks for a dropped region label that means "everywhere" in words that the import does not know, such as "Alle
+/// Länder". `kept` and `dropped` are the rows that `--region` selects and rejects.
+fn find_nationwide_label<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> Option<SuspectedNationwideLabel<'a>> {
+    // If a kept row has no region, the file marks its nationwide days in a way that the import understands.
+    if kept.is_empty() || kept.iter().any(|entry| entry.regions.is_empty()) {
+        return None;
+    }
+
+    let real_regions = evident_regions(kept, dropped);
+    let (label, row_count) = labels_most_frequent_first(dropped)
+        .into_iter()
+        .find(|(label, _)| !real_regions.contains(label))?;
+
+    // One chosen label is the user's own region. Among several, one with more rows may be the nationwide label.
+    let kept_counts = labels_most_frequent_first(kept);
+    let is_nationwide_label_chosen = kept_counts.len() > 1
+        && kept_counts
+            .iter()
+            .any(|(chosen, count)| *count > row_count && !real_regions.contains(chosen));
+    if is_nationwide_label_chosen {
+        return None;
+    }
+
+    // A file that never lists two regions in one row may hold unrelated markets, which have no nationwide days.
+    let has_related_regions = kept.iter().chain(dropped).any(|entry| entry.regions.len() > 1);
+    Some(SuspectedNationwideLabel {
+        label,
+        row_count,
+        has_strong_evidence: has_related_regions && row_count >= NATIONWIDE_ROWS_MIN && row_count > kept.len(),
+    })
+}
+
+/// The labels that evidently name real regions. A label for "everywhere" would never be listed beside another, and
+/// its dates would not be repeated in the `kept` rows, which are those of the user's regions.
+fn evident_regions<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> BTreeSet<&'a str> {
+    let multi_region_rows = kept.iter().chain(dropped).filter(|entry| entry.regions.len() > 1);
+    let kept_spans: BTreeSet<_> = kept.iter().flat_map(|entry| &entry.spans).collect();
+    let same_date_rows = dropped
+        .iter()
+        .filter(|entry| entry.spans.iter().any(|span| kept_spans.contains(span)));
+
+    multi_region_rows
+        .chain(same_date_rows)
+        .flat_map(region_labels)
+        .collect()
+}
+
 fn describe_dropped(dropped: &[Entry]) -> Option<String> {
     if dropped.is_empty() {
         return None;
     }
 
-    let mut names: Vec<&str> = count_labels(dropped).into_iter().map(|(label, _)| label).collect();
+    let mut names: Vec<&str> = labels_most_frequent_first(dropped)
+        .into_iter()
+        .map(|(label, _)| label)
+        .collect();
     if dropped.iter().any(|entry| entry.excludes_regions) {
         names.insert(0, UNLISTED_REGION);
     }

@@ -25,7 +25,10 @@ pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -
 
         let line = line_number(text, &record);
         if !rows.is_empty() || is_data_row(&record, &headings, flags) {
-            rows.push((format!("line {line}"), with_headings(&record, &headings)));
+            rows.push(Row {
+                place: format!("line {line}"),
+                cells: with_headings(&record, &headings),
+            });
             continue;
         }
 
@@ -70,7 +73,7 @@ fn is_data_row(record: &StringRecord, previous: &StringRecord, flags: &ImportFla
 }
 
 fn is_heading(cell: &str) -> bool {
-    words::column(cell) != Column::Other || words::is_in("date 日期", cell)
+    words::column(cell) != Column::Unknown || words::is_in("date 日期", cell)
 }
 
 /// Returns the heading and the text of each non-empty cell.

@@ -7,7 +7,7 @@ use xcron_types::json::Date;
 
 use crate::calendar::columns::{self, Row, is_meant_as_date};
 use crate::calendar::entry::{End, Entry, Field, ImportFlags, end_question, read_date};
-use crate::calendar::words::{self, Column, Mark};
+use crate::calendar::words::{self, Column, DayType};
 
 /// Longest cell that can be a category label. A longer one is treated as free text, whatever its heading.
 const LABEL_BYTES_MAX: usize = 80;
@@ -17,9 +17,9 @@ const DATES_PER_ROW_MAX: usize = 31;
 /// Converts the rows of a table into calendar entries. The date format, the columns' roles, and whether end dates are
 /// inclusive come from `flags`, or are inferred from the table.
 pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, String> {
-    let format = columns::date_format(rows, flags)?;
-    let roles = columns::roles(rows, flags, format)?;
-    let parsed_rows = parse_rows(rows, &roles, format)?;
+    let date_format = columns::date_format(rows, flags)?;
+    let roles = columns::roles(rows, flags, date_format)?;
+    let parsed_rows = parse_rows(rows, &roles, date_format)?;
 
     let end = match flags.end {
         Some(end) => end,
@@ -28,7 +28,7 @@ pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, Stri
     };
 
     let mut entries = Vec::new();
-    for (row, (place, _)) in parsed_rows.into_iter().zip(rows) {
+    for (row, Row { place, .. }) in parsed_rows.into_iter().zip(rows) {
         let row_entries = row.entries(end).map_err(|reason| format!("{place}: {reason}"))?;
         entries.extend(row_entries);
     }
@@ -36,14 +36,18 @@ pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, Stri
 }
 
 /// Parses each cell according to the role of its column.
-fn parse_rows(rows: &[Row], roles: &BTreeMap<&str, Column>, format: Option<&str>) -> Result<Vec<ParsedRow>, String> {
-    let marker_heading = holiday_marker_heading(rows, roles);
+fn parse_rows(
+    rows: &[Row],
+    roles: &BTreeMap<&str, Column>,
+    date_format: Option<&str>,
+) -> Result<Vec<ParsedRow>, String> {
+    let holiday_heading = holiday_marker_heading(rows, roles);
     let has_regions = roles
         .iter()
         .any(|(heading, role)| *role == Column::Region && !is_country(heading));
 
     let mut parsed_rows = Vec::new();
-    for (place, cells) in rows {
+    for Row { place, cells } in rows {
         let mut row = ParsedRow {
             has_regions,
             ..ParsedRow::default()
@@ -53,18 +57,19 @@ fn parse_rows(rows: &[Row], roles: &BTreeMap<&str, Column>, format: Option<&str>
         for (heading, cell) in cells {
             let role = roles[heading.as_str()];
             if role != Column::Ignored {
-                row.add(role, heading, cell, format)
+                row.add(role, heading, cell, date_format)
                     .map_err(|reason| format!("{place}: {reason}"))?;
             }
         }
 
-        // A row that leaves the column of holiday markers empty may not be a holiday.
-        let is_classified = row.yes_no_mark.is_some() || row.described_mark.is_some();
-        if let Some(marker) = marker_heading
-            && !is_classified
-            && cells.iter().all(|(heading, _)| heading != marker)
+        // If a column such as "Holiday" ticks the days off, a row that leaves it empty may not be one. Empty cells are
+        // absent from `cells`.
+        let states_day_type = row.type_from_yes_no.is_some() || row.type_from_description.is_some();
+        if let Some(holiday_heading) = holiday_heading
+            && !states_day_type
+            && cells.iter().all(|(heading, _)| heading != holiday_heading)
         {
-            row.entry.mark_unclear(&format!("no {marker}"));
+            row.entry.mark_unclear(&format!("no {holiday_heading}"));
         }
         parsed_rows.push(row);
     }
@@ -73,8 +78,8 @@ fn parse_rows(rows: &[Row], roles: &BTreeMap<&str, Column>, format: Option<&str>
 
 /// Finds a column whose texts, rather than dates, mark the rows that are holidays.
 fn holiday_marker_heading<'r>(rows: &'r [Row], roles: &BTreeMap<&str, Column>) -> Option<&'r str> {
-    for (heading, cell) in rows.iter().flat_map(|(_, cells)| cells) {
-        let is_holiday_column = roles[heading.as_str()] == Column::Of(Mark::Off);
+    for (heading, cell) in rows.iter().flat_map(|row| &row.cells) {
+        let is_holiday_column = roles[heading.as_str()] == Column::ForDayType(DayType::DayOff);
         if is_holiday_column && !words::is_in("isoffday isholiday", heading) && !is_meant_as_date(cell) {
             return Some(heading);
         }
@@ -104,8 +109,19 @@ fn infer_inclusive_end(rows: &[ParsedRow]) -> Result<End, String> {
     Ok(End::Inclusive)
 }
 
+/// Whether a yes or no only confirms what is assumed anyway, as "nationwide: yes" and "half day: no" do.
+fn answer_changes_nothing(column: Column, is_yes: bool) -> bool {
+    match column {
+        Column::IsNational | Column::IsPublic => is_yes,
+        Column::ForDayType(DayType::ObservanceOrHalfDay) => !is_yes,
+        // Only a date in this column moves the holiday.
+        Column::ObservedDate => true,
+        _ => false,
+    }
+}
+
 fn is_country(heading: &str) -> bool {
-    words::normal(heading).starts_with("country")
+    words::normalised(heading).starts_with("country")
 }
 
 /// Under a heading such as "holiday", a text is the holiday's name. A single letter is more likely a code.
@@ -114,12 +130,12 @@ fn is_holiday_name(heading: &str, cell: &str) -> bool {
 }
 
 /// Parses a cell as one date, or as a list of dates. `None` if any part is not a date.
-fn dates_in(cell: &str, format: Option<&str>) -> Option<Vec<Date>> {
-    if let Some(date) = read_date(cell, format) {
+fn dates_in(cell: &str, date_format: Option<&str>) -> Option<Vec<Date>> {
+    if let Some(date) = read_date(cell, date_format) {
         return Some(vec![date]);
     }
     cell.split(columns::SEPARATORS)
-        .map(|text| read_date(text.trim(), format))
+        .map(|text| read_date(text.trim(), date_format))
         .collect()
 }
 
@@ -134,117 +150,127 @@ struct ParsedRow {
     /// Whether the table has a column that names regions.
     has_regions: bool,
     /// The row's dates, each with the kind of day that its column heading implies, if any.
-    dates: Vec<(Date, Option<Mark>)>,
+    dates: Vec<(Date, Option<DayType>)>,
     /// The error for the first cell that looks like a date but cannot be parsed. Reported if the row has no valid date.
     bad_date: Option<String>,
     observed: Option<Date>,
     last: Option<Date>,
     length: Option<u16>,
     /// The kind of day according to a yes/no column, such as `is_holiday`.
-    yes_no_mark: Option<Mark>,
+    type_from_yes_no: Option<DayType>,
     /// The kind of day according to a descriptive cell, such as "public holiday".
-    described_mark: Option<Mark>,
+    type_from_description: Option<DayType>,
 }
 
 impl ParsedRow {
     fn start(&self) -> Option<Date> {
         self.dates
             .iter()
-            .min_by_key(|(_, mark)| (mark.is_some(), *mark != Some(Mark::Off)))
+            .min_by_key(|(_, day_type)| (day_type.is_some(), *day_type != Some(DayType::DayOff)))
             .map(|(date, _)| *date)
     }
 
-    /// Records one cell in the row, according to the role of its column. `format` is the file's date format.
-    fn add(&mut self, column: Column, heading: &str, cell: &str, format: Option<&str>) -> Result<(), String> {
-        if words::names_other_days(cell) && column != Column::Length {
+    /// Records one cell in the row, according to the role of its column.
+    fn add(&mut self, column: Column, heading: &str, cell: &str, date_format: Option<&str>) -> Result<(), String> {
+        // A text such as "7 days in all" is understood only in a column of durations. Elsewhere, keep it, so that the
+        // import can tell the user that those days would be missed.
+        if words::mentions_duration_or_make_up_day(cell) && column != Column::DayCount {
             self.entry.remark = Some(cell.to_owned());
         }
 
-        // Skip a yes or no that changes nothing, such as "nationwide: yes", "half day: no" or "observed: yes".
         let answer = words::yes_or_no(cell);
-        let changes_nothing = match column {
-            Column::IsNational | Column::IsPublic => answer == Some(true),
-            Column::Of(Mark::Ordinary) => answer == Some(false),
-            Column::Observed => answer.is_some(),
-            _ => false,
-        };
-        if changes_nothing {
+        if answer.is_some_and(|is_yes| answer_changes_nothing(column, is_yes)) {
             return Ok(());
         }
 
-        let dates = dates_in(cell, format).unwrap_or_default();
-        if column == Column::Last {
+        let dates = dates_in(cell, date_format).unwrap_or_default();
+        if column == Column::EndDate {
             // The end of a holiday of several days.
             let [last_day] = dates[..] else {
                 return Err(unreadable_message(heading, cell));
             };
             self.last = Some(last_day);
-        } else if column == Column::Observed && dates.len() == 1 {
+        } else if column == Column::ObservedDate && dates.len() == 1 {
             // The day that is off instead of the holiday's nominal date.
             self.observed = Some(dates[0]);
         } else if column == Column::Name || dates.is_empty() {
             self.add_undated(column, heading, cell, answer)?;
         } else {
             // A heading such as "Workdays" gives the kind of day of the dates below it.
-            let column_mark = match column {
-                Column::Of(mark) => Some(mark),
+            let column_type = match column {
+                Column::ForDayType(day_type) => Some(day_type),
                 _ => None,
             };
-            self.dates.extend(dates.iter().map(|date| (*date, column_mark)));
+            self.dates.extend(dates.iter().map(|date| (*date, column_type)));
         }
         Ok(())
     }
 
     /// Parses a cell that holds no date. `answer` is its value if it says yes or no.
     ///
-    /// `Column::Of(mark)` has a heading that names a kind of day, such as "Holiday". A row that is marked as unclear
-    /// stops the import, unless the user decides it with a flag.
+    /// A row that is marked as unclear stops the import, unless the user decides it with a flag.
     fn add_undated(&mut self, column: Column, heading: &str, cell: &str, answer: Option<bool>) -> Result<(), String> {
         let label = format!("{heading}: {cell}");
         let has_digit = cell.contains(char::is_numeric);
 
-        match (column, answer) {
+        match column {
             // A digit suggests that the cell was meant as a date or as a number of days.
-            (Column::Observed, _) if has_digit => return Err(unreadable_message(heading, cell)),
-            (Column::Length, _) if has_digit => match columns::length(cell) {
+            Column::ObservedDate if has_digit => return Err(unreadable_message(heading, cell)),
+            Column::DayCount if has_digit => match columns::length(cell) {
                 Some(days) => self.length = Some(days),
                 None => self.entry.mark_unclear(&label),
             },
-
-            // Answers that classify the day. "Public: no" and "half day: yes" both mean that it is not a day off.
-            (Column::IsNational, Some(false)) => self.add_mark(Mark::Regional, &label),
-            (Column::IsPublic, Some(false)) | (Column::Of(Mark::Ordinary), _) => self.add_mark(Mark::Ordinary, &label),
-            (Column::Of(mark), Some(is_yes)) => self.add_answer(mark, is_yes, label),
-
-            (Column::Region, _) if is_country(heading) => self.entry.country = Some(cell.to_owned()),
-            (Column::Region, _) => self.entry.add_regions(cell),
-
-            // These columns should hold dates or yes/no values, so any other text is an error or ambiguous.
-            (Column::Of(_), _) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
-                return Err(not_a_date_message(cell));
+            Column::Region if is_country(heading) => self.entry.country = Some(cell.to_owned()),
+            Column::Region => self.entry.add_regions(cell),
+            Column::ForDayType(_) | Column::IsPublic | Column::IsNational => {
+                self.add_day_type_cell(column, heading, cell, answer, label)?;
             }
-            (Column::Of(_) | Column::IsPublic | Column::IsNational, _) if !is_holiday_name(heading, cell) => {
-                self.entry.mark_unclear(&label);
-            }
-
             _ => self.add_text(column, heading, cell),
         }
         Ok(())
     }
 
-    /// Records a yes or a no in a column that asks whether the day is of the kind `mark`.
-    fn add_answer(&mut self, mark: Mark, is_yes: bool, label: String) {
-        let says_off = if mark == Mark::Off { is_yes } else { !is_yes };
+    /// Parses an undated cell under a heading that asks about the type of day, such as "Holiday" or "Nationwide".
+    /// `answer` is its value if it says yes or no, and `label` is how messages quote it.
+    fn add_day_type_cell(
+        &mut self,
+        column: Column,
+        heading: &str,
+        cell: &str,
+        answer: Option<bool>,
+        label: String,
+    ) -> Result<(), String> {
+        match (column, answer) {
+            (Column::IsNational, Some(false)) => self.add_described_type(DayType::RegionalHoliday, &label),
+            // "Half day: no" never gets here. Any other value, such as "yes" or a closing time, means a half day.
+            (Column::IsPublic, Some(false)) | (Column::ForDayType(DayType::ObservanceOrHalfDay), _) => {
+                self.add_described_type(DayType::ObservanceOrHalfDay, &label);
+            }
+            (Column::ForDayType(day_type), Some(is_yes)) => self.add_yes_or_no(day_type, is_yes, label),
+
+            // The cell is neither a valid date nor an answer.
+            (Column::ForDayType(_), None) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
+                return Err(not_a_date_message(cell));
+            }
+            _ if is_holiday_name(heading, cell) => self.add_text(column, heading, cell),
+            _ => self.entry.mark_unclear(&label),
+        }
+        Ok(())
+    }
+
+    /// Records a yes or a no in a column that asks whether the day is of the kind `day_type`.
+    fn add_yes_or_no(&mut self, day_type: DayType, is_yes: bool, label: String) {
+        let says_off = if day_type == DayType::DayOff { is_yes } else { !is_yes };
         // If several yes/no columns disagree, the day is off: a Sunday has "no" under both holiday and workday.
-        let is_off = says_off || self.yes_no_mark == Some(Mark::Off);
-        self.yes_no_mark = Some(if is_off { Mark::Off } else { Mark::Worked });
+        let is_off = says_off || self.type_from_yes_no == Some(DayType::DayOff);
+        self.type_from_yes_no = Some(if is_off { DayType::DayOff } else { DayType::Workday });
 
         let kind = if is_off || is_yes {
             label
         } else {
             words::NO_HOLIDAY.to_owned()
         };
-        self.entry.kind.get_or_insert(kind);
+        self.entry.kind_label.get_or_insert(kind);
     }
 
     /// Records a text as the row's name, as its kind of day, or else as unrecognised.
@@ -254,14 +280,15 @@ impl ParsedRow {
             self.bad_date = Some(not_a_date_message(cell));
         }
 
-        match (column, words::mark_of_list(cell)) {
-            (Column::Name | Column::Of(_), _) => self.entry.names.push(cell.to_owned()),
+        match (column, words::day_type_of_terms(cell)) {
+            // Under a heading such as "Holiday", a text is the holiday's name too.
+            (Column::Name | Column::ForDayType(_), _) => self.entry.names.push(cell.to_owned()),
             // A regional holiday whose region cell is empty applies in all regions, so ignore the label.
-            (Column::Other, Some(Mark::Regional)) if self.has_regions => {}
+            (Column::Unknown, Some(DayType::RegionalHoliday)) if self.has_regions => {}
             // A known term, such as "public holiday". In a remark, it does not count as an explicit type.
-            (_, Some(mark)) => {
-                self.entry.is_typed |= column != Column::Remark;
-                self.add_mark(mark, cell);
+            (_, Some(day_type)) => {
+                self.entry.has_explicit_type |= column != Column::Remark;
+                self.add_described_type(day_type, cell);
             }
             (Column::Kind, None) => self.entry.mark_unclear(cell),
             // Keep unknown text, because a comparison with the other rows may show that it is a category.
@@ -271,26 +298,29 @@ impl ParsedRow {
                 } else {
                     Field::Column(heading.to_owned())
                 };
-                self.entry.unread.push((field, cell.to_owned()));
+                self.entry.unrecognised_texts.push((field, cell.to_owned()));
             }
         }
     }
 
     /// Records the row's kind of day. A restriction such as "half day" overrides "public holiday" in another cell.
-    fn add_mark(&mut self, mark: Mark, kind: &str) {
-        if self.described_mark.is_none()
-            || mark != Mark::Off && matches!(self.described_mark, Some(Mark::Off | Mark::Regional))
-        {
-            self.described_mark = Some(mark);
+    fn add_described_type(&mut self, day_type: DayType, kind: &str) {
+        let takes_precedence = match self.type_from_description {
+            None => true,
+            Some(DayType::DayOff | DayType::RegionalHoliday) => day_type != DayType::DayOff,
+            Some(_) => false,
+        };
+        if takes_precedence {
+            self.type_from_description = Some(day_type);
             if !self.entry.is_unclear {
-                self.entry.kind = Some(kind.to_owned());
+                self.entry.kind_label = Some(kind.to_owned());
             }
         }
     }
 
     /// Converts the row into one entry for each of its dates. Only the start date gets the row's end or duration.
     ///
-    /// `end` says whether an end date is inclusive. A mark is a kind of day, such as off or worked.
+    /// `end` says whether an end date is inclusive.
     fn entries(mut self, end: End) -> Result<Vec<Entry>, String> {
         const NO_DATE: &str =
             "it has no date, such as 2027-01-05: remove it and any dated title above it, or pass --date-format";
@@ -306,14 +336,15 @@ impl ParsedRow {
             return Err(format!("it has more than {DATES_PER_ROW_MAX} dates"));
         }
 
-        // A regional holiday without named regions must not apply to its whole country.
-        if self.entry.regions.is_empty() && self.described_mark == Some(Mark::Regional) {
+        // A row with a country and no regions applies in that whole country, which is wrong for a regional holiday.
+        // Without the country, the import later asks the user about the row.
+        if self.entry.regions.is_empty() && self.type_from_description == Some(DayType::RegionalHoliday) {
             self.entry.country = None;
         }
-        let row_mark = self.stated_mark()?;
+        let row_type = self.combined_day_type()?;
 
         let mut entries = Vec::new();
-        for &(first, column_mark) in &self.dates {
+        for &(first, column_type) in &self.dates {
             let last = if first == start {
                 self.last_day(start, end)
             } else {
@@ -321,15 +352,15 @@ impl ParsedRow {
             };
             // If the row has only one date, a column heading such as "Holidays" does not make it a day off, because
             // such lists often include other kinds of days.
-            let mark = if self.dates.len() == 1 {
-                row_mark.or(column_mark.filter(|mark| *mark != Mark::Off))
+            let day_type = if self.dates.len() == 1 {
+                row_type.or(column_type.filter(|day_type| *day_type != DayType::DayOff))
             } else {
-                column_mark.or(row_mark)
+                column_type.or(row_type)
             };
 
             entries.push(Entry {
                 spans: vec![(first, last)],
-                mark,
+                day_type,
                 ..self.entry.clone()
             });
         }
@@ -337,11 +368,13 @@ impl ParsedRow {
     }
 
     /// Combines the row's yes/no columns with its description, which can restrict a holiday but not contradict it.
-    fn stated_mark(&self) -> Result<Option<Mark>, String> {
-        match (self.yes_no_mark, self.described_mark) {
-            (Some(Mark::Off), Some(Mark::Worked)) => Err("it is marked both as a holiday and as a workday".to_owned()),
-            (Some(Mark::Off), Some(_)) | (None, _) => Ok(self.described_mark),
-            _ => Ok(self.yes_no_mark),
+    fn combined_day_type(&self) -> Result<Option<DayType>, String> {
+        match (self.type_from_yes_no, self.type_from_description) {
+            (Some(DayType::DayOff), Some(DayType::Workday)) => {
+                Err("it is marked both as a holiday and as a workday".to_owned())
+            }
+            (Some(DayType::DayOff), Some(_)) | (None, _) => Ok(self.type_from_description),
+            _ => Ok(self.type_from_yes_no),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::calendar::dates::{Dates, between};
-use crate::calendar::entry::{ImportFlags, Meaning};
+use crate::calendar::entry::{FileContent, ImportFlags};
 use crate::calendar::import;
 
 mod regions;
@@ -173,7 +173,7 @@ fn a_file_replaces_only_the_dates_from_its_first_to_its_last() {
     };
     let dates = parse(b"2027-12-31\n2028-05-01\n2028-10-01", None)
         .expect("valid")
-        .replacing_span(&stored);
+        .with_removals_and_validity(&stored);
     let new = dates.applied_to(&stored);
     assert_eq!(
         new.holidays,
@@ -186,7 +186,9 @@ fn a_file_replaces_only_the_dates_from_its_first_to_its_last() {
 fn the_next_new_year_does_not_make_its_year_valid() {
     let stored = CalendarDefinition::default();
     for file in ["2027-05-01\n2028-01-01", "2028-01-01"] {
-        let dates = parse(file.as_bytes(), None).expect("valid").replacing_span(&stored);
+        let dates = parse(file.as_bytes(), None)
+            .expect("valid")
+            .with_removals_and_validity(&stored);
         assert_eq!(dates.applied_to(&stored).valid_until, Some(date("2028-01-01")));
     }
 }
@@ -197,7 +199,9 @@ fn an_import_does_not_cut_off_later_holidays() {
         holidays: vec![date("2028-05-01")],
         ..CalendarDefinition::default()
     };
-    let dates = parse(b"2028-01-01", None).expect("valid").replacing_span(&stored);
+    let dates = parse(b"2028-01-01", None)
+        .expect("valid")
+        .with_removals_and_validity(&stored);
     assert_eq!(dates.applied_to(&stored).valid_until, Some(date("2028-05-01")));
 }
 
@@ -207,12 +211,12 @@ fn a_missing_year_is_pointed_out() {
         holidays: vec![date("2027-01-01")],
         ..CalendarDefinition::default()
     };
-    let doubts = |file: &str| {
+    let likely_mistakes = |file: &str| {
         let dates = parse(file.as_bytes(), None).expect("valid");
-        dates.doubts(&dates.applied_to(&stored)).concat()
+        dates.likely_mistakes(&dates.applied_to(&stored)).concat()
     };
-    assert!(doubts("2030-01-01").contains("no holidays in 2029"));
-    assert_eq!(doubts("2028-01-03,调休"), "");
+    assert!(likely_mistakes("2030-01-01").contains("no holidays in 2029"));
+    assert_eq!(likely_mistakes("2028-01-03,调休"), "");
 }
 
 /// The weekdays of 2027 but 1 January and 1 October.
@@ -228,14 +232,14 @@ fn the_gaps_in_a_list_of_trading_days_are_its_holidays() {
     assert_eq!(days(format!("trade_date\n{}", trading_days())), "2027-01-01 2027-10-01");
     let (reading, empty) = (
         ImportFlags {
-            meaning: Some(Meaning::BusinessDays),
+            as_flag: Some(FileContent::BusinessDays),
             ..ImportFlags::default()
         },
         CalendarDefinition::default(),
     );
     let dates = import::parse(trading_days().as_bytes(), &reading, &empty).expect("valid");
     assert_eq!(
-        dates.business_days(&dates.applied_to(&empty)).as_deref(),
+        dates.business_days_summary(&dates.applied_to(&empty)).as_deref(),
         Some("business days: 259 in 2027")
     );
 }
@@ -296,7 +300,7 @@ fn a_file_of_workdays_removes_no_holiday() {
     };
     let dates = parse(b"2027-04-25,workday\n2027-10-09,workday", None)
         .expect("valid")
-        .replacing_span(&stored);
+        .with_removals_and_validity(&stored);
     assert_eq!(dates.applied_to(&stored).holidays, stored.holidays);
 }
 

@@ -9,8 +9,8 @@ use xcron_types::json::Date;
 use xcron_types::text::escaped;
 
 use crate::calendar::dates::{Dates, Kind};
-use crate::calendar::entry::{Entry, Field, ImportFlags, Meaning};
-use crate::calendar::words::{self, Mark};
+use crate::calendar::entry::{Entry, Field, FileContent, ImportFlags};
+use crate::calendar::words::{self, DayType};
 
 /// Maximum number of lines listed below one warning.
 const LISTED_MAX: usize = 10;
@@ -21,15 +21,18 @@ const NUMBER_CELL_CHARS_MAX: usize = 16;
 const YEARLY_HOLIDAYS_MIN: usize = 3;
 
 /// Returns the warnings about a file whose `entries` were imported as `dates`.
-pub(super) fn find(entries: &[Entry], dates: &Dates, meaning: Option<Meaning>, weekend: &[Weekday]) -> Vec<String> {
+pub(super) fn find(entries: &[Entry], dates: &Dates, as_flag: Option<FileContent>, weekend: &[Weekday]) -> Vec<String> {
     let mut warnings = Vec::new();
     warnings.extend(doubtful_rows(entries));
     warnings.extend(unread_numbers(entries));
 
-    if let Some((first, last)) = dates.covers {
+    // With `--as days-off`, the user has said that the file lists the weekends on purpose.
+    let lists_weekends = as_flag == Some(FileContent::DaysOff);
+    if let Some((first, last)) = dates.fully_listed_range {
         warnings.extend(years_without_data(dates, first, last));
         warnings.extend(uncovered_new_year(first, last));
-    } else if meaning != Some(Meaning::DaysOff) {
+    } else if !lists_weekends {
+        // In a list of exceptions, a date that changes nothing is probably a mistake.
         warnings.extend(holidays_on_weekends(dates, weekend));
         warnings.extend(workdays_on_weekdays(dates, weekend));
     }
@@ -70,7 +73,7 @@ pub(super) fn unused_columns<'a>(flags: &ImportFlags, headings: impl IntoIterato
 fn doubtful_rows(entries: &[Entry]) -> Option<String> {
     let doubtful = entries
         .iter()
-        .filter(|entry| entry.assigned.is_none() && (entry.is_unclear || has_doubtful_name(entry)));
+        .filter(|entry| entry.user_chosen_type.is_none() && (entry.is_unclear || has_doubtful_name(entry)));
 
     with_list(
         "these rows may be misread; decide each with --kind NAME=holiday, NAME=workday or NAME=skip",
@@ -79,7 +82,7 @@ fn doubtful_rows(entries: &[Entry]) -> Option<String> {
 }
 
 fn has_doubtful_name(entry: &Entry) -> bool {
-    if entry.mark != Some(Mark::Off) {
+    if entry.day_type != Some(DayType::DayOff) {
         return false;
     }
 
@@ -93,8 +96,9 @@ fn has_doubtful_name(entry: &Entry) -> bool {
 /// Warns about unrecognised columns with cells such as "3 Tage", which may lengthen or shorten a holiday.
 fn unread_numbers(entries: &[Entry]) -> Option<String> {
     let mut examples = BTreeMap::new();
-    for entry in entries.iter().filter(|entry| entry.assigned.is_none()) {
-        for (field, text) in &entry.unread {
+    // Rows that the user has decided with `--kind` need no warning.
+    for entry in entries.iter().filter(|entry| entry.user_chosen_type.is_none()) {
+        for (field, text) in &entry.unrecognised_texts {
             if let Field::Column(heading) = field
                 && text.contains(char::is_numeric)
                 && text.chars().count() <= NUMBER_CELL_CHARS_MAX
@@ -161,10 +165,15 @@ fn holidays_on_weekends(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
         .partition(|date| weekend.contains(&date.0.weekday()));
     on_weekends.retain(|date| !is_in_longer_holiday(dates, *date, weekend));
 
-    // The list may be cut, so start with the likeliest working days: the latest whose names no weekday has.
-    let weekday_names: BTreeSet<&String> = on_weekdays.iter().map(|date| &dates.days[date].1).collect();
+    // Only the start of a long list is shown, so begin with the dates that may really be workdays. A name that also
+    // occurs on a weekday is probably a real holiday, and goes last. Otherwise, later dates come first.
+    let name_of = |date: &Date| {
+        let (_, name) = &dates.days[date];
+        name
+    };
+    let weekday_names: BTreeSet<&String> = on_weekdays.iter().map(name_of).collect();
     on_weekends.reverse();
-    on_weekends.sort_by_key(|date| weekday_names.contains(&dates.days[date].1));
+    on_weekends.sort_by_key(|date| weekday_names.contains(name_of(date)));
 
     with_list(
         "these holidays fall on the weekend, so they have no effect; check for a missing substitute day, \

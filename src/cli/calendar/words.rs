@@ -1,36 +1,36 @@
 //! The vocabulary of column headings and day markers in calendar files. Only an exact match of a heading, a cell or a
 //! delimited part of a name classifies a date. A match inside a longer text can only flag the row as ambiguous.
 //!
-//! Each word list is a space-separated string of words in the form that [`normal`] returns.
+//! Each word list is a space-separated string of words in the form that [`normalised`] returns.
 
 /// How a calendar file classifies a date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mark {
-    Off,
-    Worked,
+pub(super) enum DayType {
+    DayOff,
+    Workday,
     /// A business day in a file that lists all business days, such as an exchange's trading days.
-    Listed,
+    ListedBusinessDay,
     /// An observance or a shortened working day, which is not a day off.
-    Ordinary,
+    ObservanceOrHalfDay,
     /// A holiday in some regions only. The marker itself does not say which.
-    Regional,
+    RegionalHoliday,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Column {
     /// A column that assigns this kind of day, either to the dates in it or to the rows where it says "yes".
-    Of(Mark),
+    ForDayType(DayType),
     IsPublic,
     IsNational,
-    Last,
-    Length,
-    Observed,
+    EndDate,
+    DayCount,
+    ObservedDate,
     Kind,
     Region,
     Name,
     Remark,
     Ignored,
-    Other,
+    Unknown,
 }
 
 const COLUMNS: [(Column, &str); 14] = [
@@ -39,27 +39,27 @@ const COLUMNS: [(Column, &str); 14] = [
         "title summary subject nom nome nombre bezeichnung 名称 节日",
     ),
     (
-        Column::Of(Mark::Off),
+        Column::ForDayType(DayType::DayOff),
         "holiday holidays isholiday isoffday closed isclosed feiertag 节假日 放假日期 休市日期 是否放假 是否节假日 是否休市 休日 祝日 祝日名 officeclosed",
     ),
     (
-        Column::Of(Mark::Worked),
+        Column::ForDayType(DayType::Workday),
         "workday workdays workingday workingdays isworkday isworkingday open isopen isbusinessday istradingday makeupday makeupdays \
      arbeitstag 补班 补班日期 上班日期 工作日 是否上班 是否工作日 是否交易 是否交易日",
     ),
     (
-        Column::Of(Mark::Listed),
+        Column::ForDayType(DayType::ListedBusinessDay),
         "tradedate tradingdate tradeday tradingday tradingdays businessday businessdays 交易日 交易日期 営業日",
     ),
     (
-        Column::Of(Mark::Ordinary),
+        Column::ForDayType(DayType::ObservanceOrHalfDay),
         "earlyclose earlycloses halfday halfdays ishalfday",
     ),
     (Column::IsPublic, "public ispublic publicholiday ispublicholiday"),
     (Column::IsNational, "global nationwide national"),
-    (Column::Last, "end enddate to until lastday bis 结束 结束日期"),
-    (Column::Length, "days duration numberofdays tage 天数 放假天数 日数"),
-    (Column::Observed, "observed observance observeddate"),
+    (Column::EndDate, "end enddate to until lastday bis 结束 结束日期"),
+    (Column::DayCount, "days duration numberofdays tage 天数 放假天数 日数"),
+    (Column::ObservedDate, "observed observance observeddate"),
     (
         Column::Kind,
         "type types kind status category categories holidaytype daytype typ 类型 区分 種別 art 类别 状态",
@@ -79,24 +79,24 @@ const COLUMNS: [(Column, &str); 14] = [
     ),
 ];
 
-const MARKS: [(Mark, &str); 4] = [
+const DAY_TYPE_WORDS: [(DayType, &str); 4] = [
     (
-        Mark::Off,
+        DayType::DayOff,
         "holiday public publicholiday bank bankholiday national nationalholiday federal federalholiday statutory statutoryholiday closed off \
      dayoff nonworkingday substituteholiday feiertag gesetzlicherfeiertag 休 休息 休息日 休市 休日 祝日 放假 休業 休業日 假期 节假日 公众假期 法定假日 法定节假日 非工作日",
     ),
     (
-        Mark::Worked,
+        DayType::Workday,
         "work workday workingday businessday tradingday open makeup makeupday makeupworkday makeupworkingday transferworkday arbeitstag \
      班 补班 補班 上班 工作日 交易日 补班日 调休工作日 補行上班日 正常上班 照常上班 営業 営業日 出勤 出勤日",
     ),
     (
-        Mark::Ordinary,
+        DayType::ObservanceOrHalfDay,
         "observance stateobservance localobservance season optional optionalholiday school notapublicholiday earlyclose halfday \
      gedenktag keingesetzlicherfeiertag 节气 半日市",
     ),
     (
-        Mark::Regional,
+        DayType::RegionalHoliday,
         "local commonlocalholiday regional regionalholiday stateholiday localholiday regionalerfeiertag",
     ),
 ];
@@ -115,7 +115,7 @@ const DOUBT_WORDS: &str =
     "observance earlyclos closesearly closeearly halfday halfworking regional optional notapublicholiday 半天 半日";
 
 /// Normalises text for comparison by lowercasing it and keeping only letters and digits.
-pub(super) fn normal(text: &str) -> String {
+pub(super) fn normalised(text: &str) -> String {
     xcron_types::text::plain(text)
         .chars()
         .filter(|c| c.is_alphanumeric())
@@ -124,12 +124,12 @@ pub(super) fn normal(text: &str) -> String {
 }
 
 pub(super) fn is_in(list: &str, text: &str) -> bool {
-    let text = normal(text);
+    let text = normalised(text);
     list.split(' ').any(|word| word == text)
 }
 
 fn has_any(list: &str, text: &str) -> bool {
-    let text = normal(text);
+    let text = normalised(text);
     list.split(' ').any(|word| text.contains(word))
 }
 
@@ -138,17 +138,22 @@ pub(super) fn column(heading: &str) -> Column {
         return *column;
     }
 
-    let is_name = normal(heading).starts_with("name") || is_in("localname holidayname", heading);
-    if is_name { Column::Name } else { Column::Other }
+    let is_name = normalised(heading).starts_with("name") || is_in("localname holidayname", heading);
+    if is_name { Column::Name } else { Column::Unknown }
 }
 
-pub(super) fn mark(cell: &str) -> Option<Mark> {
-    MARKS.iter().find(|(_, list)| is_in(list, cell)).map(|(mark, _)| *mark)
+pub(super) fn day_type(cell: &str) -> Option<DayType> {
+    DAY_TYPE_WORDS
+        .iter()
+        .find(|(_, list)| is_in(list, cell))
+        .map(|(day_type, _)| *day_type)
 }
 
 /// The kind of day for a comma-separated list such as `Public,Bank`. An item that means a day off takes precedence.
-pub(super) fn mark_of_list(list: &str) -> Option<Mark> {
-    list.split(',').filter_map(mark).min_by_key(|mark| *mark != Mark::Off)
+pub(super) fn day_type_of_terms(list: &str) -> Option<DayType> {
+    list.split(',')
+        .filter_map(day_type)
+        .min_by_key(|day_type| *day_type != DayType::DayOff)
 }
 
 pub(super) fn yes_or_no(cell: &str) -> Option<bool> {
@@ -168,27 +173,27 @@ pub(super) fn parts(name: &str) -> impl Iterator<Item = &str> {
 /// weekend, because on other days it refers to another date.
 ///
 /// Returns `None` if no part has a marker, or if the parts disagree.
-pub(super) fn mark_in_name(name: &str, is_weekend: bool) -> Option<Mark> {
+pub(super) fn day_type_in_name(name: &str, is_weekend: bool) -> Option<DayType> {
     // A part that ends in "work" marks a make-up workday, unless it is negated with 不.
     let is_make_up =
         |part: &str| ["补班", "補班", "上班"].iter().any(|end| part.ends_with(end)) && !part.contains('不');
-    let mut marks = parts(name).filter_map(|part| mark(part).or(is_make_up(part).then_some(Mark::Worked)));
+    let mut day_types = parts(name).filter_map(|part| day_type(part).or(is_make_up(part).then_some(DayType::Workday)));
 
-    let first = marks.next()?;
-    if marks.any(|other| other != first) {
+    let first = day_types.next()?;
+    if day_types.any(|other| other != first) {
         return None;
     }
 
     // A name with a month (月) in it mentions a date, to which the marker may refer.
     let names_a_month = name.contains('月');
-    if first == Mark::Worked && (!is_weekend || names_a_month) {
+    if first == DayType::Workday && (!is_weekend || names_a_month) {
         return None;
     }
     Some(first)
 }
 
 /// Whether a text mentions further days: a duration, as in `共7天` (seven days in all), or a make-up workday.
-pub(super) fn names_other_days(text: &str) -> bool {
+pub(super) fn mentions_duration_or_make_up_day(text: &str) -> bool {
     let has_length = !text.contains('第')
         && text
             .split('天')

@@ -8,7 +8,7 @@ fn warnings(file: &str, flags: &str) -> String {
     let dates = with_flag(file, flags).expect("valid");
 
     dates
-        .doubts(&dates.applied_to(&CalendarDefinition::default()))
+        .likely_mistakes(&dates.applied_to(&CalendarDefinition::default()))
         .join("\n")
 }
 
