@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use compare::Options;
 use planner::Plan;
 
-use crate::apply::manifest::Pins;
+use crate::apply::manifest::RequiredTargets;
 use crate::exit::{Exit, usage};
 use crate::online::{Api, Online};
 use crate::task::selection::confirm;
@@ -167,15 +167,17 @@ impl Sources {
         if self.files.is_empty() {
             return Err(usage("pass a file with -f; 'xcron export --as yaml' writes one"));
         }
-        // `pins` holds the namespace and the cluster to which the files restrict themselves, if any.
-        let (items, pins) = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
+        let (items, required_targets) = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
 
         let api = self.online.api()?;
+        // The flag `--curl` prints requests instead of sending them, but planning needs the responses.
         api.refuse_curl()?;
-        // Send the first request without retries, so that an unreachable node is reported at once.
-        let now = api.lookup().clock().await?.now;
-        let caller: IdentityInCluster = api.lookup().whoami().decode_as().await?;
-        let namespace = target_namespace(&api, &caller, &pins)?;
+
+        // Begin without retries, so that an unreachable node is reported at once.
+        let client_without_retries = api.lookup();
+        let now = client_without_retries.clock().await?.now;
+        let caller: IdentityInCluster = client_without_retries.whoami().decode_as().await?;
+        let namespace = target_namespace(&api, &caller, &required_targets)?;
         let client = api.with_failover().await?.with_namespace(namespace.clone());
 
         let options = Options {
@@ -186,17 +188,17 @@ impl Sources {
             now,
         };
         // Release 0.3.0 added both `period` and the cluster id, so a node that reports the id supports periods.
-        let knows_periods = caller.cluster.is_some();
-        let mut plan = planner::plan(&client, &items, options, knows_periods).await?;
+        let node_supports_periods = caller.cluster.is_some();
+        let mut plan = planner::plan(&client, &items, options, node_supports_periods).await?;
         prune::add_deletes(&client, &items, options, &mut plan).await?;
 
         // The steps are now complete. Check them as a whole, and describe their effects.
-        ended::check_skipped_parents(&client, &plan).await?;
-        renames::check(&client, &items, options.prunes, &mut plan).await?;
-        losses::add_notes(&client, &items, &mut plan).await?;
-        planner::add_runs(&client, &mut plan, now).await?;
+        ended::check_parents_exist(&client, &plan).await?;
+        renames::flag_likely_renames(&client, &items, options.prunes, &mut plan).await?;
+        losses::note_effects_of_deletes(&client, &items, &mut plan).await?;
+        planner::preview_affected_runs(&client, &mut plan, now).await?;
         let token_namespace = caller.identity.namespace.as_deref();
-        limits::check(&client, &items, &plan.steps, namespace.as_str(), token_namespace).await?;
+        limits::check_plan_fits(&client, &items, &plan.steps, namespace.as_str(), token_namespace).await?;
 
         let cluster = caller.cluster.map_or(String::new(), |id| format!(" of cluster {id}"));
         complain(&format!("target: namespace {namespace}{cluster} at {}", api.url()));
@@ -209,20 +211,26 @@ impl Sources {
 
 /// Chooses the namespace to apply the files to. Fails if the files name a different namespace or cluster than the one
 /// that the flags or the token select.
-fn target_namespace(api: &Api, caller: &IdentityInCluster, pins: &Pins) -> anyhow::Result<Namespace> {
-    let selected = api.told_namespace().or(caller.identity.namespace.as_deref());
+fn target_namespace(
+    api: &Api,
+    caller: &IdentityInCluster,
+    required_targets: &RequiredTargets,
+) -> anyhow::Result<Namespace> {
+    const UNKNOWN_CLUSTER: &str = "one whose release does not tell its id";
+
+    let flag_or_env_namespace = api.told_namespace();
+    let token_namespace = caller.identity.namespace.as_deref();
+    let selected = flag_or_env_namespace.or(token_namespace);
     if let Some(namespace) = selected {
-        check_pin(pins, "namespace", namespace)?;
+        check_required_target(required_targets, "namespace", namespace)?;
     }
 
-    let cluster = caller
-        .cluster
-        .as_deref()
-        .unwrap_or("one whose release does not tell its id");
-    check_pin(pins, "cluster", cluster)?;
+    // Older releases report no cluster id. Files that require one are then refused, with this phrase in the error.
+    let cluster = caller.cluster.as_deref().unwrap_or(UNKNOWN_CLUSTER);
+    check_required_target(required_targets, "cluster", cluster)?;
 
     // Only a name from the files has a file and line for the error to point to.
-    let (name, file_position) = match pins.get("namespace") {
+    let (name, file_position) = match required_targets.get("namespace") {
         Some((name, file_position)) => (name.as_str(), file_position.as_str()),
         None => (selected.unwrap_or(DEFAULT), ""),
     };
@@ -230,11 +238,11 @@ fn target_namespace(api: &Api, caller: &IdentityInCluster, pins: &Pins) -> anyho
 }
 
 /// Fails if the files set the top-level `key` to another value than `actual`.
-fn check_pin(pins: &Pins, key: &str, actual: &str) -> anyhow::Result<()> {
-    if let Some((pinned, place)) = pins.get(key)
-        && pinned != actual
+fn check_required_target(required_targets: &RequiredTargets, key: &str, actual: &str) -> anyhow::Result<()> {
+    if let Some((required, place)) = required_targets.get(key)
+        && required != actual
     {
-        let message = format!("{place}: it is for the {key} {pinned:?}, but this command would change {actual}");
+        let message = format!("{place}: it is for the {key} {required:?}, but this command would change {actual}");
         return Err(manifest::refusal(&[message]));
     }
     Ok(())

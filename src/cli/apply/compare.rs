@@ -84,7 +84,7 @@ pub(super) struct Comparer<'a> {
     pub(super) client: &'a Client,
     pub(super) items: &'a [Item],
     pub(super) options: Options<'a>,
-    pub(super) knows_periods: bool,
+    pub(super) node_supports_periods: bool,
 }
 
 /// Builds the PUT request that makes the task match its file. A stored field that the file lacks is removed.
@@ -93,7 +93,7 @@ pub(super) fn put(
     id: &str,
     task: &TaskSpec,
     is_new: bool,
-    knows_periods: bool,
+    node_supports_periods: bool,
 ) -> serde_json::Result<Request<TaskRevision>> {
     let mut task = task.clone();
     if !is_new {
@@ -101,7 +101,7 @@ pub(super) fn put(
     }
 
     let request = client.tasks().put(id, &task);
-    if knows_periods {
+    if node_supports_periods {
         return Ok(request);
     }
 
@@ -381,7 +381,7 @@ impl Comparer<'_> {
 
     /// Dry-runs the write without `paused`, and again with it if the task is new: `paused` applies only on creation.
     async fn dry_run_with_pause(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
-        let update = put(self.client, id, task, false, self.knows_periods)?;
+        let update = put(self.client, id, task, false, self.node_supports_periods)?;
         let result = update.revive().dry_run().await;
 
         let is_new = result.as_ref().is_ok_and(|explanation| explanation.diff.is_none());
@@ -389,7 +389,7 @@ impl Comparer<'_> {
             return Ok(result);
         }
 
-        let create = put(self.client, id, task, true, self.knows_periods)?;
+        let create = put(self.client, id, task, true, self.node_supports_periods)?;
         Ok(create.revive().dry_run().await)
     }
 
@@ -409,7 +409,7 @@ impl Comparer<'_> {
             .calendar
             .clone_from(&old.definition.schedule.calendar);
         let is_new = false;
-        let request = put(self.client, id, &with_old_calendar, is_new, self.knows_periods)?;
+        let request = put(self.client, id, &with_old_calendar, is_new, self.node_supports_periods)?;
         if let Ok(Explanation { diff: Some(diff), .. }) = request.dry_run().await {
             differences.retain(|change| change.field.starts_with("schedule.calendar"));
             differences.extend(diff.changes.into_iter().map(Into::into));

@@ -186,7 +186,7 @@ fn json_number(text: &str) -> Option<Value> {
 pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, ParseError> {
     const ADVICE: &str = "quote a value that begins with * or @, or that has braces or commas within { } or [ ]";
 
-    check_aliases(text)?;
+    check_alias_expansion_size(text)?;
 
     let events = Parser::new_from_str(text).map(|event| match event {
         Ok((event, span)) => Ok((event, span.start.line())),
@@ -201,7 +201,8 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, ParseError> {
     let mut documents = Vec::new();
     while let Some((event, _)) = reader.events.next().transpose()? {
         if matches!(event, Event::DocumentStart(_)) {
-            documents.extend(reader.node(0)?);
+            let root_depth = 0;
+            documents.extend(reader.read_node(root_depth)?);
         }
     }
     Ok(documents)
@@ -209,7 +210,7 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, ParseError> {
 
 /// Fails if expanding the YAML aliases would need too much memory, without expanding them. Syntax errors are ignored
 /// here, because `of_yaml` reports them.
-fn check_aliases(text: &str) -> Result<(), ParseError> {
+fn check_alias_expansion_size(text: &str) -> Result<(), ParseError> {
     let mut anchor_sizes = BTreeMap::new();
     // The anchor of each enclosing list or map, with the value of `expanded_bytes` at its start.
     let mut open_collections = Vec::new();
@@ -285,13 +286,15 @@ struct YamlReader<I> {
 
 impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<I> {
     /// Reads the next value with all its children. Returns `None` at the end of the enclosing list or map.
-    fn node(&mut self, depth: usize) -> Result<Option<Node>, ParseError> {
+    fn read_node(&mut self, depth: usize) -> Result<Option<Node>, ParseError> {
         const NO_ANCHOR: usize = 0;
 
         let Some((event, line)) = self.events.next().transpose()? else {
             return Ok(None);
         };
         check_depth(line, depth)?;
+
+        // `read_map` needs this to tell YAML's merge key `<<` from the ordinary string "<<".
         self.last_was_unquoted = matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..));
 
         let (value, anchor) = match event {
@@ -303,12 +306,12 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
             Event::Scalar(text, style, anchor, None) => (scalar(&text, style), anchor),
             Event::SequenceStart(anchor, None) => {
                 let mut items = Vec::new();
-                while let Some(item) = self.node(depth + 1)? {
+                while let Some(item) = self.read_node(depth + 1)? {
                     items.push(item);
                 }
                 (Value::List(items), anchor)
             }
-            Event::MappingStart(anchor, None) => (self.members(depth + 1)?, anchor),
+            Event::MappingStart(anchor, None) => (self.read_map(depth + 1)?, anchor),
             Event::Alias(anchor) => {
                 let Some(value) = self.anchors.get(&anchor) else {
                     return Err((line, "an alias cannot be inside its own anchor".to_owned()));
@@ -327,17 +330,17 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
 
     /// Reads the members of a map. The merge key `<<` adds the members of other maps, without overriding this map's
     /// own.
-    fn members(&mut self, depth: usize) -> Result<Value, ParseError> {
+    fn read_map(&mut self, depth: usize) -> Result<Value, ParseError> {
         let mut members = Vec::new();
         let mut maps_to_merge = Vec::new();
-        while let Some(Node { line, value: key }) = self.node(depth)? {
+        while let Some(Node { line, value: key }) = self.read_node(depth)? {
             let (Value::Text(name) | Value::Literal(name)) = key else {
                 let message = "a key must be a string; a value that begins with {{ needs quotes";
                 return Err((line, message.to_owned()));
             };
             let is_merge_key = name == "<<" && self.last_was_unquoted;
 
-            let Some(Node { value, .. }) = self.node(depth)? else {
+            let Some(Node { value, .. }) = self.read_node(depth)? else {
                 continue;
             };
             match value {

@@ -4,14 +4,17 @@
 use std::collections::BTreeSet;
 
 use crate::apply::manifest::{Body, Kind, refusal};
-use crate::apply::needs::parents;
+use crate::apply::needs::needed_task_ids;
 use crate::apply::planner::{Action, Plan};
 use crate::resource::found;
 use xcron_client::Client;
 
-/// Fails if a new task `needs` a parent task that the plan skips and the cluster does not have. Otherwise the node
-/// would refuse the new task halfway through the apply.
-pub(super) async fn check_skipped_parents(client: &Client, plan: &Plan) -> anyhow::Result<()> {
+/// Fails if a new task `needs` a parent task that is neither in the plan nor in the cluster. Otherwise the node would
+/// refuse the new task halfway through the apply.
+///
+/// Planning has already refused unknown parents. So a parent that is missing here is in the files, but got no step
+/// because its schedule has ended.
+pub(super) async fn check_parents_exist(client: &Client, plan: &Plan) -> anyhow::Result<()> {
     const REASON: &str = "which has ended and is not in this cluster: import it first, or remove it from `needs`";
 
     let steps = plan.steps.iter().filter(|step| step.kind == Kind::TASK);
@@ -19,7 +22,7 @@ pub(super) async fn check_skipped_parents(client: &Client, plan: &Plan) -> anyho
 
     for step in steps.filter(|step| step.action == Action::Create) {
         let Some(Body::Task(task)) = &step.body else { continue };
-        for parent in parents(task).unwrap_or_default() {
+        for parent in needed_task_ids(task).unwrap_or_default() {
             if known_ids.contains(&parent) {
                 continue;
             }

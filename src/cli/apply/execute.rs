@@ -13,12 +13,12 @@ use xcron_client::{Client, Error};
 use xcron_types::json::RawJson;
 use xcron_types::problem::Code;
 
-/// Executes the plan's steps, and stops at the first failure. Deletes come last, so that a renamed task exists under
-/// its new id before the old one goes. New tasks that turn out to have no future run are skipped, and removed from
-/// `plan`.
+/// Executes the plan's steps in order, and stops at the first failure. New tasks that turn out to have no future run
+/// are skipped, and removed from `plan`.
 pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> {
-    // The steps of one stage do not depend on each other.
-    let stage = |step: &Step| (step.kind, step.rank, step.action == Action::Delete);
+    // The planner has put parent tasks before the tasks that need them, and deletes last. The steps of one stage do
+    // not depend on each other.
+    let stage = |step: &Step| (step.kind, step.ancestor_count, step.action == Action::Delete);
 
     let mut skipped = Vec::new();
     for steps in plan.steps.chunk_by(|step, next| stage(step) == stage(next)) {
@@ -26,7 +26,7 @@ pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> 
         // they are stored) takes one edit at a time per namespace.
         let concurrency = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
 
-        let writes = stream::iter(steps).map(|step| write_or_skip(client, step, plan.knows_periods));
+        let writes = stream::iter(steps).map(|step| write_or_skip(client, step, plan.node_supports_periods));
         let skipped_ids: Vec<_> = writes.buffer_unordered(concurrency).try_collect().await?;
         skipped.extend(skipped_ids.into_iter().flatten());
     }
@@ -37,8 +37,8 @@ pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> 
 }
 
 /// Executes one step. Returns the task's id if the step was skipped.
-async fn write_or_skip(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Result<Option<String>> {
-    let Err(error) = write(client, step, knows_periods).await else {
+async fn write_or_skip(client: &Client, step: &Step, node_supports_periods: bool) -> anyhow::Result<Option<String>> {
+    let Err(error) = write(client, step, node_supports_periods).await else {
         return Ok(None);
     };
     let name = &step.name;
@@ -47,8 +47,7 @@ async fn write_or_skip(client: &Client, step: &Step, knows_periods: bool) -> any
     // calendar is created by this same apply.
     if step.action == Action::Create
         && let Some(refusal) = error.downcast_ref::<Error>()
-        && refusal.code() != Some(&Code::Past)
-        && has_ended(refusal)
+        && has_no_runs_left(refusal)
     {
         complain(&format!("note: task {name}: {SKIPPED}"));
         return Ok(Some(name.clone()));
@@ -60,15 +59,22 @@ async fn write_or_skip(client: &Client, step: &Step, knows_periods: bool) -> any
     )))
 }
 
+/// Whether the node has refused a task because its schedule has no run left. A due time that has passed since planning
+/// (`Code::Past`) does not count: the plan has promised that run, so the apply must fail.
+fn has_no_runs_left(refusal: &Error) -> bool {
+    refusal.code() != Some(&Code::Past) && has_ended(refusal)
+}
+
 /// Sends the request of one step. A task is written only if it is still as the plan found it: absent, or at the same
 /// revision.
-async fn write(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Result<()> {
+async fn write(client: &Client, step: &Step, node_supports_periods: bool) -> anyhow::Result<()> {
     let kind = step.kind.word();
     let name = &step.name;
 
     match &step.body {
         Some(Body::Resource(_, definition)) => {
             let request = resource::put(client, kind, name, definition.as_str());
+            // The owner (`--owner`) names the set of files that manages this resource.
             let response = resource::with_owner(request, step.owner.as_deref()).await?;
 
             let lagging_groups = serde_json::from_str::<Stored>(response.as_str())?.unconfirmed_groups;
@@ -80,7 +86,8 @@ async fn write(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Res
         }
         Some(Body::Task(task)) => {
             let is_new = step.revision.is_none();
-            let request = put(client, name, task, is_new, knows_periods)?;
+            // For an older node, the request leaves out the task's field `period`.
+            let request = put(client, name, task, is_new, node_supports_periods)?;
             match step.revision {
                 Some(revision) => request.if_match(revision).await?,
                 // `revive` allows the id of a deleted task to be reused.

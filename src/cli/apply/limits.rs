@@ -11,9 +11,11 @@ use xcron_core::task::HIDDEN;
 use xcron_types::json::RawJson;
 use xcron_types::limits::FLOWS_MAX;
 
-/// Fails at the first step that would exceed a limit. `token_namespace` is `None` unless the token is limited to one
-/// namespace.
-pub(super) async fn check(
+/// Fails at the first of a plan's `steps` that would exceed the quota of tasks, or the limits on calendars, flows,
+/// channels and alert rules. `items` are the definitions in the files, for pointing an error to its line.
+///
+/// `token_namespace` is `None` unless the API token is limited to one namespace.
+pub(super) async fn check_plan_fits(
     client: &Client,
     items: &[Item],
     steps: &[Step],
@@ -21,9 +23,9 @@ pub(super) async fn check(
     token_namespace: Option<&str>,
 ) -> anyhow::Result<()> {
     if steps.iter().any(|step| step.kind != Kind::TASK) {
-        let mut directory = stored_directory(client, namespace).await?;
+        let mut settings = copy_cluster_settings(client, namespace).await?;
         for step in steps {
-            simulate_step(&mut directory, step, namespace, token_namespace)
+            simulate_step(&mut settings, step, namespace, token_namespace)
                 .map_err(|reason| step_error(items, step, reason))?;
         }
     }
@@ -31,10 +33,10 @@ pub(super) async fn check(
     check_task_quota(client, items, steps, namespace).await
 }
 
-/// Applies a step that writes a resource to `directory`, a local copy of the cluster's settings, or returns why the
-/// cluster would refuse it. A token that is limited to a namespace may use only a share of the space.
+/// Tries one step of a plan on a local copy of the cluster's settings, or returns why the cluster would refuse it.
+/// Steps for tasks, and deletes, are ignored.
 fn simulate_step(
-    directory: &mut Directory,
+    settings: &mut Directory,
     step: &Step,
     namespace: &str,
     token_namespace: Option<&str>,
@@ -46,15 +48,17 @@ fn simulate_step(
         return Ok(());
     };
 
-    directory.check_alerting(&edit).map_err(|error| error.to_string())?;
+    settings.check_alerting(&edit).map_err(|error| error.to_string())?;
+    // All namespaces share the limited room in the settings, so a namespace's own token may fill only a part of it.
     if let Some(token_namespace) = token_namespace {
-        directory
+        settings
             .allows(token_namespace, &edit)
             .map_err(|error| error.to_string())?;
     }
 
-    match directory.edited(&edit) {
-        Some(edited) => *directory = edited,
+    match settings.edited(&edit) {
+        Some(edited) => *settings = edited,
+        // A flow's edit fails only if the table of flows is full. Other failures are left for the node to report.
         None if kind.word == "flow" => return Err(format!("at most {FLOWS_MAX} flows can have limits")),
         None => {}
     }
@@ -98,28 +102,29 @@ fn step_error(items: &[Item], step: &Step, reason: String) -> anyhow::Error {
     }
 }
 
-/// Builds a local `Directory` (normally the replicated cluster settings) with the namespace's calendars, flows,
-/// channels and alert rules, as far as the API reveals them. The caller tries the planned edits on this copy to see
-/// whether they exceed a limit.
-async fn stored_directory(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
-    let mut directory = Directory::default();
+/// Builds a local copy of the namespace's calendars, flows (rate-limited queues), channels and alert rules, on which
+/// planned edits can be tried. `Directory` is the type in which the cluster stores these settings.
+async fn copy_cluster_settings(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
+    let mut settings = Directory::default();
     for kind in RESOURCES {
         for (stored, mut definition) in resource::list(client, kind).await? {
-            // A flow that is paused but has no limits still counts towards the maximum number of flows. Give it a dummy
-            // limit, so that it takes up an entry in the local copy too.
+            // A flow without limits is listed if it is paused, and then counts towards the maximum number of flows.
+            // Give it a dummy limit, so that it takes up an entry in the local copy too.
             if definition.as_str() == NO_LIMITS {
                 definition = RawJson::from_slice(br#"{"concurrency":1}"#)?;
             }
 
+            // Leave out a resource that cannot be copied. That only makes this early check more lenient, and the node
+            // still enforces the limits.
             let key = format!("{namespace}/{}", stored.name);
             if let Some(edit) = edit_for(kind, &key, &definition)
-                && let Some(edited) = directory.edited(&edit)
+                && let Some(edited) = settings.edited(&edit)
             {
-                directory = edited;
+                settings = edited;
             }
         }
     }
-    Ok(directory)
+    Ok(settings)
 }
 
 /// Builds the edit that would store a resource in the directory (the replicated cluster settings), for estimating the

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::TryStreamExt;
 
 use crate::apply::manifest::{Body, Item, Kind};
-use crate::apply::needs::parents;
+use crate::apply::needs::needed_task_ids;
 use crate::apply::planner::{Action, Plan};
 use crate::apply::renames::{is_closed, labels, periods_of};
 use xcron_client::Client;
@@ -18,8 +18,9 @@ use xcron_types::v1::TaskInfo;
 /// Maximum number of to-be-deleted tasks whose state is fetched to warn of losses.
 const TASKS_MAX: usize = 200;
 
-/// Notes the state that each deleted task loses, and the alert rules and tasks that still refer to it.
-pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) -> anyhow::Result<()> {
+/// Adds notes to `plan` on the state that each deleted task loses, and on the alert rules and tasks that still refer to
+/// it. `items` are the definitions in the files that are being applied.
+pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], plan: &mut Plan) -> anyhow::Result<()> {
     let deletes = plan.steps.iter().filter(|step| step.action == Action::Delete);
     let deleted: BTreeSet<_> = deletes.map(|step| (step.kind.word(), step.name.clone())).collect();
     let deleted_tasks: BTreeSet<&String> = deleted
@@ -45,13 +46,16 @@ pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) 
         ));
     }
 
-    for (referrer, task_ids) in task_references(client, items, any_has_period).await? {
+    // Other tasks can depend only on a task that has a `period`.
+    let includes_stored_tasks = any_has_period;
+    for (referrer, task_ids) in task_references(client, items, includes_stored_tasks).await? {
         if deleted.contains(&referrer) {
             continue;
         }
 
         let (kind, name) = referrer;
         let effect = match kind {
+            // Renaming a task in the files deletes its old id, which the rule goes on watching.
             "alert" => "does not follow a rename",
             _ => "will wait for it",
         };
@@ -91,6 +95,7 @@ async fn lost_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<Stri
         // A placeholder may have spaces within its braces.
         let template = serde_json::to_string(callback)?.replace(' ', "");
         if template.contains("{{last_success") {
+            // Each run processes the time window since the last success, and a new task does not know when that was.
             losses.push(format!(
                 "discards its `last_success`, so the first window of a new task leaves a gap. {ADVICE}"
             ));
@@ -114,13 +119,14 @@ async fn count_open_failures(client: &Client, id: &str) -> anyhow::Result<usize>
     }
 }
 
-/// Maps each alert rule and task, keyed by kind and name, to the task ids that it will refer to after the apply: the
-/// tasks that a rule watches, or that a task `needs`. Stored tasks are fetched only if `has_periods`, which says that a
-/// task to be deleted has a `period` and so could be needed by others.
+/// Finds the task ids that each definition, keyed by kind and name, will refer to after the apply. An alert rule refers
+/// to the tasks that it watches, and a task to those that it `needs`. Other kinds get an empty list.
+///
+/// Covers the stored alert rules, the `items` of the files, and optionally the stored tasks.
 async fn task_references(
     client: &Client,
     items: &[Item],
-    has_periods: bool,
+    includes_stored_tasks: bool,
 ) -> anyhow::Result<BTreeMap<(&'static str, String), Vec<String>>> {
     let mut references = BTreeMap::new();
     for rule in client.list_alerts().await?.alerts {
@@ -128,7 +134,7 @@ async fn task_references(
         references.insert(("alert", rule.name), watched);
     }
 
-    if has_periods {
+    if includes_stored_tasks {
         let request = client.tasks().list().param("with_period", true);
         let mut pages = request.page_size(1_000).pages();
         while let Some(page) = pages.try_next().await? {
@@ -143,8 +149,9 @@ async fn task_references(
     // The items of the files replace their stored versions.
     for item in items {
         let task_ids = match &item.body {
-            Body::Task(task) => parents(task),
+            Body::Task(task) => needed_task_ids(task),
             Body::Resource(_, json) => {
+                // A calendar, flow or channel does not parse as an alert rule.
                 let rule = serde_json::from_str::<AlertRuleDefinition>(json.as_str()).ok();
                 rule.and_then(|rule| rule.matches.tasks)
             }

@@ -26,8 +26,8 @@ use xcron_types::v1::TaskSpec;
 const ERRORS_SHOWN: usize = 20;
 
 /// The top-level keys `namespace` and `cluster` of the files, which restrict where `xcron apply` may apply them. Maps
-/// each key to a pair: its value, and the file and line that set it.
-pub(super) type Pins = BTreeMap<String, (String, String)>;
+/// each key to a pair: its value, and the file and line that set it. The manual calls these keys "pins".
+pub(super) type RequiredTargets = BTreeMap<String, (String, String)>;
 pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The kind of an item in a file for `xcron apply`: an index into [`RESOURCES`] (calendars, flows, channels and alert
@@ -121,8 +121,9 @@ pub(super) fn refusal(errors: &[String]) -> anyhow::Error {
     usage(format!("nothing was changed:\n  {}", lines.join("\n  ")))
 }
 
-/// Reads and parses the files at `paths`, where `-` is standard input.
-pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow::Result<(Vec<Item>, Pins)> {
+/// Reads and parses the files at `paths`, where `-` is standard input. Returns the tasks and resources that they
+/// define, and the namespace and cluster that they require, if any.
+pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow::Result<(Vec<Item>, RequiredTargets)> {
     let mut files = Vec::new();
     for path in paths {
         let name = path.display().to_string();
@@ -159,14 +160,18 @@ fn note_numbers_kept_as_text(yaml: &str, file: &str) {
     }
 }
 
-/// Parses `files`, given as pairs of text and file name. Returns the items sorted by kind and name, or all errors.
-pub(super) fn read(files: &[(String, String)], variables: Variables<'_>) -> Result<(Vec<Item>, Pins), Vec<String>> {
-    let mut pins = Pins::new();
+/// Parses `files`, given as pairs of text and file name, or returns all their errors. Returns the tasks and resources
+/// sorted by kind and name, and the namespace and cluster that the files require, if any.
+pub(super) fn read(
+    files: &[(String, String)],
+    variables: Variables<'_>,
+) -> Result<(Vec<Item>, RequiredTargets), Vec<String>> {
+    let mut required_targets = RequiredTargets::new();
     let mut items = BTreeMap::<_, Item>::new();
     let mut errors = Vec::new();
 
     for (text, file) in files {
-        let entries = match parse_entries(text, file, variables, &mut pins) {
+        let entries = match parse_entries(text, file, variables, &mut required_targets) {
             Ok(entries) => entries,
             Err((line, reason)) => {
                 let hint = special_space_hint(text, line).unwrap_or_default();
@@ -186,7 +191,7 @@ pub(super) fn read(files: &[(String, String)], variables: Variables<'_>) -> Resu
     if !errors.is_empty() {
         return Err(errors);
     }
-    Ok((items.into_values().collect(), pins))
+    Ok((items.into_values().collect(), required_targets))
 }
 
 fn insert_unique(items: &mut BTreeMap<(Kind, String), Item>, item: Item) -> Result<(), String> {
@@ -213,12 +218,12 @@ fn special_space_hint(text: &str, line: usize) -> Option<String> {
     ))
 }
 
-/// Parses one file into the entries of its lists, and adds its keys `namespace` and `cluster` to `pins`.
+/// Parses one file into the entries of its lists, and adds its keys `namespace` and `cluster` to `required_targets`.
 fn parse_entries(
     text: &str,
     file: &str,
     variables: Variables<'_>,
-    pins: &mut Pins,
+    required_targets: &mut RequiredTargets,
 ) -> Result<Vec<(Kind, Node)>, ParseError> {
     const LISTS: &str = "tasks, calendars, flows, channels and alerts";
 
@@ -243,7 +248,7 @@ fn parse_entries(
                 continue;
             }
             if name == "namespace" || name == "cluster" {
-                add_pin(pins, &name, node, file, variables)?;
+                add_required_target(required_targets, &name, node, file, variables)?;
                 continue;
             }
 
@@ -265,9 +270,10 @@ fn parse_entries(
     Ok(entries)
 }
 
-/// Records the value of the top-level key `name`. Fails if an earlier document has set it to another value.
-fn add_pin(
-    pins: &mut Pins,
+/// Records a top-level line such as `namespace: shop`, which restricts where the files may be applied. `name` is
+/// `namespace` or `cluster`. Fails if an earlier document has set it to another value.
+fn add_required_target(
+    required_targets: &mut RequiredTargets,
     name: &str,
     mut node: Node,
     file: &str,
@@ -282,7 +288,9 @@ fn add_pin(
     };
 
     let place = format!("{file}, line {}", node.line);
-    let (first_value, first_place) = pins.entry(name.to_owned()).or_insert((value.clone(), place));
+    let (first_value, first_place) = required_targets
+        .entry(name.to_owned())
+        .or_insert((value.clone(), place));
     if *first_value != value {
         return Err((
             node.line,
@@ -476,8 +484,9 @@ pub(super) fn schema() -> serde_json::Value {
     generator.definitions_mut().remove("ExportedLedger");
     let mut schema = generator.into_root_schema_for::<File>().to_value();
 
-    adapt_definitions(&mut schema["definitions"]);
-    loosen(&mut schema);
+    // Unlike the API's bodies, a file has each id or name as a field, and may have `${VARIABLE}` in any string.
+    adapt_api_types_to_files(&mut schema["definitions"]);
+    remove_string_constraints(&mut schema);
 
     json!({
         "$schema": schema["$schema"],
@@ -491,7 +500,7 @@ pub(super) fn schema() -> serde_json::Value {
 }
 
 /// Adapts the schemas of the API's definitions to the way that a file writes them.
-fn adapt_definitions(definitions: &mut serde_json::Value) {
+fn adapt_api_types_to_files(definitions: &mut serde_json::Value) {
     // The API takes an item's id or name in the URL, whereas a file has it as a field.
     let schema_names = [
         "CalendarDefinition",
@@ -534,10 +543,14 @@ fn adapt_definitions(definitions: &mut serde_json::Value) {
 
 /// Removes all `format` and `pattern` constraints, which would reject the local times and `${VARIABLE}` references that
 /// files may use.
-fn loosen(schema: &mut serde_json::Value) {
+fn remove_string_constraints(schema: &mut serde_json::Value) {
     if let Some(object) = schema.as_object_mut() {
         object.retain(|key, value| !(["format", "pattern"].contains(&key.as_str()) && value.is_string()));
-        object.values_mut().for_each(loosen);
+        object.values_mut().for_each(remove_string_constraints);
     }
-    schema.as_array_mut().into_iter().flatten().for_each(loosen);
+    schema
+        .as_array_mut()
+        .into_iter()
+        .flatten()
+        .for_each(remove_string_constraints);
 }

@@ -11,7 +11,7 @@ use xcron_core::features::periods::needs::Ancestors;
 use xcron_types::v1::TaskSpec;
 
 /// The ids of the tasks that this task `needs`. `None` if the task has no `period`.
-pub(super) fn parents(task: &TaskSpec) -> Option<Vec<String>> {
+pub(super) fn needed_task_ids(task: &TaskSpec) -> Option<Vec<String>> {
     task.period
         .as_ref()
         .map(|_| task.needs.clone().unwrap_or_default().tasks)
@@ -19,19 +19,23 @@ pub(super) fn parents(task: &TaskSpec) -> Option<Vec<String>> {
 
 /// Counts the ancestors of each task that has any. A parent has fewer than its child, so writing tasks in order of this
 /// count creates parents first. Fails on a cycle or an unknown parent.
-pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTreeMap<String, usize>> {
+pub(super) async fn count_ancestors(client: &Client, items: &[Item]) -> anyhow::Result<BTreeMap<String, usize>> {
     let mut parents_by_id = BTreeMap::new();
     for item in items {
         if let Body::Task(task) = &item.body {
-            parents_by_id.insert(item.name.clone(), parents(task));
+            parents_by_id.insert(item.name.clone(), needed_task_ids(task));
         }
     }
 
-    let mut ranks = BTreeMap::new();
+    let mut ancestor_counts = BTreeMap::new();
     for item in items {
         let Body::Task(task) = &item.body else { continue };
-        // Skip tasks with an invalid `needs` list here; the node's dry run reports them.
-        let Some(Ok(direct_parents)) = parents(task).map(form::parents) else {
+        let Some(needed_ids) = needed_task_ids(task) else {
+            continue;
+        };
+        let validated_ids = form::parents(needed_ids);
+        let Ok(direct_parents) = validated_ids else {
+            // The list is empty, or has a mistake that the node's dry run will report.
             continue;
         };
 
@@ -44,32 +48,28 @@ pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTr
             }
 
             let mut ancestor_parents = parents_by_id[&ancestor].clone();
-            if ancestor_parents.is_none() && may_keep_missing_parent(client, items, item, &ancestor).await? {
+            if ancestor_parents.is_none() && is_leftover_parent(client, items, item, &ancestor).await? {
+                // A stored task may go on listing a parent that has since been deleted.
                 ancestor_parents = Some(Vec::new());
             }
 
             walk.found(ancestor_parents)
                 .map_err(|reason| refusal(&[item.error(Some("needs.tasks"), reason)]))?;
-            *ranks.entry(item.name.clone()).or_default() += 1;
+            *ancestor_counts.entry(item.name.clone()).or_default() += 1;
         }
     }
-    Ok(ranks)
+    Ok(ancestor_counts)
 }
 
 /// The parents of the stored task `id`. `None` if it does not exist, or has no `period`.
 async fn stored_parents(client: &Client, id: &str) -> anyhow::Result<Option<Vec<String>>> {
     let stored = found(client.tasks().get(id).await)?;
-    Ok(stored.and_then(|task| parents(&task.definition)))
+    Ok(stored.and_then(|task| needed_task_ids(&task.definition)))
 }
 
 /// Whether the stored version of `child` already lists a `parent` that the files lack. The API lets a task keep a
 /// parent that has since been deleted or has expired.
-async fn may_keep_missing_parent(
-    client: &Client,
-    items: &[Item],
-    child: &Item,
-    parent: &String,
-) -> anyhow::Result<bool> {
+async fn is_leftover_parent(client: &Client, items: &[Item], child: &Item, parent: &String) -> anyhow::Result<bool> {
     let is_in_files = items.iter().any(|item| item.kind == child.kind && item.name == *parent);
     if is_in_files {
         return Ok(false);

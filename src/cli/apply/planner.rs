@@ -34,11 +34,11 @@ pub(super) struct Plan {
     pub(super) notes: Vec<String>,
     /// The stored tasks of `--owner` that have a `period` and are no longer in the files, by id. New tasks are compared
     /// with these to detect renames.
-    pub(super) dropped: BTreeMap<String, TaskInfo>,
+    pub(super) tasks_missing_from_files: BTreeMap<String, TaskInfo>,
     /// Reasons why `apply` refuses this plan unless `--force-rename` is given.
     pub(super) objections: Vec<String>,
     /// Whether the node supports the field `period`. Release 0.2.0 refuses even `"period": null`.
-    pub(super) knows_periods: bool,
+    pub(super) node_supports_periods: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -54,9 +54,9 @@ pub(super) struct Step {
     /// The stored task's revision, on which the write is conditional. `None` for a new task or another kind of item.
     #[serde(skip)]
     pub(super) revision: Option<u32>,
-    /// The task's number of ancestors through `needs`. Lower ranks are written first, so parents precede children.
+    /// The task's number of ancestors through `needs`. Sorting by it puts parents before their children.
     #[serde(skip)]
-    pub(super) rank: usize,
+    pub(super) ancestor_count: usize,
     /// The owner to record for a calendar, flow, channel or alert rule. `None` leaves the owner unchanged. Unused for a
     /// task, whose owner is part of its definition.
     #[serde(skip)]
@@ -73,21 +73,21 @@ pub(super) enum Action {
 
 /// Plans a create or an update for each item that differs from the cluster. Fails with a list of all invalid items.
 ///
-/// `knows_periods` says whether the node's release supports the field `period`.
+/// `node_supports_periods` says whether the node's release supports the field `period`.
 pub(super) async fn plan(
     client: &Client,
     items: &[Item],
     options: Options<'_>,
-    knows_periods: bool,
+    node_supports_periods: bool,
 ) -> anyhow::Result<Plan> {
-    // Sorting by rank puts each task after the tasks that it `needs`.
-    let ranks = needs::ranks(client, items).await?;
+    // Sorting by this count puts each task after the tasks that it `needs`.
+    let ancestor_counts = needs::count_ancestors(client, items).await?;
 
     let comparer = Comparer {
         client,
         items,
         options,
-        knows_periods,
+        node_supports_periods,
     };
     let comparisons = stream::iter(items).map(async |item| {
         let mut body = comparer.body_of(item);
@@ -97,13 +97,13 @@ pub(super) async fn plan(
     let mut comparisons = comparisons.buffered(AT_ONCE);
 
     let mut plan = Plan {
-        knows_periods,
+        node_supports_periods,
         ..Plan::default()
     };
     let mut errors = Vec::new();
     while let Some((item, body, result)) = comparisons.next().await {
         match result {
-            Ok(comparison) => plan.add(item, body, comparison, &ranks),
+            Ok(comparison) => plan.add(item, body, comparison, &ancestor_counts),
             Err(ComparisonError::Invalid(field, reason)) => errors.push(item.error(field.as_deref(), reason)),
             Err(ComparisonError::Other(error)) => return Err(error.context(item.error(None, "cannot compare it"))),
         }
@@ -112,15 +112,16 @@ pub(super) async fn plan(
         return Err(refusal(&errors));
     }
 
-    plan.steps.sort_by_key(|step| (step.kind, step.rank));
+    plan.steps.sort_by_key(|step| (step.kind, step.ancestor_count));
     Ok(plan)
 }
 
 impl Plan {
     /// Records a compared item, with a step that writes `body` unless the item is unchanged.
     ///
-    /// `ranks` has the number of ancestors of each task that `needs` others, so that parents can be written first.
-    fn add(&mut self, item: &Item, body: Body, comparison: Comparison, ranks: &BTreeMap<String, usize>) {
+    /// `ancestor_counts` has the number of ancestors of each task that `needs` others, so that parents can be written
+    /// first.
+    fn add(&mut self, item: &Item, body: Body, comparison: Comparison, ancestor_counts: &BTreeMap<String, usize>) {
         let stored_name = comparison.stored_name.unwrap_or(item.name.clone());
         self.names.insert((item.kind, stored_name));
         for note in &comparison.notes {
@@ -135,8 +136,8 @@ impl Plan {
             }
             Some(changes) => (Action::Update, changes),
         };
-        let rank = match ranks.get(&item.name) {
-            Some(rank) if item.kind == Kind::TASK => *rank,
+        let ancestor_count = match ancestor_counts.get(&item.name) {
+            Some(ancestor_count) if item.kind == Kind::TASK => *ancestor_count,
             _ => 0,
         };
 
@@ -147,7 +148,7 @@ impl Plan {
             changes: changes.into_iter().map(|change| mask_secrets(change, item)).collect(),
             runs: comparison.runs,
             body: Some(body),
-            rank,
+            ancestor_count,
             owner: comparison.owner,
             revision: comparison.revision,
         });
@@ -195,7 +196,7 @@ fn is_within(inner: &str, outer: &str) -> bool {
 }
 
 /// Lists the affected runs in each step that creates, deletes or reschedules a task.
-pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -> anyhow::Result<()> {
+pub(super) async fn preview_affected_runs(client: &Client, plan: &mut Plan, now: Timestamp) -> anyhow::Result<()> {
     let calendar_steps = plan.steps.iter().filter(|step| step.kind.word() == "calendar");
     let changed_calendars: BTreeSet<String> = calendar_steps.map(|step| step.name.clone()).collect();
 

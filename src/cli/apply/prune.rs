@@ -59,7 +59,7 @@ async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan
             orphans.insert((task.id.clone(), task.revision));
             // Keep the task for the later check of whether a new task is a rename of it.
             if task.definition.period.is_some() {
-                plan.dropped.insert(task.id.clone(), task);
+                plan.tasks_missing_from_files.insert(task.id.clone(), task);
             }
         }
     }
@@ -153,7 +153,7 @@ fn delete_step(kind: Kind, name: String, revision: Option<u32>) -> Step {
         changes: Vec::new(),
         runs: Runs::default(),
         body: None,
-        rank: 0,
+        ancestor_count: 0,
         revision,
         owner: None,
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use futures_util::TryStreamExt;
 
 use crate::apply::manifest::{Body, Item};
-use crate::apply::needs::parents;
+use crate::apply::needs::needed_task_ids;
 use crate::apply::planner::{Action, Plan};
 use xcron_client::{Client, Error};
 use xcron_types::json::RawJson;
@@ -24,13 +24,19 @@ const LABELS_SHOWN: usize = 10;
 ///
 /// For example, if `clearing` has processed every day up to 5 March, a copy under a new id that begins with 1 March
 /// would process five days again, because the record of finished periods stays with the old id.
-pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &mut Plan) -> Result<(), Error> {
-    let mut retired_ledgers_cache = None;
+pub(super) async fn flag_likely_renames(
+    client: &Client,
+    items: &[Item],
+    deletes_old_tasks: bool,
+    plan: &mut Plan,
+) -> Result<(), Error> {
+    let mut deleted_task_ledgers = None;
     for step in plan.steps.iter().filter(|step| step.action == Action::Create) {
         let id = &step.name;
         let Some(Body::Task(new)) = &step.body else { continue };
-        let Some(old) = likeliest_predecessor(&plan.dropped, id, new) else {
-            let objection = repeats_retired(client, id, new, &mut retired_ledgers_cache).await?;
+        let Some(old) = likeliest_predecessor(&plan.tasks_missing_from_files, id, new) else {
+            // The old task may have been deleted earlier. Then only its ledger, the record of its periods, is left.
+            let objection = objection_from_deleted_tasks(client, id, new, &mut deleted_task_ledgers).await?;
             plan.objections.extend(objection);
             continue;
         };
@@ -43,7 +49,7 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
         // Check whether some periods would be run by neither task or by both, but only if the callback bodies match
         // too. Tasks that share just a URL path, such as the jobs of one worker, may be unrelated.
         if harm.is_none() && old.next_due_at.is_some() && body_of(&old.definition) == body_of(new) {
-            harm = if prunes {
+            harm = if deletes_old_tasks {
                 describe_gap(client, old_id, new_first.as_deref()).await?
             } else {
                 Some("both would run every period from now on".to_owned())
@@ -73,13 +79,13 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
     Ok(())
 }
 
-/// Finds the dropped task that the new task `id` resembles most: first by its URL, and then by its body.
+/// Finds the stored task that the new task `id` resembles most: first by its URL, and then by its body.
 fn likeliest_predecessor<'a>(
-    dropped: &'a BTreeMap<String, TaskInfo>,
+    tasks_missing_from_files: &'a BTreeMap<String, TaskInfo>,
     id: &str,
     new: &TaskSpec,
 ) -> Option<&'a TaskInfo> {
-    let candidates = dropped
+    let candidates = tasks_missing_from_files
         .values()
         .filter(|old| is_alike(&old.id, &old.definition, id, new));
     candidates.max_by_key(|old| {
@@ -92,7 +98,7 @@ fn likeliest_predecessor<'a>(
 /// Whether a task in the files `needs` the task `id`.
 fn is_parent(items: &[Item], id: &String) -> bool {
     items.iter().any(|item| match &item.body {
-        Body::Task(task) => parents(task).is_some_and(|ids| ids.contains(id)),
+        Body::Task(task) => needed_task_ids(task).is_some_and(|ids| ids.contains(id)),
         Body::Resource(..) => false,
     })
 }
@@ -100,7 +106,7 @@ fn is_parent(items: &[Item], id: &String) -> bool {
 /// Returns a reason to stop the apply if a new task would repeat periods of a task that was deleted earlier. A deleted
 /// task leaves behind only a retired ledger (its record of finished periods), which has no URL to compare. So an equal
 /// `period.first` is the only sign of a rename. `retired` caches the namespace's retired ledgers between calls.
-async fn repeats_retired(
+async fn objection_from_deleted_tasks(
     client: &Client,
     id: &str,
     new: &TaskSpec,

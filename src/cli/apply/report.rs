@@ -112,9 +112,11 @@ fn describe_runs(runs: &Runs) -> Vec<String> {
         lines.extend(matching.iter().take(RUNS_SHOWN).map(|run| describe_run(run, runs)));
     }
 
+    // Runs are unknown for one of two reasons.
+    let has_changed_calendar = runs.unknown && !runs.has_fixed_delay;
     if runs.has_fixed_delay {
         lines.push("its runs are not listed, because a fixed delay counts from the end of each run".to_owned());
-    } else if runs.unknown {
+    } else if has_changed_calendar {
         lines.push("its runs are not listed, because this plan changes its calendar too".to_owned());
     }
     if runs.cancelled > 0 {

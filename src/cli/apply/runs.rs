@@ -63,7 +63,7 @@ pub(super) struct RunChange {
     pub(super) to: Option<Timestamp>,
 }
 
-/// Collects the changed runs from a calendar's dry run, including those more than 30 days ahead.
+/// Collects the runs that a change of a calendar would move, add or remove, from the result of its dry run.
 pub(super) fn of_calendar(effect: CalendarEffect) -> Runs {
     let changes = effect
         .changes

@@ -45,7 +45,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 #[group(skip)]
 pub(crate) struct Restore {
     #[command(flatten)]
-    point: Point,
+    point_in_time: Point,
     /// Number of Raft groups [default: as in the backup]
     #[arg(long, value_name = "COUNT", value_parser = parse_groups)]
     groups: Option<GroupCount>,
@@ -71,6 +71,8 @@ impl Restore {
     /// Returns the new cluster's number of Raft groups, and the facts that it records about the backup.
     fn plan(&self, source: &Source) -> anyhow::Result<(GroupCount, Provenance)> {
         let at_ms = source.at_ms()?;
+        // Callbacks carry a rising number, the generation, by which receivers reject outdated senders. A restored
+        // cluster derives its first generation from the clock.
         if at_ms > SystemClock::default().wall_ms() {
             complain(
                 "warning: this machine's clock is behind the time of the backup, so receivers may refuse the new generations",
@@ -81,39 +83,43 @@ impl Restore {
             Some(groups) => groups,
             None => parse_groups(&source.manifest.groups.to_string())?,
         };
+        let old_cluster_ran_after_backup = self.ran_since || !self.point_in_time.is_latest();
         let provenance = Provenance {
             at_ms,
             secrets: source.manifest.details.secrets.clone(),
-            has_run_since: self.ran_since || !self.point.is_latest(),
+            has_run_since: old_cluster_ran_after_backup,
         };
         Ok((groups, provenance))
     }
 
-    /// Passes each backup part to `on_part`. On the way, edits the backup's directory (the replicated cluster settings)
-    /// to record which cluster the new one was restored from, or that it is a rehearsal: a copy for inspection that
-    /// sends no callbacks.
+    /// Passes each backup part to `on_part`, and returns the running totals and checksums of those parts.
     ///
-    /// These records are part of the restored data, so a node can never start without them.
-    async fn read_marked(
+    /// On the way, edits the backup's directory (the replicated cluster settings) to record the new cluster's lineage:
+    /// which cluster it was restored from. As part of the restored data, this record cannot be missing when a node
+    /// starts.
+    async fn read_with_lineage(
         &self,
         source: &mut Source,
         mut on_part: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
     ) -> anyhow::Result<BackupCheck> {
         let cluster = source.cluster().to_owned();
-        let backup_ends = source.seen.clone();
-        let mut check = BackupCheck::default();
+        // With these, a later restore can tell whether an old cluster has added to its backup since.
+        let last_backup_positions = source.last_backup_positions.clone();
+        let mut totals = BackupCheck::default();
         let mut digest_change = 0;
 
-        let mark_and_forward = async |mut part: BackupPart| {
+        let edit_and_forward = async |mut part: BackupPart| {
             let is_directory = part.head.group == GroupId::DIRECTORY;
             let starts_group = part.from.is_empty();
             if is_directory && starts_group {
                 let directory = directory_in(&part)?;
                 let now_ms = SystemClock::default().wall_ms();
-                let mut lineage = directory.lineage().restored_from(&cluster, &backup_ends, now_ms);
-                lineage.is_rewound = !self.point.is_latest();
+                let mut lineage = directory
+                    .lineage()
+                    .restored_from(&cluster, &last_backup_positions, now_ms);
+                lineage.is_rewound = !self.point_in_time.is_latest();
 
-                let directory = self.edit_directory(directory, Edit::lineage(&lineage))?;
+                let directory = self.adapt_cluster_settings(directory, Edit::lineage(&lineage))?;
                 digest_change = replace_directory(&mut part.rows, &directory);
             }
 
@@ -122,21 +128,23 @@ impl Restore {
                 part.head.state.digest = part.head.state.digest.wrapping_add(digest_change);
             }
 
-            check.add(&part)?;
+            totals.add(&part)?;
             on_part(part).await
         };
 
-        source.read(mark_and_forward).await?;
-        Ok(check)
+        source.read(edit_and_forward).await?;
+        Ok(totals)
     }
 
     /// Adapts the backup's cluster settings to the new cluster. `lineage` records which cluster it was restored from. A
     /// rehearsal, which is only for inspection, is marked as such instead, and has no continuous backup.
-    fn edit_directory(&self, mut directory: Directory, lineage: Edit) -> anyhow::Result<Directory> {
-        // An empty text clears the problem that the old cluster's backup process has reported.
-        let mut edits = vec![Edit::follower_problem("")];
+    fn adapt_cluster_settings(&self, mut directory: Directory, lineage: Edit) -> anyhow::Result<Directory> {
+        // The "follower" is `xcron backup follow`, the process that writes a continuous backup.
+        let clear_backup_problem = Edit::follower_problem("");
+        let mut edits = vec![clear_backup_problem];
         if self.rehearsal {
-            edits.extend([Edit::followed(None), Edit::rehearsal()]);
+            let expect_no_backup = Edit::followed(None);
+            edits.extend([expect_no_backup, Edit::rehearsal()]);
         } else {
             edits.push(lineage);
         }
@@ -147,6 +155,7 @@ impl Restore {
                 Some(edited) => directory = edited,
                 None if self.rehearsal => bail!("too many flows have limits, so the rehearsal cannot be recorded"),
                 None => {
+                    // Without its lineage, the new cluster cannot show that it continues the old cluster's backup.
                     complain("warning: too many flows have limits, so the new cluster may need a new backup location");
                 }
             }
@@ -169,12 +178,14 @@ impl Restore {
     pub(super) async fn fill(&self, location: &str, data: PathBuf, hold_firing: bool) -> anyhow::Result<String> {
         Restoring::check_empty(&data)?;
         let config = store_config()?;
-        let mut source = self.point.open(location, &data, &config).await?;
+        let mut source = self.point_in_time.open(location, &data, &config).await?;
         let (groups, provenance) = self.plan(&source)?;
 
         let config = Config { data, groups, ..config };
-        // On hold, the new cluster runs nothing until the operator has reviewed it and resumes its runs.
-        let holds_runs = hold_firing || self.rehearsal || self.point.is_given() || source.is_replayed();
+        // On hold, the new cluster runs nothing until the operator has reviewed it and resumes its runs. Only a plain
+        // restore of a single backup leaves that choice to the user.
+        let holds_runs =
+            hold_firing || self.rehearsal || self.point_in_time.is_given() || source.is_continuous_backup();
         let mut restoring = Restoring::begin(&config)?;
         restoring.set_provenance(provenance);
         if holds_runs {
@@ -182,12 +193,12 @@ impl Restore {
         }
 
         let failure_context = || format!("not restored; empty {} before trying again", config.data.display());
-        let check = self
-            .read_marked(&mut source, async |part| Ok(restoring.add(part)?))
+        let totals = self
+            .read_with_lineage(&mut source, async |part| Ok(restoring.add(part)?))
             .await
             .with_context(failure_context)?;
         let is_exact = restoring.is_exact();
-        restoring.finish(check.finish()?).await.with_context(failure_context)?;
+        restoring.finish(totals.finish()?).await.with_context(failure_context)?;
 
         // A restore is exact if the old cluster has done nothing since the backup. Otherwise deleted tasks may be back.
         if !holds_runs && !is_exact {
@@ -203,6 +214,7 @@ impl Restore {
         location: &str,
         allows_other_secret: bool,
     ) -> anyhow::Result<ClusterFounded> {
+        // The flag `--curl` prints requests instead of sending them, but a restore needs the responses.
         api.refuse_curl()?;
         if let Ok(status) = api.lookup().cluster().await {
             let text = format!(
@@ -216,7 +228,7 @@ impl Restore {
 
         process::make_files_private();
         let mut source = self
-            .point
+            .point_in_time
             .open(location, &std::env::temp_dir(), &store_config()?)
             .await?;
         let (groups, provenance) = self.plan(&source)?;
@@ -239,11 +251,11 @@ impl Restore {
             request.number += 1;
             send(api, &mut request, &RestoreStep::Part(part)).await.map(drop)
         };
-        let check = self.read_marked(&mut source, upload_part).await?;
+        let totals = self.read_with_lineage(&mut source, upload_part).await?;
 
         // Repeat the last step until the node has initialised the cluster.
         request.number += 1;
-        let finish = RestoreStep::Finish(check.finish()?);
+        let finish = RestoreStep::Finish(totals.finish()?);
         let cluster = loop {
             if let Some(cluster) = send(api, &mut request, &finish).await? {
                 break cluster;
@@ -252,7 +264,7 @@ impl Restore {
         };
 
         // Nothing is lost or repeated if the old cluster has stayed frozen since the backup.
-        let is_exact = check.is_frozen() && !has_run_since;
+        let is_exact = totals.is_frozen() && !has_run_since;
         let holds_runs = true;
         print(&self.report(groups, &source, &[STOP_OLD, &advice(holds_runs, is_exact)]))?;
         Ok(cluster)
@@ -295,6 +307,7 @@ async fn send(api: &Api, request: &mut RestoreRequest, step: &RestoreStep) -> an
             Err(error) => error,
         };
 
+        // To "found" a cluster is to initialise it. This code means that the node has given up, so retrying is useless.
         let has_restore_failed = error.problem().is_some_and(|problem| problem.code == Code::NotFounded);
         let error = anyhow::Error::from(error);
         if has_restore_failed || Exit::of_error(&error) != Exit::Unavailable || retries == TRIES_MAX {

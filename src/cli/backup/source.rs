@@ -53,13 +53,14 @@ pub(crate) struct Source {
     pub(super) manifest: Manifest,
     /// How far each cluster's backups at this location had got when they were opened for this restore. The restored
     /// cluster records this, so that a later restore can tell whether an old cluster has written more since.
-    pub(super) seen: Vec<Tip>,
-    replayed: Option<(Replaying, TempDir)>,
+    pub(super) last_backup_positions: Vec<Tip>,
+    /// The temporary store in which a continuous backup has been rebuilt. `None` for a single backup.
+    scratch_store: Option<(Replaying, TempDir)>,
     /// For each Raft group, the index of the last log entry in the replayed state.
-    positions: Vec<u64>,
+    last_log_indexes: Vec<u64>,
     /// The log files that come after the restore point. Each item is the directory of one series (a full snapshot and
     /// its log), and the range of file numbers in it.
-    later: Vec<(Location, RangeInclusive<u64>)>,
+    unreplayed_logs: Vec<(Location, RangeInclusive<u64>)>,
 }
 
 /// The command that opens a backup. Errors name that command's flag for the point in time.
@@ -78,7 +79,7 @@ impl Purpose {
     }
 
     /// Builds an error from `text` that suggests `at_ms`, the last intact point before the problem.
-    fn suggest_point(self, text: String, at_ms: u64) -> anyhow::Error {
+    fn error_suggesting_time(self, text: String, at_ms: u64) -> anyhow::Error {
         let flag = self.time_flag();
         let advice = format!("the last whole point before that is {flag} {}", rfc3339_ms(at_ms));
         CliError::new(Exit::Failed, text).next(advice).into()
@@ -118,6 +119,7 @@ impl Point {
             root: Location::open(location).await?,
             keys: self.keys.source().for_reading(),
             until_ms: self.until.unwrap_or(LATEST),
+            // Several clusters may have written to one location. `--history` chooses one by its id.
             wanted_cluster: self.history.as_ref(),
             purpose,
             scratch,
@@ -177,9 +179,11 @@ impl Loader<'_> {
             .await
             .with_context(|| self.root.text.clone())?;
 
-        let mut source = Box::pin(self.replay(&histories[&cluster])).await?;
-        source.seen = histories.values().flat_map(|history| history::tips(history)).collect();
-        source.seen.sort_by_key(|(_, began_ms, _)| std::cmp::Reverse(*began_ms));
+        let mut source = Box::pin(self.restore_to_scratch_store(&histories[&cluster])).await?;
+        source.last_backup_positions = histories.values().flat_map(|history| history::tips(history)).collect();
+        source
+            .last_backup_positions
+            .sort_by_key(|(_, began_ms, _)| std::cmp::Reverse(*began_ms));
         Ok(source)
     }
 
@@ -193,10 +197,11 @@ impl Loader<'_> {
             return Err(CliError::new(Exit::NotFound, text).into());
         }
 
+        // Only the base snapshot of a series records its end time, which is where replaying its log begins.
         let is_series = manifest.details.ended_ms.is_some();
         if is_series {
             let history = [BackupSeries::inspect(self.root.clone(), &self.keys.all).await?];
-            return Box::pin(self.replay(&history)).await;
+            return Box::pin(self.restore_to_scratch_store(&history)).await;
         }
 
         if self.until_ms != LATEST {
@@ -209,34 +214,35 @@ impl Loader<'_> {
     }
 
     /// Loads the latest base snapshot in `history` that ended by the restore point, and replays its log up to that
-    /// point. `history` has one cluster's series, latest first.
-    async fn replay(&self, history: &[BackupSeries]) -> anyhow::Result<Source> {
+    /// point. `history` has one cluster's series (each a base snapshot and its log), latest first.
+    async fn restore_to_scratch_store(&self, history: &[BackupSeries]) -> anyhow::Result<Source> {
         let (index, manifest) = self.choose_base(history).await?;
         let series = &history[index];
         let mut source = Source::unlock(series.location.clone(), manifest, &self.keys)?;
 
         std::fs::create_dir_all(self.scratch).with_context(|| format!("cannot create {}", self.scratch.display()))?;
         let directory = TempDir::with_prefix_in(Restoring::SCRATCH_PREFIX, self.scratch)?;
-        let mut replaying = Replaying::begin(directory.path(), self.config)?;
+        let mut store = Replaying::begin(directory.path(), self.config)?;
 
-        if let Err(error) = source.load_base(&mut replaying).await {
+        if let Err(error) = source.load_base(&mut store).await {
             return Err(explain_base_error(error, series, &history[index + 1..]));
         }
         let end_ms = source
-            .replay(&mut replaying, series.length, self.until_ms, self.purpose)
+            .replay_log(&mut store, series.length, self.until_ms, self.purpose)
             .await?;
 
-        // The logs of newer series come after the restore point. A restore of the latest state must not lose them.
+        // The logs of newer series come after the restore point. Remember them, because an export of deleted tasks
+        // reads on from there. A restore of the latest state fails instead if it would lose their writes.
         for newer in history[..index].iter().rev() {
             if self.until_ms == LATEST && goes_further(newer, series, end_ms) {
                 let path = &newer.location.text;
                 let text = format!("{path}/{MANIFEST} is missing: the newest base is unfinished or lost");
-                return Err(self.purpose.suggest_point(text, end_ms));
+                return Err(self.purpose.error_suggesting_time(text, end_ms));
             }
-            source.later.push((newer.location.clone(), 1..=newer.length));
+            source.unreplayed_logs.push((newer.location.clone(), 1..=newer.length));
         }
 
-        source.replayed = Some((replaying, directory));
+        source.scratch_store = Some((store, directory));
         Ok(source)
     }
 
@@ -247,9 +253,12 @@ impl Loader<'_> {
     async fn choose_base(&self, history: &[BackupSeries]) -> anyhow::Result<(usize, Manifest)> {
         let mut earliest_ms = None;
         for (index, series) in history.iter().enumerate() {
+            // A snapshot is finished once its manifest has been stored.
+            let has_manifest_file = series.finished_ms.is_some();
+            let began_too_late = series.start.began_ms > self.until_ms;
             let manifest = match &series.manifest {
                 Some(manifest) => manifest.clone(),
-                None if series.finished_ms.is_none() || series.start.began_ms > self.until_ms => continue,
+                None if !has_manifest_file || began_too_late => continue,
                 // The manifest exists, but could not be decoded. Read it again to learn why.
                 None => series
                     .location
@@ -258,6 +267,7 @@ impl Loader<'_> {
                     .map_err(|error| explain_base_error(error, series, &history[index + 1..]))?,
             };
 
+            // Reject a snapshot only if its manifest shows that it may contain writes from after the restore point.
             match manifest.details.ended_ms {
                 Some(ended_ms) if ended_ms > self.until_ms => earliest_ms = Some(ended_ms),
                 _ => return Ok((index, manifest)),
@@ -277,13 +287,20 @@ impl Loader<'_> {
     }
 }
 
-/// Adds the path of `series` to an error in reading its base. If the base is damaged, suggests one of the `older` series.
+/// Whether an error in reading a backup means that its content is damaged. Failures of access, such as a failed request
+/// to the store, have the type [`BackupError`], and are no reason to restore an older state.
+fn is_damage(error: &anyhow::Error) -> bool {
+    !error.is::<BackupError>()
+}
+
+/// Adds the path of `series` (a base snapshot and its log) to an error in reading its snapshot. If the snapshot is
+/// damaged, suggests restoring the latest of the `older` series that has a readable manifest.
 fn explain_base_error(error: anyhow::Error, series: &BackupSeries, older: &[BackupSeries]) -> anyhow::Error {
     let path = &series.location.text;
 
-    // A failed request to the backup store is no damage, and no reason to restore an older state.
-    let is_damage = !error.is::<BackupError>();
-    if is_damage && let Some(fallback) = older.iter().find(|series| series.manifest.is_some()) {
+    if is_damage(&error)
+        && let Some(fallback) = older.iter().find(|series| series.manifest.is_some())
+    {
         let fallback = &fallback.location.text;
         let advice = format!("the last whole point before it is the end of {fallback}: use that location");
         return CliError::new(Exit::Failed, format!("{path}: {error:#}"))
@@ -305,26 +322,34 @@ fn goes_further(unfinished: &BackupSeries, replayed: &BackupSeries, end_ms: u64)
     is_ahead && at_ms.abs_diff(end_ms) > SHORTFALL_MS_MAX
 }
 
+/// Why the replay of a log has stopped before the requested time.
+#[derive(Clone, Copy)]
+enum ReplayStop {
+    EndOfLog { last_file: u64 },
+    NextFileTooLate { ended_ms: u64 },
+}
+
 impl Source {
     /// Opens the backup with the key that its manifest names, if it is encrypted. No log is replayed yet.
     fn unlock(mut location: Location, manifest: Manifest, keys: &Keys) -> anyhow::Result<Self> {
         location.key = keys.find(manifest.details.key.as_ref())?;
-        if location.key.as_ref().is_some_and(|key| key.is_public) {
+        let is_key_publicly_known = location.key.as_ref().is_some_and(|key| key.is_public);
+        if is_key_publicly_known {
             complain(&format!("warning: {PUBLIC_KEY_WARNING}"));
         }
 
         Ok(Self {
             location,
             manifest,
-            seen: Vec::new(),
-            replayed: None,
-            positions: Vec::new(),
-            later: Vec::new(),
+            last_backup_positions: Vec::new(),
+            scratch_store: None,
+            last_log_indexes: Vec::new(),
+            unreplayed_logs: Vec::new(),
         })
     }
 
-    pub(crate) fn is_replayed(&self) -> bool {
-        self.replayed.is_some()
+    pub(crate) fn is_continuous_backup(&self) -> bool {
+        self.scratch_store.is_some()
     }
 
     /// The id of the cluster that was backed up.
@@ -337,104 +362,108 @@ impl Source {
         instant_ms(&self.manifest.began_at).context("the backup has no valid time")
     }
 
-    async fn load_base(&mut self, replaying: &mut Replaying) -> anyhow::Result<()> {
+    async fn load_base(&mut self, store: &mut Replaying) -> anyhow::Result<()> {
         let add_part = async |part: BackupPart| {
             let starts_group = part.from.is_empty();
             if starts_group {
-                self.positions.push(part.head.log_index);
+                self.last_log_indexes.push(part.head.log_index);
             }
-            Ok(replaying.add(part)?)
+            Ok(store.add(part)?)
         };
 
         read_parts(&self.location, &self.manifest, add_part).await?;
         Ok(())
     }
 
-    /// Applies the backup's log files in order, and stops before the first one that ends after `until_ms`. Returns the
-    /// time reached.
-    async fn replay(
+    /// Applies the backup's numbered log files to `store`, and stops before the first one that ends after `until_ms`.
+    /// Returns the time reached. Each file holds one batch of writes, and the checksum of the file before it.
+    async fn replay_log(
         &mut self,
-        replaying: &mut Replaying,
-        object_count: u64,
+        store: &mut Replaying,
+        file_count: u64,
         until_ms: u64,
         purpose: Purpose,
     ) -> anyhow::Result<u64> {
         let location = &self.location;
-        let mut objects = stream::iter(1..=object_count)
+        let mut files = stream::iter(1..=file_count)
             .map(|number| location.log_object(number))
             .buffered(REQUESTS_AT_ONCE);
-        let progress = ProgressBar::new(object_count);
+        let progress = ProgressBar::new(file_count);
 
         let mut previous_checksum = ChainLink::default();
-        let mut applied_objects = 0;
+        let mut applied_files = 0;
+        // The log begins where the base snapshot ended.
         let mut reached_ms = self.manifest.details.ended_ms.unwrap_or(0);
-        let mut next_point_ms = None;
+        let mut stop = ReplayStop::EndOfLog { last_file: file_count };
 
-        while let Some(object) = objects.next().await {
+        while let Some(file) = files.next().await {
             progress.inc(1);
             let damage_error = |cause: anyhow::Error| {
-                let text = format!("{}/{}: {cause:#}", location.text, log_name(applied_objects + 1));
-                purpose.suggest_point(text, reached_ms)
+                let text = format!("{}/{}: {cause:#}", location.text, log_name(applied_files + 1));
+                purpose.error_suggesting_time(text, reached_ms)
             };
 
-            let object = match object.and_then(|object| check_chain(object, &previous_checksum, &self.manifest.cluster))
-            {
-                Ok(object) => object,
-                // The restore point has been reached exactly, so this object is not needed.
+            let file = file.and_then(|file| check_chain(file, &previous_checksum, &self.manifest.cluster));
+            let LogObject {
+                read: batch, checksum, ..
+            } = match file {
+                Ok(file) => file,
+                // The requested time has been reached exactly, so this file is not needed.
                 Err(_) if reached_ms == until_ms => break,
-                Err(error) if error.is::<BackupError>() => {
+                Err(error) if is_damage(&error) => return Err(damage_error(error)),
+                Err(error) => {
                     return Err(error.context(format!("cannot read the log after {}", rfc3339_ms(reached_ms))));
                 }
-                Err(error) => return Err(damage_error(error)),
             };
-
-            let batch = object.read;
             if batch.ended_ms > until_ms {
-                next_point_ms = Some(batch.ended_ms);
+                stop = ReplayStop::NextFileTooLate {
+                    ended_ms: batch.ended_ms,
+                };
                 break;
             }
 
-            replaying
-                .replay_with(&batch, None)
+            let on_delete = None;
+            store
+                .replay_with(&batch, on_delete)
                 .map_err(|error| damage_error(error.into()))?;
 
-            previous_checksum = object.checksum;
-            applied_objects += 1;
+            previous_checksum = checksum;
+            applied_files += 1;
             reached_ms = reached_ms.max(batch.ended_ms);
-            for (position, slice) in self.positions.iter_mut().zip(&batch.slices) {
-                *position = slice.last().max(*position);
-            }
-            // The time of the restored state advances only with a batch that has a digest for every Raft group.
-            if batch.is_whole() {
-                self.manifest.began_at = rfc3339_ms(batch.began_ms);
-            }
-            self.manifest.details.secrets = batch.secrets;
+            record_replayed_batch(batch, &mut self.manifest, &mut self.last_log_indexes);
         }
 
-        // Keep the numbers of the remaining objects, for `read_later`.
-        self.later.push((location.clone(), applied_objects + 1..=object_count));
-        if until_ms == LATEST || until_ms == reached_ms {
-            return Ok(reached_ms);
+        self.unreplayed_logs
+            .push((location.clone(), applied_files + 1..=file_count));
+        if until_ms != LATEST && until_ms != reached_ms {
+            self.check_stopped_close_to(until_ms, stop)
+                .map_err(|text| purpose.error_suggesting_time(text, reached_ms))?;
         }
+        Ok(reached_ms)
+    }
 
-        // The requested time must lie between two points of the log, and soon after the first of them.
+    /// Accepts a replay that stopped before the requested time only if the log goes on beyond that time, and the
+    /// restored state is at most [`SHORTFALL_MS_MAX`] older than requested.
+    fn check_stopped_close_to(&self, until_ms: u64, stop: ReplayStop) -> Result<(), String> {
+        // A backup has every write that was acknowledged before its manifest's `began_at`.
         let complete_until_ms = instant_ms(&self.manifest.began_at).unwrap_or(0);
-        let reason = match next_point_ms {
-            Some(_) if until_ms <= complete_until_ms + SHORTFALL_MS_MAX => return Ok(reached_ms),
-            Some(at_ms) => format!("the next one is {}", rfc3339_ms(at_ms)),
-            None => format!("it ends with {}", log_name(object_count)),
+        let reason = match stop {
+            ReplayStop::NextFileTooLate { .. } if until_ms <= complete_until_ms + SHORTFALL_MS_MAX => return Ok(()),
+            ReplayStop::NextFileTooLate { ended_ms } => format!("the next one is {}", rfc3339_ms(ended_ms)),
+            ReplayStop::EndOfLog { last_file } => format!("it ends with {}", log_name(last_file)),
         };
-        let text = format!("{} has no point at {}: {reason}", location.text, rfc3339_ms(until_ms));
-        Err(purpose.suggest_point(text, reached_ms))
+
+        let path = &self.location.text;
+        Err(format!("{path} has no point at {}: {reason}", rfc3339_ms(until_ms)))
     }
 
     /// Passes the log entries after the restore point to `take`, in order and without duplicates. A gap is an error.
-    pub(crate) async fn read_later(
+    pub(crate) async fn read_log_after_restore_point(
         &self,
         mut take: impl AsyncFnMut(LogRead) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let mut positions = self.positions.clone();
-        for (location, numbers) in &self.later {
+        let mut last_log_indexes = self.last_log_indexes.clone();
+        for (location, numbers) in &self.unreplayed_logs {
             let path = &location.text;
             let mut objects = stream::iter(numbers.clone())
                 .map(|number| location.log_object(number))
@@ -443,7 +472,7 @@ impl Source {
             while let Some(object) = objects.next().await {
                 let mut object =
                     object.with_context(|| format!("cannot read a log object of {path}; is its key in --key-file?"))?;
-                skip_known_entries(&mut object.read, &mut positions)?;
+                skip_known_entries(&mut object.read, &mut last_log_indexes)?;
                 take(object.read).await?;
             }
         }
@@ -455,18 +484,34 @@ impl Source {
         &mut self,
         mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
     ) -> anyhow::Result<Inventory> {
-        let Some((replaying, _)) = &self.replayed else {
+        // A single backup is read straight from its files. A continuous one has been rebuilt in a temporary store.
+        let Some((store, _)) = &self.scratch_store else {
             return read_parts(&self.location, &self.manifest, take).await;
         };
 
         let mut check = BackupCheck::default();
-        for part in replaying.parts() {
+        for part in store.parts() {
             let part = part?;
             check.add(&part)?;
             take(part).await?;
         }
+
+        // The manifest still has the totals of the base snapshot. This replaces them, and returns the new ones.
         self.manifest.count(&check)
     }
+}
+
+/// Updates a backup's manifest, and each Raft group's last log index, to describe the state after `batch`.
+fn record_replayed_batch(batch: LogRead, manifest: &mut Manifest, last_log_indexes: &mut [u64]) {
+    for (last_index, slice) in last_log_indexes.iter_mut().zip(&batch.slices) {
+        *last_index = slice.last().max(*last_index);
+    }
+
+    // `began_at` promises that the backup has every earlier write, which takes a batch that covers all groups.
+    if batch.is_whole() {
+        manifest.began_at = rfc3339_ms(batch.began_ms);
+    }
+    manifest.details.secrets = batch.secrets;
 }
 
 /// Returns `object` if it is the next one in the log of `cluster`, after the object whose checksum is `link`.
@@ -478,12 +523,14 @@ fn check_chain(object: LogObject, link: &ChainLink, cluster: &str) -> anyhow::Re
     Ok(object)
 }
 
-/// Removes from `batch` the entries that each Raft group has seen already, and advances the groups' `positions`. Entries
-/// repeat because consecutive series overlap.
-fn skip_known_entries(batch: &mut LogRead, positions: &mut [u64]) -> anyhow::Result<()> {
-    for (position, slice) in positions.iter_mut().zip(&mut batch.slices) {
-        // `position` is the index of the group's last known entry, and the slice starts after the index `slice.after`.
-        let Some(known_count) = position.checked_sub(slice.after) else {
+/// Removes from `batch` the entries that each Raft group has seen already, and advances the groups' `last_log_indexes`.
+/// Entries repeat because a continuous backup starts a new log with each full snapshot, and the old log overlaps the
+/// new one.
+fn skip_known_entries(batch: &mut LogRead, last_log_indexes: &mut [u64]) -> anyhow::Result<()> {
+    for (last_index, slice) in last_log_indexes.iter_mut().zip(&mut batch.slices) {
+        // `last_index` is the index of the group's last known entry, and the slice starts after the index
+        // `slice.after`.
+        let Some(known_count) = last_index.checked_sub(slice.after) else {
             anyhow::bail!("the backup has a gap before {}", rfc3339_ms(batch.began_ms));
         };
         let known_count = usize::try_from(known_count)?;
@@ -496,8 +543,8 @@ fn skip_known_entries(batch: &mut LogRead, positions: &mut [u64]) -> anyhow::Res
             slice.entries.drain(..known_count);
         }
 
-        slice.after = *position;
-        *position = slice.last();
+        slice.after = *last_index;
+        *last_index = slice.last();
     }
     Ok(())
 }

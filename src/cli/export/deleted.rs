@@ -18,7 +18,8 @@ use xcron_server::node::{Replaying, Restoring};
 use xcron_storage::header_keys::HeaderKeys;
 use xcron_types::instant::rfc3339_ms;
 
-/// Writes the tasks that were deleted after `point`, of one namespace or of all.
+/// Writes the tasks that the continuous backup at `location` shows as deleted after the time `point`, of one namespace
+/// or of all. `header_key_file` has the keys that decrypt the tasks' secret HTTP headers.
 pub(super) async fn write(
     location: &str,
     point: &Point,
@@ -41,9 +42,9 @@ pub(super) async fn write(
 
     // Replay the rest, and write each task as it is deleted.
     let from_ms = source.at_ms()?;
-    let mut to_ms = from_ms;
+    let mut complete_until_ms = from_ms;
     let mut exported_count = 0_u64;
-    let replay = source.read_later(async |changes| {
+    let replay = source.read_log_after_restore_point(async |batch| {
         // `on_delete` cannot return an error, so it keeps the first one here, and writes nothing after that.
         let mut write_result = Ok(());
         let mut on_delete = |view: TaskView| {
@@ -53,17 +54,19 @@ pub(super) async fn write(
                 write_result = write_task(view, &keys, out);
             }
         };
-        replaying.replay_with(&changes, Some(&mut on_delete))?;
+        replaying.replay_with(&batch, Some(&mut on_delete))?;
 
-        if changes.is_whole() {
-            to_ms = to_ms.max(changes.began_ms);
+        // A batch that has caught up with every Raft group has all the deletes from before it began.
+        let covers_all_groups = batch.is_whole();
+        if covers_all_groups {
+            complete_until_ms = complete_until_ms.max(batch.began_ms);
         }
         write_result
     });
     replay.await.context("the export is incomplete")?;
 
     let from = rfc3339_ms(from_ms);
-    let to = rfc3339_ms(to_ms);
+    let to = rfc3339_ms(complete_until_ms);
     complain(&format!(
         "exported {exported_count} tasks that were deleted between {from} and {to}, where the backup ends"
     ));
