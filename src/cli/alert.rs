@@ -132,8 +132,10 @@ impl Fields {
         };
         let mut conditions = AlertConditions::new(when, self.lost);
 
-        // By itself, `--overdue=false` turns off one default condition, and keeps the other two.
-        if is_default(&conditions) && self.overdue == Some(false) {
+        // The server's default is to report failed, lost and overdue runs. By itself, `--overdue=false` must keep the
+        // first two.
+        let is_empty = is_default::<AlertConditions>;
+        if is_empty(&conditions) && self.overdue == Some(false) {
             conditions.failed = Some(WhenFailed::default());
             conditions.lost = true;
         }
@@ -141,11 +143,7 @@ impl Fields {
         conditions.overdue = self.overdue;
         conditions.cluster = self.cluster;
         conditions.incidents = self.incidents;
-        if is_default(&conditions) {
-            None
-        } else {
-            Some(conditions)
-        }
+        if is_empty(&conditions) { None } else { Some(conditions) }
     }
 }
 

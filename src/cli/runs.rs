@@ -101,7 +101,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 impl Args {
     /// The queries to send, in display order, each as a filter and a row limit.
-    fn lists(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> Vec<(RunFilter, u32)> {
+    fn queries_by_status(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> Vec<(RunFilter, u32)> {
         // `--status` takes either a status or a verdict.
         let status = self.status.as_deref().unwrap_or_default();
         let requested = RunFilter {
@@ -148,7 +148,8 @@ impl Args {
         let mut rows = Vec::new();
         let mut notes = Vec::new();
         let mut missing_groups = 0;
-        for (filter, limit) in self.lists(since, until) {
+        // By default there are three queries: for running, retrying and finished runs.
+        for (filter, limit) in self.queries_by_status(since, until) {
             let mut runs = self.read_runs(api, &filter, limit, &mut notes).await?;
             missing_groups = missing_groups.max(runs.missing_groups);
             rows.append(&mut runs.rows);
@@ -184,8 +185,10 @@ impl Args {
         let mut runs = Items::read_with(api.sdk().list_runs(filter), "runs", limit, on_page).await?;
 
         if runs.has_more {
+            // Without `--status`, the command itself queries a few runs of each status, and `--limit` cannot add more.
+            let user_chose_status = self.status.is_some();
             notes.push(match filter.status {
-                Some(status) if self.status.is_none() => {
+                Some(status) if !user_chose_status => {
                     format!("there may be more {status} runs: use --status {status} to see them")
                 }
                 _ => "there may be more: raise --limit to see them".to_owned(),
@@ -305,7 +308,7 @@ mod tests {
         let cli = Cli::try_parse_from(["runs"].into_iter().chain(flags.split_whitespace()));
         let args = cli.expect("valid").args;
         let [since, until] = [args.since, args.until].map(|time| time?.relative_to(Timestamp::default()).timestamp());
-        let lists = args.lists(since, until).into_iter();
+        let lists = args.queries_by_status(since, until).into_iter();
         (lists.map(|(filter, limit)| format!("{} {limit}", xcron_types::query::encode(&filter)))).collect()
     }
 

@@ -82,10 +82,13 @@ impl Args {
             let since = times.format(stats.since);
             let until = times.format(stats.until);
             print(&format!("from {since} to {until}, by {}:\n", stats.step))?;
+
+            // The API says "delivered", which a terminal shows as "succeeded". The other outcomes have only one name.
+            let success_word = for_people("delivered");
             print(&format!(
                 "{} {}, {} failed, {} skipped, {} cancelled\n",
                 thousands(stats.total.delivered),
-                for_people("delivered"),
+                success_word,
                 thousands(stats.total.failed),
                 thousands(stats.total.skipped),
                 thousands(stats.total.cancelled)

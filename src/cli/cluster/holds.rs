@@ -62,7 +62,8 @@ pub(super) async fn resume(api: &Api, show: Show, args: &Resume) -> anyhow::Resu
     show.done("cluster", &response.body, message)
 }
 
-/// Prints the overdue runs page by page, because there may be millions.
+/// Prints the runs that are overdue while the cluster is on hold, page by page, because there may be millions. A task
+/// that has missed several due times gets only one line for them.
 async fn list_overdue(api: &Api, show: Show) -> anyhow::Result<()> {
     let mut query = OverdueQuery::default();
     let mut count = 0;
@@ -73,6 +74,7 @@ async fn list_overdue(api: &Api, show: Show) -> anyhow::Result<()> {
         for run in page.runs {
             let line = match show.form() {
                 Form::Table | Form::Wide => {
+                    // A run is withheld for a person's decision if it may have been done before a restore.
                     let fate = if run.withheld { "withheld" } else { "fires" };
                     format!("{}  {fate:<8}  {}  {}", run.due_at, run.namespace, run.task)
                 }
@@ -89,6 +91,7 @@ async fn list_overdue(api: &Api, show: Show) -> anyhow::Result<()> {
         }
     }
 
+    // The summary goes to standard error, so that scripts get only the list.
     complain(&format!(
         "overdue: {count}, with one line for all missed due times of a task; nothing was changed"
     ));

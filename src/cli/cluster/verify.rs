@@ -19,7 +19,9 @@ pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {
     if show.is_for_people() {
         print(&report(&verification))?;
     } else {
-        show.one(&body, "run")?;
+        // `-o id` prints only this field, which has the id of the verification.
+        let id_field = "run";
+        show.one(&body, id_field)?;
     }
 
     let has_result = |result| verification.findings.iter().any(|finding| finding.result == result);

@@ -26,6 +26,7 @@ const PRICES: u32 = 400;
 /// it creates another every `ORDER_INTERVAL`, and deletes nine in ten a little later, as if the order had been paid.
 const ORDERS: u64 = 300;
 const ORDER_INTERVAL: Duration = Duration::from_millis(500);
+const PAYMENT_DEADLINE_SECS: u64 = 30 * 60;
 const PAID_AFTER_ORDERS: u64 = 20;
 
 /// Creates the demo's receivers and tasks, and keeps creating orders in the background until the runtime ends.
@@ -56,7 +57,7 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
     let first_order = now_ms / 1_000 % 1_000_000 * 10;
     for number in 0..ORDERS {
         let after_secs = 10 + number * 6;
-        let task = order(&services.shop, first_order + number, after_secs);
+        let task = order_timeout_task(&services.shop, first_order + number, after_secs);
         timers.push(BatchItem::Create(new_task(&task)?));
     }
     client.tasks().batch(&timers).await?;
@@ -91,9 +92,10 @@ async fn create_alert(client: &Client, shop: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates the recurring tasks, so that the dashboard shows a paused one, one with a history, and a failing one.
+/// Creates the demo's recurring tasks, so that the dashboard shows a paused one, one with a history, and a failing one.
 async fn create_recurring_tasks(client: &Client, services: &Services, now_ms: u64) -> anyhow::Result<()> {
     for (id, definition) in recurring_tasks(services) {
+        // `revive` allows the id of a deleted task to be reused.
         client.tasks().put(id, &new_task(&definition)?).revive().await?;
     }
 
@@ -106,6 +108,7 @@ async fn create_recurring_tasks(client: &Client, services: &Services, now_ms: u6
     };
     client.backfill("clearing", &past_days).await?;
 
+    // This task's receiver always fails.
     client.tasks().run("stock-sync").await?;
     Ok(())
 }
@@ -215,7 +218,7 @@ fn price_change(shop: &str, day: jiff::civil::Date, number: u32) -> Value {
     })
 }
 
-fn order(shop: &str, number: u64, after_secs: u64) -> Value {
+fn order_timeout_task(shop: &str, number: u64, after_secs: u64) -> Value {
     json!({
         "id": format!("order-{number}"), "labels": {"team": "orders"}, "schedule": {"after": format!("{after_secs}s")},
         "callback": {"url": format!("{shop}/release"), "body": {"order": number}}, "misfire": {"grace": "1m"}, "retention": "10m",
@@ -223,11 +226,11 @@ fn order(shop: &str, number: u64, after_secs: u64) -> Value {
     })
 }
 
-/// Creates order timeouts forever, and deletes most of them as if paid. Errors, as when a node is killed, are ignored,
-/// because one order more or less does not matter.
+/// Simulates a shop forever. Each new order gets a task that releases it unless it is paid in time, and paying deletes
+/// that task. Errors, as when a node is killed, are ignored, because one order more or less does not matter.
 async fn take_orders(client: Client, shop: String, first: u64) {
     for number in first.. {
-        if let Ok(task) = new_task(&order(&shop, number, 30 * 60)) {
+        if let Ok(task) = new_task(&order_timeout_task(&shop, number, PAYMENT_DEADLINE_SECS)) {
             drop(client.tasks().create(&task).await);
         }
 

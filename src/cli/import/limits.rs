@@ -24,7 +24,11 @@ pub(super) type Outcome = Result<(), String>;
 /// tasks would otherwise run without their limits or pause.
 ///
 /// The inner `Err` says why the flow still differs from the export, and lets the import continue.
-pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<&str>) -> anyhow::Result<Outcome> {
+pub(super) async fn import_flow(
+    client: &Client,
+    flow: &FlowLine,
+    owner: Option<&str>,
+) -> anyhow::Result<Result<(), String>> {
     let name = &flow.name;
     // Ask the node to accept an overlong name, because release 0.1.0 stored names of any length.
     let query = FlowWriteQuery {
@@ -75,7 +79,7 @@ async fn send_for_flow(flow: &FlowLine, request: Request<Flow>) -> anyhow::Resul
 /// Imports the quota of a namespace, or the default quota, unless the cluster already has one.
 ///
 /// The inner `Err` says why the quota was not imported, and lets the import continue.
-pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::Result<Outcome> {
+pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::Result<Result<(), String>> {
     // The responses for a namespace and for the default quota both have `quota`, so one type decodes both.
     #[derive(Deserialize)]
     struct QuotaResponse {
@@ -90,7 +94,7 @@ pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::R
         client.get_namespace(name).decode_as()
     };
     match send(get).await? {
-        // No quota is set yet.
+        // A "free" quota has no limits, so there is nothing to overwrite.
         Ok(stored) if stored.quota.is_free() => {}
         Ok(stored) if stored.quota == line.quota => return Ok(Ok(())),
         Ok(_) => return Ok(Err("it has a different quota in this cluster".to_owned())),

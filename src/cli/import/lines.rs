@@ -10,6 +10,9 @@ use xcron_types::text_file::BYTE_ORDER_MARK;
 /// Maximum length of an export line. It fits a task with the largest body, even if every character is escaped.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
+/// The top level of an exported record: its version, and the setting that it holds, if any. A task stays unparsed.
+type Envelope = LimitLine;
+
 pub(super) struct Lines<R> {
     input: R,
     /// Number of the last line that was read.
@@ -19,17 +22,17 @@ pub(super) struct Lines<R> {
 pub(super) struct Line {
     pub(super) number: u64,
     pub(super) text: Vec<u8>,
-    pub(super) head: Box<LimitLine>,
+    pub(super) envelope: Box<Envelope>,
 }
 
 impl Line {
     pub(super) fn is_task(&self) -> bool {
-        let head = &self.head;
-        head.flow.is_none()
-            && head.quota.is_none()
-            && head.channel.is_none()
-            && head.alert.is_none()
-            && head.calendar.is_none()
+        let envelope = &self.envelope;
+        envelope.flow.is_none()
+            && envelope.quota.is_none()
+            && envelope.channel.is_none()
+            && envelope.alert.is_none()
+            && envelope.calendar.is_none()
     }
 }
 
@@ -48,7 +51,7 @@ impl<R: BufRead> Lines<R> {
         Self { input, line: 0 }
     }
 
-    /// The next line that is not blank, or `None` at the end of the input.
+    /// Reads the export's next JSON record, skipping blank lines. `None` at the end of the input.
     pub(super) fn read(&mut self) -> anyhow::Result<Option<Line>> {
         let mut text = Vec::new();
         while text.trim_ascii().is_empty() {
@@ -59,11 +62,12 @@ impl<R: BufRead> Lines<R> {
         }
 
         let number = self.line;
-        let head = self.complete(&mut text)?.with_context(|| invalid(number))?;
-        if head.v != LINE_V1 {
-            bail!("line {number} has version {}: this release reads {LINE_V1}", head.v);
+        let parse_result = self.parse_multiline_record(&mut text)?;
+        let envelope = parse_result.with_context(|| invalid(number))?;
+        if envelope.v != LINE_V1 {
+            bail!("line {number} has version {}: this release reads {LINE_V1}", envelope.v);
         }
-        Ok(Some(Line { number, text, head }))
+        Ok(Some(Line { number, text, envelope }))
     }
 
     /// Appends the next line to `text`. Returns `false` at the end of the input.
@@ -90,14 +94,15 @@ impl<R: BufRead> Lines<R> {
     /// in a body unchanged, so one task can span several lines.
     ///
     /// The outer error means that the input cannot be read, and the inner one that the JSON is invalid.
-    fn complete(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<Box<LimitLine>>> {
+    fn parse_multiline_record(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<Box<Envelope>>> {
         loop {
-            let incomplete = match LimitLine::from_json(text) {
+            let incomplete = match Envelope::from_json(text) {
                 Err(error) if error.is_eof() => error,
                 result => return Ok(result),
             };
 
             // Parse again only after a line that could end a task, so that a long body is not parsed once per line.
+            // Such a record has the form `{"v":1,"task":{...},"state":{...}}`.
             loop {
                 if !self.read_line(text)? {
                     return Ok(Err(incomplete));

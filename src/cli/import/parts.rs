@@ -57,7 +57,7 @@ impl<'a, R: BufRead> Parts<'a, R> {
         let Some(line) = self.lines.read()? else {
             return Ok(false);
         };
-        let (is_task, Line { number, text, head }) = (line.is_task(), line);
+        let (is_task, Line { number, text, envelope }) = (line.is_task(), line);
         let is_line = || invalid(number);
         if is_task {
             let line = ReadLine::from_json(&text).with_context(is_line)?;
@@ -81,8 +81,8 @@ impl<'a, R: BufRead> Parts<'a, R> {
             let named = RESOURCES
                 .iter()
                 .find_map(|kind| Some((kind, members.get(kind.word).filter(|json| json.get() != "null")?)));
-            part.quotas.extend(head.quota);
-            if let Some(flow) = head.flow {
+            part.quotas.extend(envelope.quota);
+            if let Some(flow) = envelope.flow {
                 part.flows.push((flow, owner));
             } else if let Some((kind, json)) = named {
                 let mut line: NamedLine<RawJson> = serde_json::from_str(json.get())?;

@@ -27,7 +27,7 @@ pub(super) struct Reimport<'a> {
 
 impl Reimport<'_> {
     /// The zone that `task` has after `job` has updated it. Importing from another shell must not move its runs.
-    fn zone_for<'z>(&self, job: &'z Job, task: &'z Existing) -> &'z str {
+    fn zone_after_update<'z>(&self, job: &'z Job, task: &'z Existing) -> &'z str {
         let has_own_zone = job.identity.as_ref().is_some_and(|identity| identity.has_cron_tz);
         if self.is_zone_given || has_own_zone || task.definition.schedule.timezone.is_none() {
             job.zone()
@@ -37,8 +37,8 @@ impl Reimport<'_> {
     }
 
     /// Moves `job` into the zone that its task keeps. Returns a note if that is not this machine's zone.
-    fn keep_zone(&self, job: &mut Job, task: &Existing) -> Option<String> {
-        let zone = self.zone_for(job, task).to_owned();
+    fn move_job_to_task_zone(&self, job: &mut Job, task: &Existing) -> Option<String> {
+        let zone = self.zone_after_update(job, task).to_owned();
         if zone == job.zone() {
             return None;
         }
@@ -199,19 +199,19 @@ impl Existing {
 /// Gives each crontab job the id of its existing task, if any, and returns the updates to make. Adds a note for each
 /// task of this crontab that no longer has a line.
 pub(super) fn reconcile(
-    found: &mut Found,
+    crontab: &mut Found,
     mut existing: Vec<Existing>,
     import: &Reimport<'_>,
     url_template: &str,
 ) -> anyhow::Result<Updates> {
-    let source = import.source;
+    let crontab_name = import.source;
     let mut taken_ids: Vec<String> = existing.iter().map(|task| task.id.clone()).collect();
     // From here on, `existing` has only the tasks that match no job.
-    let matched_tasks = matching::pair(&found.jobs, &mut existing, import)?;
+    let matched_tasks = matching::pair(&crontab.jobs, &mut existing, import)?;
 
     let mut updates = Updates::new();
-    let mut commands_by_old_id = std::mem::take(&mut found.commands);
-    for (job, task) in found.jobs.iter_mut().zip(matched_tasks) {
+    let mut commands_by_old_id = std::mem::take(&mut crontab.commands);
+    for (job, task) in crontab.jobs.iter_mut().zip(matched_tasks) {
         let id = match &task {
             Some(task) => task.id.clone(),
             None => free_id(&job.id, &taken_ids),
@@ -219,25 +219,29 @@ pub(super) fn reconcile(
         taken_ids.push(id.clone());
 
         if let Some(command) = commands_by_old_id.remove(&job.id) {
-            found.commands.insert(id.clone(), command);
+            crontab.commands.insert(id.clone(), command);
         }
         rename(job, id, url_template);
-        job.task.insert("labels".to_owned(), json!({ LABEL: source }));
+        job.task.insert("labels".to_owned(), json!({ LABEL: crontab_name }));
 
         if let Some(task) = task {
-            if let Some(note) = import.keep_zone(job, &task) {
-                found.notes.push((job.place.clone(), note));
+            let zone_note = import.move_job_to_task_zone(job, &task);
+            if let Some(note) = zone_note {
+                crontab.notes.push((job.place.clone(), note));
             }
-            updates.insert(task.id.clone(), task.update(job, source)?);
+            updates.insert(task.id.clone(), task.update(job, crontab_name)?);
         } else {
             for duplicate in existing.iter().filter(|task| task.has_command(job)) {
-                found.notes.push((job.place.clone(), duplicate_note(duplicate)));
+                crontab.notes.push((job.place.clone(), duplicate_note(duplicate)));
             }
         }
     }
 
-    for orphan in existing.iter().filter(|task| task.source.as_deref() == Some(source)) {
-        found.note(&orphan.id, orphan_note(orphan));
+    for orphan in existing
+        .iter()
+        .filter(|task| task.source.as_deref() == Some(crontab_name))
+    {
+        crontab.note(&orphan.id, orphan_note(orphan));
     }
     Ok(updates)
 }

@@ -154,9 +154,10 @@ impl Revive {
         query.include_deleted_again = Some(self.include_deleted_again);
         query.include_forgotten = Some(self.include_forgotten);
 
+        // Each task needs a request of its own, so use the client that ignores `--idempotency-key` and `--curl`.
+        let client = api.lookup();
         // The exported JSON replaces the empty definition as the request's body.
-        let request = api
-            .lookup()
+        let request = client
             .tasks()
             .undelete(&task.id, &TaskSpec::default(), &query)
             .json(task.definition.clone())
@@ -170,6 +171,7 @@ impl Revive {
         }
 
         match result {
+            // An unknown task is an ordinary result of this route, so 404 means that the route itself is missing.
             Err(refused) if refused.status == 404 => bail!("--revive needs a cluster of release 0.4.0 or later"),
             Err(refused) if refused.retry != Retry::Never || matches!(refused.status, 401 | 403) => {
                 let exit = refused.status.try_into().map_or(Exit::Failed, Exit::of);
@@ -190,7 +192,7 @@ struct Report {
     has_unresolved: bool,
     /// The number of tasks for each word in the column RESULT.
     counts: BTreeMap<&'static str, u64>,
-    revived_after_single_delete: u64,
+    revived_after_delete_by_id: u64,
     runs_in_doubt: u64,
 }
 
@@ -229,6 +231,7 @@ impl Report {
 
         match response.result {
             UndeleteResult::Exists => return Ok(()),
+            // Not revived: the task was edited after the export, or the cluster no longer has a record of it.
             UndeleteResult::Changed | UndeleteResult::Forgotten | UndeleteResult::Unknown => self.has_unresolved = true,
             // Without a record of the delete, the node has only the exported definition.
             UndeleteResult::Revived if response.deleted_at.is_none() && task.has_open_work => {
@@ -236,11 +239,14 @@ impl Report {
                     "warning: {name} had open runs or failures in the export, which are not restored"
                 ));
             }
+            // Unlike a bulk delete, a delete by id was probably intended, so the summary warns of undoing it.
             UndeleteResult::Revived if response.deleted_at.is_some() && !response.bulk => {
-                self.revived_after_single_delete += 1;
+                self.revived_after_delete_by_id += 1;
             }
             _ => {}
         }
+
+        // A run is in doubt if xcron cannot tell whether it did its work.
         self.runs_in_doubt += response.in_doubt;
 
         if !self.has_header {
@@ -279,8 +285,9 @@ impl Report {
     /// Prints a count and advice for each kind of result that needs the user's attention.
     fn print_warnings(&self) {
         let warnings = [
+            // Such deletes are usually intended. For example, a shop deletes an order's timeout once the order is paid.
             (
-                self.revived_after_single_delete,
+                self.revived_after_delete_by_id,
                 "selected tasks that were deleted by their id, as a payment does",
                 "--only-bulk or a time window leaves them deleted",
             ),

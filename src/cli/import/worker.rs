@@ -197,20 +197,20 @@ async fn fetch_secret_command(api: &Api, file: &Path) -> String {
 }
 
 /// How many further commands can run at once because new tasks may overlap themselves.
-fn overlapping_runs(found: &Found) -> usize {
-    let policies = found.jobs.iter().filter_map(|job| job.task.get("overlap"));
+fn overlapping_runs(crontab: &Found) -> usize {
+    let policies = crontab.jobs.iter().filter_map(|job| job.task.get("overlap"));
     policies.filter(|policy| **policy == "allow").count() * (LIVE_FIRES_MAX - 1)
 }
 
 /// Returns a warning if the worker file `text` has outgrown its `concurrency`, which may be the user's own choice.
-fn concurrency_warning(text: &str, found: &Found) -> Option<String> {
+fn concurrency_warning(text: &str, crontab: &Found) -> Option<String> {
     let file: toml::Table = text.parse().ok()?;
     let allowed = match file.get("concurrency") {
         Some(value) => usize::try_from(value.as_integer()?).ok()?,
         None => DEFAULT_CONCURRENCY,
     };
 
-    let needed = WORKER_RUNS_MAX.min(file.get("jobs")?.as_table()?.len() + overlapping_runs(found));
+    let needed = WORKER_RUNS_MAX.min(file.get("jobs")?.as_table()?.len() + overlapping_runs(crontab));
     (allowed < needed).then(|| {
         format!(
             "warning: raise the worker's `concurrency` from {allowed} to {needed}, or hung commands can block others"
@@ -219,19 +219,21 @@ fn concurrency_warning(text: &str, found: &Found) -> Option<String> {
 }
 
 impl WorkerFile {
-    /// Builds the worker file without writing it. Fails if the worker would refuse the result, or if `path` is an
-    /// existing file that no import wrote.
-    pub(super) async fn prepare(path: &Path, worker_url: &str, found: &Found, api: &Api) -> anyhow::Result<Self> {
-        let secret = match api.lookup().get_secret(SIGNED_WITH).await.map_err(anyhow::Error::new) {
+    /// Builds the configuration with which `xcron worker` runs the commands of a parsed crontab, without writing it.
+    /// Fails if the worker would refuse the result, or if `path` is an existing file that no import wrote.
+    pub(super) async fn prepare(path: &Path, worker_url: &str, crontab: &Found, api: &Api) -> anyhow::Result<Self> {
+        // The worker needs this secret to verify the signatures of callbacks.
+        let secret_name = SIGNED_WITH;
+        let secret = match api.lookup().get_secret(secret_name).await.map_err(anyhow::Error::new) {
             Ok(response) => Some(response.secrets.join(" ")),
             Err(error) if Exit::of_error(&error) == Exit::Unauthorised => None,
             Err(error) => return Err(error),
         };
 
-        let commands = found
+        let commands = crontab
             .jobs
             .iter()
-            .filter_map(|job| Some((job.id.as_str(), found.commands.get(&job.id)?)));
+            .filter_map(|job| Some((job.id.as_str(), crontab.commands.get(&job.id)?)));
         let mut settings = Settings {
             listen: listen_address(worker_url)?,
             origins: [Url::parse(api.url())?.origin().ascii_serialization()],
@@ -240,8 +242,8 @@ impl WorkerFile {
             // unavailable.
             secret: Some("whsec_AAAA".to_owned()),
             secret_file: None,
-            user: found.user.as_deref(),
-            concurrency: (found.jobs.len() + overlapping_runs(found)).clamp(DEFAULT_CONCURRENCY, WORKER_RUNS_MAX),
+            user: crontab.user.as_deref(),
+            concurrency: (crontab.jobs.len() + overlapping_runs(crontab)).clamp(DEFAULT_CONCURRENCY, WORKER_RUNS_MAX),
             jobs: commands.collect(),
         };
         // Validate the settings as the worker would, with no environment variables set.
@@ -264,7 +266,7 @@ impl WorkerFile {
         } else {
             format!("{HEADING}{}", toml::to_string(&settings)?)
         };
-        if let Some(warning) = concurrency_warning(&text, found) {
+        if let Some(warning) = concurrency_warning(&text, crontab) {
             crate::complain(&warning);
         }
 
@@ -290,6 +292,8 @@ impl WorkerFile {
         self.write_atomically(&self.path, &self.text).with_context(failure)
     }
 
+    /// Writes `text` to `destination`, which is either the worker's file (`self.path`) or its `.bak` copy beside it.
+    /// Both get the owner and the mode of the current worker file.
     fn write_atomically(&self, destination: &Path, text: &str) -> anyhow::Result<()> {
         let directory = self.path.parent().unwrap_or(Path::new("."));
         let mut draft = tempfile::NamedTempFile::new_in(directory)?;

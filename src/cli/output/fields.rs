@@ -65,10 +65,11 @@ impl Style<'_> {
             return Ok(escaped(&text).into_owned());
         }
 
-        // A value other than an array has no items, and is printed as JSON.
+        // Only a style with a separator lists the items of arrays. Everything else is printed as JSON.
         let items: Vec<&RawValue> = serde_json::from_str(json.get()).unwrap_or_default();
+        let is_nonempty_array = !items.is_empty();
         let object_separator = match self.separator {
-            Some(separator) if !is_verbatim && !items.is_empty() => separator,
+            Some(separator) if is_nonempty_array && !is_verbatim => separator,
             _ => return Ok(escaped_json(json.get())),
         };
 

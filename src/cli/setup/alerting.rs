@@ -75,13 +75,16 @@ impl Alerting {
         }
     }
 
-    /// Creates the channel and the rule, and tests the channel. A failed test is only a warning.
-    pub(super) async fn add_chat(&self, api: &Api) -> anyhow::Result<()> {
+    /// Creates an alert channel for the chat, if one was given, and a rule that reports all tasks to it. Then sends a
+    /// test message, whose failure is only a warning.
+    pub(super) async fn set_up_chat_alerts(&self, api: &Api) -> anyhow::Result<()> {
         let Some(channel) = &self.chat else { return Ok(()) };
+        let all_tasks = xcron_types::alerts::AlertMatch::default();
+        let default_conditions = None;
         let rule = AlertRuleDefinition {
-            matches: xcron_types::alerts::AlertMatch::default(),
+            matches: all_tasks,
             channels: vec![CHANNEL.to_owned()],
-            when: None,
+            when: default_conditions,
             digest: None,
         };
         api.sdk().put_channel(CHANNEL, channel).await?;

@@ -31,12 +31,12 @@ pub(super) async fn join_file(directory: &Path) -> anyhow::Result<JoinFile> {
         .await
         .context("cannot read the current members and settings from this node")?;
     ensure!(
-        !cluster.nodes.is_empty(),
+        cluster.release_reports_settings(),
         "this node still runs an older release: restart it first"
     );
     check_keys(&file, &cluster)?;
 
-    cluster.update(&mut file);
+    cluster.update_join_file(&mut file);
     file.token = admin_token(&file, &cluster, directory).await?;
     Ok(file)
 }
@@ -46,8 +46,9 @@ fn from_local_files(directory: &Path, config: &Config) -> anyhow::Result<JoinFil
     let settings = toml::from_str(&read_text(directory, SETTINGS)?)?;
     let mut file = JoinFile {
         port: config.listen.port(),
+        // A joining node checks its failure domain against this one if it cannot reach the cluster.
         first_zone: config.zone.clone(),
-        settings: masked_settings(&settings),
+        settings: secret_settings(&settings),
         secret: read_keys(&config.secret_file)?,
         ..JoinFile::default()
     };
@@ -63,6 +64,7 @@ fn from_local_files(directory: &Path, config: &Config) -> anyhow::Result<JoinFil
         file.backup_key = Some(read_keys(&backup_key_file)?);
     }
 
+    // This is the environment of the continuous backup service, `xcron backup follow`.
     file.backup = read_variables(&directory.join("follow.env"))?;
     // Each machine sets these two for its own node.
     file.backup.remove("XCRON_API");
@@ -91,7 +93,7 @@ fn check_keys(file: &JoinFile, cluster: &RunningCluster) -> anyhow::Result<()> {
     }
 
     for node in cluster.members() {
-        if !cluster.nodes.contains_key(&node.id) {
+        if !cluster.settings_by_node.contains_key(&node.id) {
             let name = cluster.name_of(node).unwrap_or(&node.id);
             complain(&format!(
                 "warning: node {name} has not reported its keys; if it has newer ones, this file lacks them"
@@ -102,15 +104,15 @@ fn check_keys(file: &JoinFile, cluster: &RunningCluster) -> anyhow::Result<()> {
 }
 
 /// Reads from the local settings file the secret settings whose values the API masks.
-fn masked_settings(settings: &toml::Table) -> BTreeMap<String, String> {
-    let mut masked = BTreeMap::new();
+fn secret_settings(settings: &toml::Table) -> BTreeMap<String, String> {
+    let mut secrets = BTreeMap::new();
     if let Some(url) = settings.get("watchdog_url") {
-        masked.insert("watchdog_url".to_owned(), url.to_string());
+        secrets.insert("watchdog_url".to_owned(), url.to_string());
     }
     if let Some(proxy) = settings.get("fire").and_then(|fire| fire.get("proxy")) {
-        masked.insert("fire.proxy".to_owned(), proxy.to_string());
+        secrets.insert("fire.proxy".to_owned(), proxy.to_string());
     }
-    masked
+    secrets
 }
 
 /// Returns the admin token from this machine's CLI profile. If it is missing or revoked, creates a new one and saves it

@@ -118,7 +118,8 @@ fn check_unused(data_directories: &[&Path]) -> anyhow::Result<()> {
     }
 }
 
-/// Tells the user that no cluster responds. That is an error only with `--replace`, because a restore begins this way.
+/// Tells the user that no cluster responds. Joining normally goes on, because new machines also join before a lost
+/// cluster is restored. With `--replace` it fails, because replacing a node needs a running cluster.
 fn report_no_cluster(file: &JoinFile, own_node: &OwnNode, replace: Option<&str>) -> anyhow::Result<()> {
     let problem = format!("no cluster responds on port {} of {}", file.port, file.hosts.join(", "));
     if replace.is_some() {
@@ -160,7 +161,7 @@ fn choose_name(own_node: &OwnNode, replace: Option<&str>, cluster: &RunningClust
 
 /// Returns the name of the node whose name or host is `wanted`. Fails if that node is unknown or still running.
 fn name_of_dead_node(wanted: &str, cluster: &RunningCluster) -> anyhow::Result<String> {
-    for node in &cluster.named.status.nodes {
+    for node in &cluster.membership.status.nodes {
         let Some(name) = cluster.name_of(node) else { continue };
         if name != wanted && cluster.host_of(node).as_deref() != Some(wanted) {
             continue;
@@ -180,7 +181,7 @@ fn name_of_dead_node(wanted: &str, cluster: &RunningCluster) -> anyhow::Result<S
 }
 
 fn is_name_in_use(name: &str, cluster: &RunningCluster) -> bool {
-    let mut nodes = cluster.named.status.nodes.iter();
+    let mut nodes = cluster.membership.status.nodes.iter();
     nodes.any(|node| node.responds && cluster.name_of(node) == Some(name))
 }
 
@@ -205,13 +206,13 @@ async fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &Ru
     // If the join file lists this machine, also keep its hosts that are not cluster members yet. They may be joining at
     // the same time, and must find each other after a restore.
     let mut listed_hosts = std::mem::take(&mut file.hosts);
-    cluster.update(file);
+    cluster.update_join_file(file);
     if listed_hosts.contains(&own_node.host) {
         listed_hosts.retain(|host| !file.hosts.contains(host));
         file.hosts.append(&mut listed_hosts);
     }
 
-    let reports_no_settings = cluster.nodes.is_empty();
+    let reports_no_settings = !cluster.release_reports_settings();
     if reports_no_settings {
         complain(
             "warning: the cluster runs an older release: using the settings in the join file, which may be out of date",

@@ -278,11 +278,12 @@ impl JoinFile {
             .collect();
 
         // The shared setting has a placeholder where each node puts its own URL.
+        let own_url_placeholder = NODE_ORIGINS;
         let origins = match self.settings.get(PUBLIC_URL) {
             Some(value) => value.trim_matches('"'),
-            None => NODE_ORIGINS,
+            None => own_url_placeholder,
         };
-        let public_url = origins.replace(NODE_ORIGINS, &self.url(&own.host));
+        let public_url = origins.replace(own_url_placeholder, &self.url(&own.host));
 
         let path_of = |name| directory.join(name).display().to_string();
         let mut own_settings = vec![
@@ -294,6 +295,7 @@ impl JoinFile {
             ("peer_listen", SocketAddr::new(own.address, peer_port).to_string()),
             ("peer_advertise", with_port(&own.host, peer_port)),
             ("join", peers.join(",")),
+            // The node must never found (create) a new cluster by itself.
             ("found", "never".to_owned()),
             ("secret_file", path_of("secret")),
             ("tls_cert_file", path_of("node.pem")),

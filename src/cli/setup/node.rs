@@ -288,13 +288,14 @@ async fn bootstrap(api: &Api, join_file: &mut JoinFile, alerting: &Alerting) -> 
     until_available(async || Ok(api.sdk().list_tokens().await?)).await?;
     join_file.token = new_admin_token(api, "admin").await?;
 
-    until_available(async || alerting.add_chat(api).await).await?;
+    until_available(async || alerting.set_up_chat_alerts(api).await).await?;
 
     if join_file.backup_key.is_some() {
         let token = new_admin_token(api, "backup").await?;
         join_file.backup.insert("XCRON_TOKEN".to_owned(), token);
         // Announce the backup now, so that the cluster reports a problem if the backup service never starts.
-        until_available(async || follow::expect(api.sdk(), true).await).await?;
+        let expects_continuous_backup = true;
+        until_available(async || follow::expect(api.sdk(), expects_continuous_backup).await).await?;
     }
     Ok(())
 }

@@ -19,18 +19,18 @@ pub(super) struct RunningCluster {
     /// The cluster host that responded. `api` connects to it with the operator token.
     pub host: String,
     pub api: Api,
-    pub named: NamedStatus,
+    pub membership: NamedStatus,
     /// Each node's settings, by node id. Empty if the host runs release 0.3.0, which does not report them.
-    pub nodes: BTreeMap<String, NodeSettings>,
+    pub settings_by_node: BTreeMap<String, NodeSettings>,
 }
 
 impl RunningCluster {
     /// Asks the node on `host` for the cluster's members and their settings.
     pub(super) async fn at(file: &JoinFile, host: &str) -> anyhow::Result<Self> {
         let api = file.connect_as_operator(host)?;
-        let named = api.sdk().cluster_with_names().await?;
+        let membership = api.sdk().cluster_with_names().await?;
 
-        let nodes = match api.sdk().cluster_settings().await.map_err(anyhow::Error::from) {
+        let settings_by_node = match api.sdk().cluster_settings().await.map_err(anyhow::Error::from) {
             Ok(settings) => settings.nodes,
             // Release 0.3.0 does not have this route.
             Err(error) if Exit::of_error(&error) == Exit::NotFound => BTreeMap::new(),
@@ -43,8 +43,8 @@ impl RunningCluster {
         Ok(Self {
             host: host.to_owned(),
             api,
-            named,
-            nodes,
+            membership,
+            settings_by_node,
         })
     }
 
@@ -57,9 +57,9 @@ impl RunningCluster {
 
         while let Some(response) = responses.next().await {
             match response {
-                // A host of an older release reports no settings, so keep waiting for a newer one.
-                Ok(cluster) if cluster.nodes.is_empty() => fallback = Some(cluster),
-                Ok(cluster) => return Ok(Some(cluster)),
+                Ok(cluster) if cluster.release_reports_settings() => return Ok(Some(cluster)),
+                // This host runs an older release, so keep waiting for a newer one.
+                Ok(cluster) => fallback = Some(cluster),
                 Err(error) => match Exit::of_error(&error) {
                     Exit::Unavailable => {}
                     Exit::Unauthorised => {
@@ -77,19 +77,27 @@ impl RunningCluster {
         }
     }
 
+    /// Whether the responding host's release is new enough to report the nodes' settings.
+    pub(super) fn release_reports_settings(&self) -> bool {
+        !self.settings_by_node.is_empty()
+    }
+
     pub(super) fn name_of(&self, node: &NodeStatus) -> Option<&str> {
-        self.named.names.get(&node.id).map(String::as_str)
+        self.membership.names.get(&node.id).map(String::as_str)
     }
 
     /// The host that the node has reported, or else its IP address.
     pub(super) fn host_of(&self, node: &NodeStatus) -> Option<String> {
-        let reported = self.nodes.get(&node.id).map(|settings| settings.host.clone());
+        let reported = self
+            .settings_by_node
+            .get(&node.id)
+            .map(|settings| settings.host.clone());
         reported.or_else(|| Some(node.peer.parse::<SocketAddr>().ok()?.ip().to_string()))
     }
 
     /// The nodes that count as members: not draining, and either responding or possibly still holding replicas.
     pub(super) fn members(&self) -> impl Iterator<Item = &NodeStatus> {
-        self.named
+        self.membership
             .status
             .nodes
             .iter()
@@ -111,7 +119,7 @@ impl RunningCluster {
         };
         let known_fingerprints = key_fingerprints(keys);
 
-        for node in self.nodes.values() {
+        for node in self.settings_by_node.values() {
             if let Some(fingerprint) = node.keys_in(kind).first()
                 && !known_fingerprints.contains(fingerprint)
             {
@@ -122,12 +130,16 @@ impl RunningCluster {
     }
 
     /// Updates the join file with the current members' hosts, and with the most common value of each setting.
-    pub(super) fn update(&self, file: &mut JoinFile) {
+    pub(super) fn update_join_file(&self, file: &mut JoinFile) {
         let hosts: BTreeSet<_> = self.members().filter_map(|node| self.host_of(node)).collect();
         file.hosts = hosts.into_iter().collect();
 
         for (key, default) in default_settings() {
-            let values: Vec<_> = self.nodes.values().filter_map(|node| node.settings.get(&key)).collect();
+            let values: Vec<_> = self
+                .settings_by_node
+                .values()
+                .filter_map(|node| node.settings.get(&key))
+                .collect();
             let occurrences = |value: &String| values.iter().filter(|other| **other == value).count();
             let Some(value) = values.iter().copied().max_by_key(|value| occurrences(value)) else {
                 continue;

@@ -7,7 +7,7 @@ use crate::complain;
 use crate::exit::{Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
-use crate::task::ids::checked;
+use crate::task::ids::validate_task_id;
 use crate::task::schedule::in_zone_of;
 use crate::task::written::report_notes;
 use xcron_types::json::Timestamp;
@@ -32,14 +32,14 @@ pub(super) struct Backfill {
 }
 
 impl Backfill {
-    /// Repeats the request until the whole range is queued: the server takes a limited number of runs at a time.
+    /// `xcron task backfill`: queues a run for each of the task's due times in a past range. Repeats the request until
+    /// the whole range is queued, because the server takes a limited number of runs at a time.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let id = checked(&self.id)?;
+        let id = validate_task_id(&self.id)?;
         let mut from = parse_bound(api, id, "--from", &self.from).await?;
         let to = parse_bound(api, id, "--to", &self.to).await?;
-        if !api.only_prints()
-            && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to)
-        {
+        let prints_curl_commands = api.only_prints();
+        if !prints_curl_commands && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to) {
             warn_of_repeated_run(api, id, from..to).await;
         }
 
@@ -75,7 +75,9 @@ impl Backfill {
             }
         };
 
-        let periods = match &last_response.value.fields.periods {
+        // For a task that processes days, weeks or months, the response names them, as in `2027-03-02`.
+        let period_labels = &last_response.value.fields.periods;
+        let periods = match period_labels {
             Some(labels) if !labels.is_empty() => format!(" for {}", labels.join(", ")),
             _ => String::new(),
         };

@@ -35,6 +35,8 @@ fn parse(argument: &str) -> anyhow::Result<RawJson> {
     };
 
     let bytes = read_bounded(path).with_context(|| format!("cannot read {name}"))?;
+    // A file may be larger than its body, because of UTF-16 or surrounding whitespace. The message gives the limit
+    // that matters to the user, which the server enforces.
     if bytes.len() > FILE_BYTES_MAX {
         bail!("{name} is too large: a body can have at most {BODY_BYTES_MAX} bytes");
     }

@@ -8,7 +8,7 @@ use crate::output::table::{Column, Row, Table, optional, rows};
 use crate::output::times::Times;
 use crate::output::words::for_people;
 use crate::task::attempts::{block, excerpt, reason};
-use crate::task::ids::checked;
+use crate::task::ids::validate_task_id;
 use crate::task::paging::Items;
 use crate::task::schedule::look_up_zone;
 use crate::{complain, print};
@@ -61,7 +61,7 @@ const WITH_RESPONSES: Table<Fire> = Table {
 
 impl History {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let id = checked(&self.id)?;
+        let id = validate_task_id(&self.id)?;
         let mut runs = Items::read(
             api.sdk().list_fires(id).decode_as::<FirePage<TrackedOutcome>>(),
             "fires",

@@ -20,8 +20,9 @@ impl Ids {
         show: Show,
         command: impl AsyncFn(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
+        let prints_curl_commands = api.only_prints();
         let separator = match show.form() {
-            _ if api.only_prints() => "",
+            _ if prints_curl_commands => "",
             Form::Table | Form::Wide => "\n",
             Form::Yaml => "---\n",
             Form::Json | Form::Id => "",
@@ -47,13 +48,14 @@ pub(super) async fn for_each(
     ids: &[String],
     mut command: impl AsyncFnMut(&str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut run_checked = async |id: &str| command(checked(id)?).await;
+    let mut run_checked = async |id: &str| command(validate_task_id(id)?).await;
     if let [id] = ids {
         return run_checked(id).await;
     }
 
     let mut exits = Vec::new();
     for id in ids {
+        // With `--curl`, a request is printed instead of sent. That ends in an error, but is no failure.
         if let Err(error) = run_checked(id).await
             && !is_only_printed(&error)
         {
@@ -91,7 +93,7 @@ fn severity(exit: Exit) -> u8 {
 }
 
 /// Refuses a string that cannot be a task id, before any request is sent.
-pub(super) fn checked(id: &str) -> anyhow::Result<&str> {
+pub(super) fn validate_task_id(id: &str) -> anyhow::Result<&str> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:-".contains(&byte);
     if id.is_empty() || !id.bytes().all(is_allowed) {
         let allowed = "ids contain only letters, digits and . _ : -";

@@ -6,7 +6,7 @@ use crate::complain;
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::definition::DefinitionFlags;
-use crate::task::ids::{checked, for_each};
+use crate::task::ids::{for_each, validate_task_id};
 use crate::task::periods::note_unfinished;
 use crate::task::written;
 use xcron_types::json::Duration;
@@ -33,7 +33,7 @@ impl ArmingFlags {
     /// `xcron task create` with `--revive`, which reuses a deleted task's id, or with `--restart`, which replaces the
     /// task and starts its countdown again.
     pub(super) async fn run(&self, api: &Api, show: Show, id: &str, definition: DefinitionFlags) -> anyhow::Result<()> {
-        let mut request = api.sdk().tasks().put(checked(id)?, &definition.definition()?);
+        let mut request = api.sdk().tasks().put(validate_task_id(id)?, &definition.definition()?);
         if self.revive {
             request = request.revive();
         }
@@ -44,10 +44,12 @@ impl ArmingFlags {
             request.if_absent()
         };
         if let Some(max_wait) = self.max_wait {
+            // This limits how long repeated restarts can postpone the run.
             request = request.max_wait(max_wait);
         }
 
         let response = request.raw().await?;
+        // A create can succeed although the task exists, as when it repeats the request that created the task.
         let existed = response.status != StatusCode::CREATED;
         if existed && !self.restart {
             if show.is_interactive() {
@@ -90,13 +92,16 @@ async fn delete_task(api: &Api, show: Show, id: &str, if_unsent: bool) -> anyhow
         Some(Fired::Yes) => "its callback had already been sent",
         Some(Fired::Maybe) | None => "its callback may have been sent",
     };
-    if show.is_interactive() {
+    let prints_text_to_terminal = show.is_interactive();
+    if prints_text_to_terminal {
         return show.done(id, &response.body, &format!("deleted {id}: {remark}"));
     }
 
     // Scripts expect exactly `deleted ID` on standard output, so the remark goes to standard error.
     show.done(id, &response.body, &format!("deleted {id}"))?;
-    if show.is_for_people() {
+    // Formats such as JSON get no remark.
+    let prints_text = show.is_for_people();
+    if prints_text {
         complain(&format!("{id}: {remark}"));
     }
     Ok(())

@@ -8,7 +8,7 @@ use self::run::Run;
 use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
-use crate::task::ids::checked;
+use crate::task::ids::validate_task_id;
 use crate::task::wait::printable;
 use crate::{complain, terminal};
 use xcron_client::Client;
@@ -44,7 +44,8 @@ pub(super) struct Logs {
 impl Logs {
     /// `xcron task logs`: prints the output of one run, once or with `--follow` until the run ends.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let id = checked(&self.id)?;
+        let id = validate_task_id(&self.id)?;
+        // The flag `--curl` prints requests instead of sending them, but this command needs the responses.
         api.refuse_curl()?;
         if !show.is_for_people() {
             return Err(usage(
@@ -53,7 +54,8 @@ impl Logs {
         }
 
         // The history omits the output for a weaker token, which would look like a silent job.
-        if !api.lookup().whoami().await?.has(Scope::Write) {
+        let client_without_retries = api.lookup();
+        if !client_without_retries.whoami().await?.has(Scope::Write) {
             return Err(CliError::new(
                 Exit::Unauthorised,
                 "a job's output requires a token with the scope `write`",
@@ -61,6 +63,7 @@ impl Logs {
             .into());
         }
 
+        // Following can take long, so use a client that retries and moves on to other nodes.
         let client = api.with_failover().await?;
         let result = if self.follow {
             follow::follow(&client, id, self.fire_id.as_deref()).await

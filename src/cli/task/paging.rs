@@ -30,7 +30,8 @@ impl<T: DeserializeOwned + Send> Items<T> {
         Self::read_with(request, field, limit, |_| ()).await
     }
 
-    /// Like `read`, but also calls `on_page` with each page.
+    /// Fetches pages until `limit` items are read or the list ends, and calls `on_page` with each. `field` is the name
+    /// of the JSON array that holds the items in each page.
     pub(crate) async fn read_with<P>(
         request: Request<P>,
         field: &str,

@@ -5,7 +5,7 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional};
 use crate::output::times::Times;
-use crate::task::ids::checked;
+use crate::task::ids::validate_task_id;
 use crate::task::paging::Items;
 use crate::task::schedule::look_up_zone;
 use crate::values::period_label;
@@ -142,7 +142,7 @@ impl Periods {
     /// `xcron task periods`: lists the days, weeks or months that a task processes, newest first. Adds a note if
     /// unfinished ("open") periods lie outside the list.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let id = checked(&self.id)?;
+        let id = validate_task_id(&self.id)?;
         let mut query = PeriodQuery::default();
         query.state = self.state;
         // The page token of this list is the label at which the page starts.

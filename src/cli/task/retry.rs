@@ -5,7 +5,7 @@ use crate::complain;
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
 use crate::output::Show;
-use crate::task::ids::checked;
+use crate::task::ids::validate_task_id;
 use crate::task::wait;
 use xcron_core::features::overdue::item::command;
 use xcron_types::failures::TrackedOutcome;
@@ -41,13 +41,14 @@ pub(super) struct UnfinishedRun {
     /// True if the run has failed with no attempts left, and false if it is waiting for its next attempt.
     is_open_failure: bool,
     /// The trigger under which the retried run will appear in the history, so that `--wait` can find it.
-    trigger: Trigger,
+    trigger_after_retry: Trigger,
 }
 
 impl Retry {
     /// Selects the run to retry. Returns its details, if it is among the task's unfinished runs, and its `webhook-id`.
     /// A run that may already have done its work must be named explicitly.
     async fn choose(&self, api: &Api, id: &str) -> anyhow::Result<(Option<UnfinishedRun>, String)> {
+        // The user can name a run by its id, or by the period that it processes, such as `2027-03-02`.
         let Some(name) = &self.fire_id else {
             let run = only_unfinished(api, id, "retry").await?;
             if run.in_doubt {
@@ -64,16 +65,18 @@ impl Retry {
             }
         }
 
-        // A webhook-id has no dash. The node may know one that is not listed here.
+        // A period's label has a dash, and a run's id has none.
         if name.contains('-') {
             return Err(unknown_period_error(id, name).into());
         }
+
+        // The node may know a run that is not listed here.
         Ok((None, name.clone()))
     }
 
     /// `xcron task retry` for one run, which the API calls a redrive. With `--wait`, follows the run to its outcome.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let id = checked(&self.id)?;
+        let id = validate_task_id(&self.id)?;
         // `run` is `None` if the user has named a run that is not listed as unfinished. The node then decides.
         let (run, fire_id) = self.choose(api, id).await?;
 
@@ -113,7 +116,7 @@ impl Retry {
 
         complain(&message);
         let client = api.with_failover().await?;
-        let trigger = run.map_or(Trigger::Redrive, |run| run.trigger);
+        let trigger = run.map_or(Trigger::Redrive, |run| run.trigger_after_retry);
         wait::follow(&client, show, id, &StartedRun { fire_id, due_at }, trigger).await
     }
 }
@@ -167,7 +170,8 @@ async fn open_failures(api: &Api, id: &str) -> anyhow::Result<Vec<TrackedOutcome
     Ok(failures.filter(|failure| !failure.redriving).collect())
 }
 
-/// The task's open failures, followed by its runs that await another attempt.
+/// The task's runs that can be retried: first its open failures (failed runs that still need attention), and then the
+/// runs that await another attempt.
 async fn unfinished_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>> {
     let mut runs = Vec::new();
     for failure in open_failures(api, id).await? {
@@ -178,7 +182,8 @@ async fn unfinished_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRu
             reason: failure.outcome.reason,
             in_doubt: failure.in_doubt,
             is_open_failure: true,
-            trigger: Trigger::Redrive,
+            // "Redrive" is the API's word for a manual retry of a failed run.
+            trigger_after_retry: Trigger::Redrive,
         });
     }
 
@@ -189,7 +194,9 @@ async fn unfinished_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRu
 /// The task's runs that await another attempt.
 async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>> {
     let client = api.lookup();
+    // The page size limits only the finished runs. The first page has all those in progress.
     let mut retrying = client.list_fires(id).page_size(1).await?.in_progress;
+    // A call to the task's `on_result` URL is listed like a run, but only announces another run's outcome.
     retrying.retain(|run| run.retry_at.is_some() && run.trigger != Trigger::Result);
     if retrying.is_empty() {
         return Ok(Vec::new());
@@ -227,7 +234,7 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
             // A job that has only stopped sending heartbeats may still have done its work.
             in_doubt: retry.reason == "heartbeat_lost",
             is_open_failure: false,
-            trigger: run.trigger,
+            trigger_after_retry: run.trigger,
         });
     }
     Ok(runs)

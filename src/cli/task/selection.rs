@@ -66,8 +66,11 @@ impl Selection {
     /// `pause` has the end time and the note if the action is a pause.
     pub(super) async fn apply(&self, api: &Api, action: BulkAction, pause: Option<PauseRequest>) -> anyhow::Result<()> {
         let mut request = BulkRequest::new(self.filter(action), action);
-        let preview: Widened<BulkPreview, Notes> = api.sdk().bulk_preview(&request).decode_as().await?;
-        for note in &preview.fields.notes {
+        // The response is one JSON object with the fields of both types.
+        let response: Widened<BulkPreview, Notes> = api.sdk().bulk_preview(&request).decode_as().await?;
+        let preview = response.base;
+        let notes = response.fields.notes;
+        for note in &notes {
             complain(&format!("note: {note}"));
         }
 
@@ -81,7 +84,7 @@ impl Selection {
         let pause = pause.unwrap_or_default();
         request.until = pause.until;
         request.note = pause.note;
-        request.confirm = Some(preview.base.confirm);
+        request.confirm = Some(preview.confirm);
 
         let started = api.sdk().bulk(&request).await?;
         let ended = follow(api, started).await?;

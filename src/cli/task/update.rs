@@ -5,7 +5,7 @@ use crate::exit::usage;
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::definition::{DefinitionFlags, Reset};
-use crate::task::ids::checked;
+use crate::task::ids::validate_task_id;
 use crate::task::{body, written};
 use xcron_types::failures::OpenRuns;
 use xcron_types::json::{Patch, RawJson, is_default};
@@ -44,7 +44,7 @@ impl Update {
     /// `xcron task update`: sends the flags as a merge patch. Reads the stored task first if the patch depends on it,
     /// and afterwards reports cancelled jobs, and the fields that a merged body has kept.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let id = checked(&self.id)?;
+        let id = validate_task_id(&self.id)?;
         let mut patch = self.definition.patch(&self.reset)?;
         let resets_schedule = schedule::RESETS.iter().any(|reset| self.reset.contains(reset));
         if patch.schedule.is_keep() && resets_schedule {
@@ -103,6 +103,8 @@ impl Update {
 /// Completes `patch` from the stored task. The API replaces a schedule and the list of secret headers as a whole, so
 /// their unchanged parts must be resent. The API merges a body instead of replacing it, so `new_body` is turned into a
 /// merge patch that removes the old fields explicitly.
+///
+/// `resets` lists the options that the user clears with `--reset`, which are not carried over.
 fn complete_patch(
     patch: &mut TaskPatch,
     task: TaskInfo,
@@ -113,9 +115,12 @@ fn complete_patch(
     let mut callback = patch.callback.value().cloned().unwrap_or_default();
 
     if let Patch::Set(new) = &mut patch.schedule {
+        // A template's placeholders, such as `{{due}}`, use the schedule's time zone, so the update must keep that
+        // zone. The flag `--template` can only set the value to true.
+        let becomes_template = callback.template.value().is_some();
         let update_context = schedule::UpdateContext {
             next_due_at: task.next_due_at,
-            is_template: callback.template.value().is_some() || stored.callback.template == Some(true),
+            callback_uses_zone: becomes_template || stored.callback.template == Some(true),
             resets,
         };
         *new = schedule::completed(std::mem::take(new), stored.schedule.clone(), update_context)?;

@@ -13,7 +13,7 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::output::times::Times;
 use crate::output::words::for_people;
-use crate::task::ids::checked;
+use crate::task::ids::validate_task_id;
 use crate::task::periods::details;
 use crate::task::written::report_notes;
 use crate::{complain, print};
@@ -44,7 +44,8 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
     let [id] = ids else {
         return Err(usage("--wait needs exactly one task id"));
     };
-    let id = checked(id)?;
+    let id = validate_task_id(id)?;
+    // The flag `--curl` prints requests instead of sending them, but waiting needs the responses.
     api.refuse_curl()?;
 
     // With `identify`, the response has the id of the new run.
@@ -133,7 +134,8 @@ async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trig
         task => task?,
     };
 
-    // The run of a period is matched by its id alone. Any other run must also have the expected trigger.
+    // A manual retry keeps the run's id, so only the trigger tells it from the original run. A task with periods needs
+    // no such test, because the period's own state says whether its latest run has ended.
     let has_period = task.definition.period.is_some();
     let is_followed_run = |run_trigger: Trigger, fire_id: Option<&String>| {
         (has_period || run_trigger == trigger) && fire_id == Some(&started.fire_id)
@@ -144,12 +146,14 @@ async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trig
             return Ok(RunProgress::Open(state));
         }
     } else if let Some(state) = run_state(&task, started, trigger) {
-        // A manual retry keeps the run's id, so an outcome with that id may be from an earlier retry.
+        // `run_state` matches by due time, so it may have found another run. An outcome with the followed run's id
+        // shows that, except for a manual retry, where the outcome may be from an earlier retry.
+        let is_manual_retry = trigger == Trigger::Redrive;
         let has_outcome = task
             .outcomes
             .iter()
             .any(|run| is_followed_run(run.trigger.into(), run.fire_id.as_ref()));
-        if trigger == Trigger::Redrive || !has_outcome {
+        if is_manual_retry || !has_outcome {
             return Ok(RunProgress::Open(state));
         }
     }
@@ -223,18 +227,20 @@ fn run_state(task: &TaskInfo, started: &StartedRun, trigger: Trigger) -> Option<
     (is_claimed || is_queued).then(|| "waiting for the receiver".to_owned())
 }
 
-/// Prints the output of a run that has ended. Fails unless the run has succeeded.
+/// Prints an ended run's output to standard output, and a summary to standard error. Fails unless the run succeeded.
 fn print_outcome(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
+    let last_attempt = run.log.last();
     if !show.is_for_people() {
-        show.one(&serde_json::to_vec(run)?, "fire_id")?;
-    } else if let Some(text) = run.log.last().and_then(output)
+        let id_field = "fire_id";
+        show.one(&serde_json::to_vec(run)?, id_field)?;
+    } else if let Some(text) = last_attempt.and_then(output)
         && !text.is_empty()
     {
         let text = printable(text);
         print(&format!("{}\n", text.strip_suffix('\n').unwrap_or(&text)))?;
     }
 
-    let summary = outcome_summary(&run.outcome, run.log.last());
+    let summary = outcome_summary(&run.outcome, last_attempt);
     if run.outcome.verdict == Verdict::Delivered {
         complain(&summary);
         return Ok(());

@@ -86,7 +86,7 @@ impl Receive for Endpoint {
 
         let (status, body) = match (head.uri.path(), JobHeaders::parse(&head.headers)) {
             ("/clear", Ok(job)) => {
-                tokio::spawn(self.0.clone().clear(job, trigger.to_owned()));
+                tokio::spawn(self.0.clone().simulate_payment_clearing(job, trigger.to_owned()));
                 (202, r#"{"accepted": true}"#)
             }
             ("/bank-b", _) if is_late => (404, r#"{"error": "the bank has not uploaded this file yet"}"#),
@@ -102,8 +102,9 @@ impl Receive for Endpoint {
 }
 
 impl Service {
-    /// Acts as the clearing job. A run for a past day finishes quickly, so that the demo soon has a history.
-    async fn clear(self: Arc<Self>, job: JobHeaders, trigger: String) {
+    /// Simulates the demo's nightly job that clears a day's payments, and reports its outcome. A run for a past day
+    /// finishes quickly, so that the demo soon has a history.
+    async fn simulate_payment_clearing(self: Arc<Self>, job: JobHeaders, trigger: String) {
         let is_backfill = trigger == "backfill";
         let is_manual_retry = trigger == "redrive";
         if !is_backfill && !is_manual_retry {
@@ -133,12 +134,15 @@ impl Service {
         };
         drop(self.reporter.send(&job.report_path, &report).await);
 
-        self.keep_busy(is_backfill).await;
+        self.start_next_job_if_idle(is_backfill).await;
     }
 
-    /// Sends a heartbeat for each batch of the clearing. Returns `false` if xcron has cancelled the job.
+    /// Pretends to work through batches of payments, with a heartbeat for each. Returns `false` if xcron has cancelled
+    /// the job.
     async fn report_progress(&self, job: &JobHeaders) -> bool {
-        for batch in BATCHES / 3..BATCHES {
+        // Start a third of the way through, so that the demo's dashboard shows some progress at once.
+        let first_batch = BATCHES / 3;
+        for batch in first_batch..BATCHES {
             let heartbeat = ReportRequest {
                 progress: Some(f64::from(batch) / f64::from(BATCHES)),
                 message: Some(format!("clearing batch {batch} of {BATCHES}")),
@@ -155,7 +159,7 @@ impl Service {
     }
 
     /// Starts a clearing job once the backfill is done, and another after each, so that the demo always has a running job.
-    async fn keep_busy(&self, after_backfill: bool) {
+    async fn start_next_job_if_idle(&self, after_backfill: bool) {
         let Ok(task) = self.client.tasks().get("clearing").await else {
             return;
         };

@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 
 use crate::import::crontab::words;
 
-/// The file that gets the errors of the line's last command. `home` is the directory in which the line starts.
+/// The file to which the last command in `command_line` redirects its errors, as in `backup.sh >> backup.log 2>&1`.
+/// `home` is the initial working directory.
 ///
 /// Returns `None` unless the name is certain. A file that gets only standard output is never returned, because it may
 /// hold data, such as a database dump.
-pub(super) fn of_line(shell: &str, home: &str) -> Option<PathBuf> {
-    let mut rest = shell.trim_end();
+pub(super) fn of_line(command_line: &str, home: &str) -> Option<PathBuf> {
+    let mut rest = command_line.trim_end();
     let mut errors_follow_stdout = false;
     while let Some(start) = rest.strip_suffix("2>&1") {
         rest = start.trim_end();
@@ -30,14 +31,14 @@ pub(super) fn of_line(shell: &str, home: &str) -> Option<PathBuf> {
     if is_device { None } else { Some(path) }
 }
 
-/// The working directory after the `cd` commands in `shell`. `None` if it is not certain.
-fn directory_after(shell: &str, home: &str) -> Option<PathBuf> {
-    if shell.contains(['(', '{']) {
+/// The working directory after the `cd` commands in `command_line`. `None` if it is not certain.
+fn directory_after(command_line: &str, home: &str) -> Option<PathBuf> {
+    if command_line.contains(['(', '{']) {
         return None;
     }
 
     let mut directory = Some(PathBuf::from(home));
-    for command in words::split(shell) {
+    for command in words::split(command_line) {
         match command.words.as_slice() {
             [program, target] if program == "cd" => directory = resolve(target, home, directory),
             [program, ..] if program == "cd" || program == "pushd" => directory = None,
@@ -71,19 +72,19 @@ mod tests {
 
     #[test]
     fn a_file_with_a_certain_name_is_found() {
-        for (shell, file) in [
+        for (command_line, file) in [
             ("pay >> /var/log/pay.log 2>&1", "/var/log/pay.log"),
             ("cd /srv && cd shop; pay >log/pay 2>&1 2>&1", "/srv/shop/log/pay"),
             ("cd $APP && pay &>> \"$HOME/pay.log\"", "~/pay.log"),
             ("pg_dump shop > shop.sql 2> errors", "~/errors"),
         ] {
-            assert_eq!(of_line(shell, "~"), Some(file.into()), "{shell}");
+            assert_eq!(of_line(command_line, "~"), Some(file.into()), "{command_line}");
         }
     }
 
     #[test]
     fn data_devices_and_uncertain_names_are_left_alone() {
-        for shell in [
+        for command_line in [
             "pg_dump shop > /srv/shop.sql",
             "pg_dump shop 2>&1 > /srv/shop.sql",
             "pg_dump shop > /srv/shop.sql; upload 2>&1",
@@ -92,7 +93,7 @@ mod tests {
             "(cd /srv; pay) >> pay.log 2>&1",
             "pay 2>&1",
         ] {
-            assert_eq!(of_line(shell, "~"), None, "{shell}");
+            assert_eq!(of_line(command_line, "~"), None, "{command_line}");
         }
     }
 }

@@ -36,7 +36,7 @@ const GENERIC_DIRECTORIES: &str = ". .. usr local bin sbin src dist build script
 
 /// How likely a command is to be the purpose of its line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum Relevance {
     Setup,
     Utility,
     /// Work that often only accompanies a script, such as `git pull` or a request to a monitor.
@@ -44,28 +44,29 @@ enum Rank {
     Main,
 }
 
+/// A possible name for the task of a crontab line. The line's most relevant command provides the name.
 #[derive(Debug)]
-struct Candidate {
+struct NameCandidate {
     name: String,
-    rank: Rank,
+    relevance: Relevance,
 }
 
 /// Where in a line a command stands.
 #[derive(Clone, Copy, Debug)]
-struct Scope<'a> {
+struct LineContext<'a> {
     /// The argument of the latest `cd`.
-    directory: &'a str,
+    working_directory: &'a str,
     /// How many more commands of the line may be examined.
-    steps_left: &'a Cell<usize>,
+    commands_left: &'a Cell<usize>,
 }
 
 /// The display name for a line of shell.
 pub(in crate::import) fn of(line: &str) -> String {
-    let scope = Scope {
-        directory: "",
-        steps_left: &Cell::new(COMMANDS_MAX),
+    let context = LineContext {
+        working_directory: "",
+        commands_left: &Cell::new(COMMANDS_MAX),
     };
-    match of_line(line, scope) {
+    match of_line(line, context) {
         Some(candidate) => candidate.name.chars().take(NAME_CHARS_MAX).collect(),
         None => UNNAMED.to_owned(),
     }
@@ -84,28 +85,32 @@ pub(super) fn id_prefix(name: &str) -> String {
     prefix
 }
 
-/// Names a line of shell after the command that is most likely its purpose: the first one of the highest rank. For `cd
-/// /srv && ./payout.sh`, that is `payout.sh`. `None` if no command is recognised.
-fn of_line(line: &str, scope: Scope<'_>) -> Option<Candidate> {
+/// Names a line of shell after the command that is most likely its purpose: the first of the most relevant ones. For
+/// `cd /srv && ./payout.sh`, that is `payout.sh`. `None` if no command is recognised.
+fn of_line(line: &str, context: LineContext<'_>) -> Option<NameCandidate> {
     let commands = split(line);
-    let mut directory = scope.directory;
-    let mut best: Option<Candidate> = None;
+    let mut working_directory = context.working_directory;
+    let mut best: Option<NameCandidate> = None;
 
     for command in &commands {
-        let best_rank = best.as_ref().map(|best| best.rank);
+        let best_relevance = best.as_ref().map(|best| best.relevance);
         // Once real work has been found, the commands after `||` only handle its failure.
-        let has_found_work = best_rank.is_some_and(|rank| rank >= Rank::Supporting);
+        let has_found_work = best_relevance.is_some_and(|relevance| relevance >= Relevance::Supporting);
         if command.is_fallback && has_found_work {
             break;
         }
         if let [program, path] = &command.words[..]
             && program == "cd"
         {
-            directory = path;
+            working_directory = path;
         }
 
-        if let Some(candidate) = of_command(&command.words, Scope { directory, ..scope })
-            && best_rank.is_none_or(|rank| candidate.rank > rank)
+        let command_context = LineContext {
+            working_directory,
+            ..context
+        };
+        if let Some(candidate) = of_command(&command.words, command_context)
+            && best_relevance.is_none_or(|relevance| candidate.relevance > relevance)
         {
             best = Some(candidate);
         }
@@ -113,12 +118,13 @@ fn of_line(line: &str, scope: Scope<'_>) -> Option<Candidate> {
     best
 }
 
-/// Names one simple command. `None` if it has no recognisable program, or if the line has too many commands.
+/// Proposes a task name for one simple command of a crontab line, and rates how likely that command is the line's
+/// purpose. `None` if it has no recognisable program, or if the line has too many commands.
 ///
 /// Wrappers are looked through, so `nice python3 report.py` is named `report.py`.
-fn of_command(words: &[String], scope: Scope<'_>) -> Option<Candidate> {
-    let steps_left = scope.steps_left.get().checked_sub(1)?;
-    scope.steps_left.set(steps_left);
+fn of_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+    let commands_left = context.commands_left.get().checked_sub(1)?;
+    context.commands_left.set(commands_left);
 
     // Words with `=` before the program set variables.
     let start = words.iter().position(|word| !word.contains('='))?;
@@ -128,57 +134,61 @@ fn of_command(words: &[String], scope: Scope<'_>) -> Option<Candidate> {
     }
 
     let program = file_name(path);
-    if let Some(launched) = of_launcher(program, arguments, scope) {
+    if let Some(launched) = of_launcher(program, arguments, context) {
         return Some(launched);
     }
     if ["curl", "wget", "lynx"].contains(&program) {
-        return Some(Candidate {
+        return Some(NameCandidate {
             name: joined(program, request_target(arguments)),
-            rank: Rank::Supporting,
+            relevance: Relevance::Supporting,
         });
     }
     if program.starts_with(['$', '`']) {
-        return of_variable(program, arguments, scope);
+        return of_variable(program, arguments, context);
     }
     if !is_simple_word(program) {
         return None;
     }
 
     if program.contains("lock")
-        && let Some(locked) = after_lock_file(arguments, scope)
+        && let Some(locked) = after_lock_file(arguments, context)
     {
         return Some(locked);
     }
-    Some(of_program(path, arguments, scope))
+    Some(of_program(path, arguments, context))
 }
 
-/// Names a command after its own program, and after a script among its arguments if it has one.
-fn of_program(path: &str, arguments: &[String], scope: Scope<'_>) -> Candidate {
+/// Proposes a task name from a command's program, and from a script among its arguments if it has one.
+///
+/// The most relevant command of a crontab line names its task. Relevance rises from `Setup` (`cd`) through `Utility`
+/// (`echo`) and `Supporting` (`git`) to `Main`.
+fn of_program(path: &str, arguments: &[String], context: LineContext<'_>) -> NameCandidate {
     let program = file_name(path);
-    let mut name = with_directory(path, scope);
-    let mut rank = rank_of(path);
+    let mut name = distinctive_file_name(path, context);
+    let mut relevance = relevance_of(path);
 
-    match script_among(arguments, scope) {
+    match script_among(arguments, context) {
         // A sourced script usually only sets up the environment.
         Some(script) if [".", "source"].contains(&program) => {
             name = script.name;
-            rank = Rank::Utility;
+            relevance = Relevance::Utility;
         }
         // The program may be a wrapper of the user's own.
-        Some(script) if rank == Rank::Main => name = joined(&name, Some(script.name)),
-        // Inline code, as in `perl -e 'sleep rand 60' && certbot renew`, yields to a named program.
-        None if Launcher::find(program).is_some() => rank = rank.min(Rank::Utility),
+        Some(script) if relevance == Relevance::Main => name = joined(&name, Some(script.name)),
+        // An interpreter without a script, as in `perl -e 'sleep rand 60' && certbot renew`, yields to other programs.
+        None if Launcher::find(program).is_some() => relevance = relevance.min(Relevance::Utility),
         _ => {}
     }
 
-    Candidate { name, rank }
+    NameCandidate { name, relevance }
 }
 
-/// Names what `program` launches. `None` if it is no launcher, or if its arguments are not understood.
+/// Proposes a task name from the command that `program` launches. `None` if it is no launcher, or if its arguments are
+/// not understood.
 ///
 /// A launcher is a program whose arguments name the real work, as in `timeout 60 backup.sh`, `sh -c LINE`, `ssh HOST
 /// LINE` or `rake db:backup`.
-fn of_launcher(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<Candidate> {
+fn of_launcher(program: &str, arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
     let launcher = Launcher::find(program);
     let operands = launcher.map_or(arguments, |launcher| launcher.skip_options(arguments));
     let (first, rest) = operands.split_first()?;
@@ -186,25 +196,25 @@ fn of_launcher(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<
     // Some launchers have a name of several words, such as `bundle exec`.
     let with_subcommand = format!("{program} {first}");
     if Launcher::find(&with_subcommand).is_some() {
-        return of_launcher(&with_subcommand, rest, scope);
+        return of_launcher(&with_subcommand, rest, context);
     }
 
     let launcher = launcher?;
     match launcher.operands {
-        Operands::Shell(_) if is_command_option(first) => of_line(rest.first()?, scope),
+        Operands::Shell(_) if is_command_option(first) => of_line(rest.first()?, context),
         // The word after an unknown option might be a password.
         _ if first.starts_with('-') => None,
-        Operands::Command(own_operands) | Operands::Shell(own_operands) => {
-            match launcher.skip_options(&operands[own_operands..]) {
-                [option, line, ..] if is_command_option(option) => of_line(line, scope),
-                command => of_command(command, scope),
+        Operands::Command(own_operand_count) | Operands::Shell(own_operand_count) => {
+            match launcher.skip_options(&operands[own_operand_count..]) {
+                [option, line, ..] if is_command_option(option) => of_line(line, context),
+                command => of_command(command, context),
             }
         }
-        Operands::Remote => of_line(&launcher.skip_options(rest).join(" "), scope),
+        Operands::Remote => of_line(&launcher.skip_options(rest).join(" "), context),
         Operands::Subcommand(words_max) => {
             // In `docker run IMAGE job.py`, the script says more than the image.
             if program.ends_with(" run")
-                && let Some(script) = script_among(rest, scope)
+                && let Some(script) = script_among(rest, context)
             {
                 return Some(script);
             }
@@ -214,7 +224,7 @@ fn of_launcher(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<
 }
 
 /// Names a command after its program and up to `count` operands, as in `rake db:backup`.
-fn of_subcommand(program: &str, operands: &[String], count: usize) -> Candidate {
+fn of_subcommand(program: &str, operands: &[String], count: usize) -> NameCandidate {
     let mut words = vec![program];
     for operand in operands.iter().take(count) {
         // Rake takes a task's arguments in brackets.
@@ -226,43 +236,46 @@ fn of_subcommand(program: &str, operands: &[String], count: usize) -> Candidate 
         words.push(word);
     }
 
-    Candidate {
+    NameCandidate {
         name: words.join(" "),
-        rank: rank_of(program),
+        relevance: relevance_of(program),
     }
 }
 
 /// Names a command such as `$PHP cron.php` after its script, or else after the variable.
-fn of_variable(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<Candidate> {
-    if let Some(script) = script_among(arguments, scope) {
+fn of_variable(program: &str, arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+    if let Some(script) = script_among(arguments, context) {
         return Some(script);
     }
 
     let variable = program.trim_matches(['$', '{', '}']);
     let is_name = is_simple_word(variable) && !variable.contains([':', '-', '+']);
-    is_name.then(|| Candidate {
+    is_name.then(|| NameCandidate {
         name: variable.to_owned(),
-        rank: Rank::Supporting,
+        relevance: Relevance::Supporting,
     })
 }
 
 /// Names the command of a home-made `flock`, as in `with-lock -n /run/payout.lock /opt/payout`.
-fn after_lock_file(arguments: &[String], scope: Scope<'_>) -> Option<Candidate> {
+fn after_lock_file(arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
     let lock_file = arguments.iter().position(|word| extension(word) == "lock")?;
     match &arguments[lock_file + 1..] {
-        [line] if line.contains('/') => of_line(line, scope),
-        command if command.first()?.contains('/') => of_command(command, scope),
+        [line] if line.contains('/') => of_line(line, context),
+        command if command.first()?.contains('/') => of_command(command, context),
         _ => None,
     }
 }
 
 /// Names the first argument that is evidently a script.
-fn script_among(arguments: &[String], scope: Scope<'_>) -> Option<Candidate> {
+fn script_among(arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
     let start = arguments.iter().position(|word| is_script(file_name(word)))?;
-    of_command(&arguments[start..], scope)
+    of_command(&arguments[start..], context)
 }
 
-/// The host of a request's URL, and its script or endpoint if that cannot be the request's credential.
+/// Describes the URL among the arguments of `curl` or a similar program, for use in a task's name.
+///
+/// The result is the host, as in `example.com`. The last part of the path is added, as in `cron.php example.com`, only
+/// if it is unlikely to be a secret.
 fn request_target(arguments: &[String]) -> Option<String> {
     let text = arguments
         .iter()
@@ -277,15 +290,17 @@ fn request_target(arguments: &[String]) -> Option<String> {
     let endpoint = file_name(url.path());
     // The path of a webhook or a monitor's ping is its secret. A request with a secret header needs no such path.
     let has_secret_header = arguments.iter().any(|word| is_secret_header(word));
-    let is_lowercase_words = endpoint
-        .chars()
-        .all(|letter| matches!(letter, 'a'..='z' | '-' | '_' | '.'));
 
-    if is_simple_word(endpoint) && is_lowercase_words && (has_secret_header || is_script(endpoint)) {
+    if is_lowercase_name(endpoint) && (has_secret_header || is_script(endpoint)) {
         Some(format!("{endpoint} {host}"))
     } else {
         Some(host.to_owned())
     }
+}
+
+/// Whether `word` looks like `send-mail` or `cron.php`, as opposed to a random token.
+fn is_lowercase_name(word: &str) -> bool {
+    is_simple_word(word) && word.chars().all(|letter| matches!(letter, 'a'..='z' | '-' | '_' | '.'))
 }
 
 fn is_secret_header(word: &str) -> bool {
@@ -293,32 +308,33 @@ fn is_secret_header(word: &str) -> bool {
     header.is_some_and(|(name, _)| is_simple_word(name) && is_secret(&name.to_ascii_lowercase()))
 }
 
-fn rank_of(path: &str) -> Rank {
+fn relevance_of(path: &str) -> Relevance {
     let program = path.trim_start_matches("/usr").trim_start_matches("/bin/");
     if is_listed(SETUP, program) {
-        Rank::Setup
+        Relevance::Setup
     } else if is_listed(UTILITIES, program) {
-        Rank::Utility
+        Relevance::Utility
     } else if is_listed(SUPPORTING, program) {
-        Rank::Supporting
+        Relevance::Supporting
     } else {
-        Rank::Main
+        Relevance::Main
     }
 }
 
-/// The file's name, preceded by its project's directory if the name is as generic as `main.py`.
-fn with_directory(path: &str, scope: Scope<'_>) -> String {
+/// Names a task after the script at `path`. A generic file name gets its project's directory too, so
+/// `/srv/billing/bin/main.py` becomes `billing/main.py`.
+fn distinctive_file_name(path: &str, context: LineContext<'_>) -> String {
     let file = file_name(path);
     let stem = file.rsplit_once('.').map_or(file, |(stem, _)| stem);
     if !is_listed(GENERIC_SCRIPTS, stem) {
         return file.to_owned();
     }
 
-    // Only a relative path continues the directory of the line's latest `cd`.
+    // In `cd /srv/billing && ./main.py`, the project is in the working directory. An absolute path ignores that.
     let base = if path.starts_with(['/', '~', '$']) {
         ""
     } else {
-        scope.directory
+        context.working_directory
     };
     let mut parents = path.rsplit('/').skip(1).chain(base.trim_end_matches('/').rsplit('/'));
     match parents.find(|parent| !is_listed(GENERIC_DIRECTORIES, parent)) {

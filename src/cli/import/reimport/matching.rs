@@ -16,7 +16,8 @@ type MatchRule<'a> = &'a dyn Fn(&Job, &Existing) -> bool;
 /// Removes each job's task from `existing`, and returns those tasks in the order of the jobs. Fails if a line could be
 /// either an edit or another job, because a wrong guess would lose a job or run it twice.
 ///
-/// A new job gets `None`. A task's id ends in a digest of the line that created it, which `has_digest` compares.
+/// A new job gets `None`. A task's id ends in a digest of the line that created it and its time zone. An unchanged line
+/// with that digest is the same job, whichever crontab it was imported from.
 pub(super) fn pair(
     jobs: &[Job],
     existing: &mut Vec<Existing>,
@@ -32,11 +33,12 @@ pub(super) fn pair(
         &|job, task| is_unchanged(job, task) && has_digest(task, job, job.zone()),
         &|job, task| is_unchanged(job, task) && may_be_ours(task) && task.zone() == job.zone(),
         &|job, task| is_unchanged(job, task) && may_be_ours(task),
-        &|job, task| is_unchanged(job, task) && has_digest(task, job, import.zone_for(job, task)),
+        // The first import may have run in another time zone, which the task keeps unless the user names a new one.
+        &|job, task| is_unchanged(job, task) && has_digest(task, job, import.zone_after_update(job, task)),
         // The schedule was edited.
         &|job, task| is_ours(task) && task.has_command(job),
         // The worker's file may have been lost, or edited by hand.
-        &|job, task| may_be_ours(task) && has_digest(task, job, import.zone_for(job, task)),
+        &|job, task| may_be_ours(task) && has_digest(task, job, import.zone_after_update(job, task)),
         // The command was edited: either slightly, or as the user confirms with `--edited`.
         &|job, task| is_ours(task) && resembles(job, task) && is_minor_edit(&task.command, &job.command),
         &|job, task| is_ours(task) && import.is_edited && resembles(job, task),

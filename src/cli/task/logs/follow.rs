@@ -84,7 +84,8 @@ async fn started_run(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow
             Some(run) if run.outcome.is_none() => false,
             // The named run has ended, but a retry of it may be queued.
             Some(run) if fire_id.is_some() => queued.any(|queued| queued.due_at == run.due_at),
-            // Otherwise, wait for any run that is about to start.
+            // Otherwise, wait for any run that is about to start. An at-most-once run is recorded as claimed just
+            // before its request is sent.
             _ => queued.next().is_some() || task.claimed.is_some(),
         };
         let awaits_first_run =
@@ -117,17 +118,17 @@ impl Notice {
 /// Prints the output of one attempt, and then moves on to the next.
 #[derive(Default)]
 struct AttemptPrinter {
-    number: u16,
-    has_ended: bool,
+    current_attempt: u16,
+    is_fully_printed: bool,
     lines: NewLines,
     quiet_polls: u32,
     notice: Notice,
 }
 
 impl AttemptPrinter {
-    fn new(number: u16) -> Self {
+    fn new(current_attempt: u16) -> Self {
         Self {
-            number,
+            current_attempt,
             ..Self::default()
         }
     }
@@ -136,18 +137,18 @@ impl AttemptPrinter {
     /// left open.
     fn print_ended_attempts(&mut self, run: &Run, awaits_output: bool) -> io::Result<()> {
         for (index, attempt) in run.log.iter().enumerate() {
-            if attempt.attempt > self.number {
+            if attempt.attempt > self.current_attempt {
                 complain(&format!("attempt {}:", attempt.attempt));
                 *self = Self::new(attempt.attempt);
             }
 
             let is_running = awaits_output && index + 1 == run.log.len();
-            if attempt.attempt != self.number || is_running || self.has_ended {
+            if attempt.attempt != self.current_attempt || is_running || self.is_fully_printed {
                 continue;
             }
 
             write_output(&self.lines.finish(kept_output(attempt)))?;
-            self.has_ended = true;
+            self.is_fully_printed = true;
         }
         Ok(())
     }

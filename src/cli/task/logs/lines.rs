@@ -19,7 +19,7 @@ pub(super) struct NewLines {
 
 #[derive(Default, PartialEq, Eq)]
 struct Tail {
-    is_cut: bool,
+    is_start_cut_off: bool,
     /// The complete lines, each with its line feed.
     lines: Vec<String>,
     /// The text after the last line feed. It is held back, because a progress bar can still rewrite it.
@@ -33,7 +33,7 @@ impl Tail {
         let unfinished = lines.pop_if(|line| !line.ends_with('\n')).unwrap_or_default();
 
         Self {
-            is_cut: output.starts_with(CUT_MARK),
+            is_start_cut_off: output.starts_with(CUT_MARK),
             lines,
             unfinished,
         }
@@ -47,7 +47,7 @@ impl Tail {
 
         if wanted > kept {
             format!("[{} omitted]\n{text}", counted(count - kept as u64, "line"))
-        } else if self.is_cut && kept == 1 && wanted == 1 {
+        } else if self.is_start_cut_off && kept == 1 && wanted == 1 {
             // A single line that fills the tail may have lost its start.
             format!("{CUT_MARK}{text}")
         } else {
@@ -69,7 +69,7 @@ impl Tail {
         let candidates = (1..=overlap_max).rev().chain(overlap_max + 1..=self.lines.len());
         let mut overlap_ends = candidates.filter(is_overlap);
         let Some(end) = overlap_ends.next() else {
-            let mark = if self.is_cut && !self.lines.is_empty() {
+            let mark = if self.is_start_cut_off && !self.lines.is_empty() {
                 CUT_MARK
             } else {
                 ""
@@ -77,8 +77,10 @@ impl Tail {
             return format!("{mark}{}", self.lines.concat());
         };
 
-        // A second overlap of at least half the length means that the job repeats its lines.
-        let is_ambiguous = self.is_cut && overlap_ends.next().is_some_and(|other| other * 2 >= end);
+        // If the job repeats its lines, the tails overlap in several ways, and the longest overlap may swallow new
+        // lines. That is a risk only if this tail has lost its start. A second match counts if it reaches at least half
+        // as far into this tail as the first.
+        let is_ambiguous = self.is_start_cut_off && overlap_ends.next().is_some_and(|other_end| other_end * 2 >= end);
         let mark = if is_ambiguous { REPEATS_MARK } else { "" };
         format!("{mark}{}", self.lines[end..].concat())
     }
@@ -111,7 +113,7 @@ impl NewLines {
         }
 
         // A single unfinished line fills the whole tail, so its start may be missing.
-        if self.previous.is_cut && self.previous.lines.is_empty() {
+        if self.previous.is_start_cut_off && self.previous.lines.is_empty() {
             rest.push_str(CUT_MARK);
         }
         if !self.unfinished().is_empty() {

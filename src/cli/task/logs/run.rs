@@ -29,9 +29,9 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Finds the run with this webhook-id. Without an id, finds the newest running job, or else the latest run.
-    pub(super) async fn find(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<Option<Self>> {
-        let history = || client.list_fires(id).decode_as::<FirePage<TrackedOutcome>>();
+    /// Finds the task's run whose id is `fire_id`. With `None`, finds the newest running job, or else the latest run.
+    pub(super) async fn find(client: &Client, task_id: &str, fire_id: Option<&str>) -> anyhow::Result<Option<Self>> {
+        let history = || client.list_fires(task_id).decode_as::<FirePage<TrackedOutcome>>();
         let is_wanted = |run: &Self| match fire_id {
             Some(fire_id) => run.fire_id == fire_id,
             // A call to `on_result` is listed like a run, but has none of the job's output.
@@ -54,17 +54,17 @@ impl Run {
             page = history().page_size(PAGE_SIZE).page_token(&token).await?;
         }
 
-        // A failure that is still open may be older than the history.
+        // A failed run is kept until it is retried or resolved, even after it has dropped out of the history.
         match fire_id {
-            Some(fire_id) => Ok(open_failure(client, id, fire_id).await?.and_then(Self::finished)),
+            Some(fire_id) => Ok(open_failure(client, task_id, fire_id).await?.and_then(Self::finished)),
             None => Ok(None),
         }
     }
 
     /// Like [`Self::find`], but a missing run is an error.
-    pub(super) async fn get(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<Self> {
-        let run = Self::find(client, id, fire_id).await?;
-        run.ok_or_else(|| not_found(id, fire_id))
+    pub(super) async fn get(client: &Client, task_id: &str, fire_id: Option<&str>) -> anyhow::Result<Self> {
+        let run = Self::find(client, task_id, fire_id).await?;
+        run.ok_or_else(|| not_found(task_id, fire_id))
     }
 
     fn in_progress(run: FireInProgress) -> Self {
@@ -103,12 +103,12 @@ impl Run {
     }
 
     /// Reads the live output of the last attempt. Returns `None` if the node does not list its job as running.
-    pub(super) async fn live_output(&self, client: &Client, id: &str) -> anyhow::Result<Option<LiveOutput>> {
+    pub(super) async fn live_output(&self, client: &Client, task_id: &str) -> anyhow::Result<Option<LiveOutput>> {
         if self.status != RunStatus::Running {
             return Ok(None);
         }
 
-        let jobs = match client.get_live_output(id).await {
+        let jobs = match client.get_live_output(task_id).await {
             Ok(list) => list.jobs,
             Err(error) if error.code() == Some(&Code::NotFound) => {
                 let error = CliError::new(
@@ -147,12 +147,15 @@ pub(super) fn kept_output(attempt: &Attempt) -> Option<&str> {
     late.or_else(|| output(attempt))
 }
 
-pub(super) fn not_found(id: &str, fire_id: Option<&str>) -> anyhow::Error {
+pub(super) fn not_found(task_id: &str, fire_id: Option<&str>) -> anyhow::Error {
     let error = match fire_id {
-        Some(fire_id) => CliError::new(Exit::NotFound, format!("run {fire_id:?} is not in the history of {id}"))
-            .next(format!("'xcron task history {id} -o wide' lists the webhook-ids")),
-        None => CliError::new(Exit::NotFound, format!("{id} has no run in its history"))
-            .next(format!("'xcron task explain {id}' says when it runs")),
+        Some(fire_id) => CliError::new(
+            Exit::NotFound,
+            format!("run {fire_id:?} is not in the history of {task_id}"),
+        )
+        .next(format!("'xcron task history {task_id} -o wide' lists the webhook-ids")),
+        None => CliError::new(Exit::NotFound, format!("{task_id} has no run in its history"))
+            .next(format!("'xcron task explain {task_id}' says when it runs")),
     };
     error.into()
 }

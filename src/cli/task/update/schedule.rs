@@ -16,7 +16,7 @@ pub(super) struct UpdateContext<'a> {
     pub(super) next_due_at: Option<Timestamp>,
     /// Whether the callback has placeholders. Placeholders use the schedule's time zone, so the update must then keep
     /// the stored zone even if the new schedule does not need one.
-    pub(super) is_template: bool,
+    pub(super) callback_uses_zone: bool,
     pub(super) resets: &'a [Reset],
 }
 
@@ -31,8 +31,8 @@ pub(super) fn completed(
 ) -> anyhow::Result<Schedule> {
     // Read the zone first, because `--reset any` drops the entries that may hold it.
     let stored_zone = zone(&stored).map(str::to_owned);
-    // The kind of a schedule is cron, an interval, a single time, or manual.
-    let sets_kind = has_cron(&new) || new.every.is_some() || !repeats(&new);
+    let is_one_shot = new.at.is_some() || new.after.is_some();
+    let sets_kind = has_cron(&new) || new.every.is_some() || is_one_shot || new.manual;
 
     if context.resets.contains(&Reset::Any) {
         if !sets_kind {
@@ -51,7 +51,7 @@ pub(super) fn completed(
         new.fixed_delay.get_or_insert(false);
     }
 
-    keep_zone(&mut new, &stored, stored_zone.as_deref(), context.is_template);
+    keep_zone(&mut new, &stored, stored_zone.as_deref(), context.callback_uses_zone);
     if !new.manual {
         new.jitter = new.jitter.or(stored.jitter);
     }
@@ -66,16 +66,17 @@ fn repeats(schedule: &Schedule) -> bool {
     schedule.is_recurring() && !schedule.manual
 }
 
-/// Sets `stored_zone` wherever `new` needs a time zone and has none.
+/// Carries the stored schedule's time zone over to wherever `new` needs one and has none.
 ///
-/// Cron expressions and local times need a zone. So do the placeholders of a callback, for which `is_template` is set.
-fn keep_zone(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&str>, is_template: bool) {
+/// `stored_zone` is the zone in effect. Unlike the top-level field `stored.timezone`, it may come from an entry of a
+/// combined schedule (`any`). Cron expressions, local times and a callback's placeholders all need a zone.
+fn keep_zone(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&str>, callback_uses_zone: bool) {
     let default_zone = stored_zone.unwrap_or("UTC");
-    // A zone without a cron expression was set for another purpose, so it outlives a change of the schedule.
+    // A top-level zone without a cron expression was set on purpose, as for local times, so it is kept.
     let had_standalone_zone = stored.cron.is_none() && stored.timezone.is_some();
 
     let Some(entries) = &mut new.any else {
-        let uses_zone = is_template || has_local_time(new) || had_standalone_zone;
+        let uses_zone = callback_uses_zone || has_local_time(new) || had_standalone_zone;
         if new.cron.is_some() || (stored_zone.is_some() && uses_zone) {
             new.timezone.get_or_insert_with(|| default_zone.to_owned());
         }
@@ -91,6 +92,7 @@ fn keep_zone(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&str>, i
         entry.timezone.get_or_insert_with(|| default_zone.to_owned());
     }
 
+    // The entries' zones serve the whole task, so set a top-level zone only if there was one, or no entry is cron.
     if had_standalone_zone || !has_cron(new) {
         new.timezone = given_zone.or_else(|| stored.timezone.clone());
     }
@@ -133,7 +135,7 @@ fn reset_options(schedule: &mut Schedule, resets: &[Reset]) {
 }
 
 /// Names the parts of the stored schedule, such as its calendar, that are lost by switching to another kind of
-/// schedule.
+/// schedule. The options in `resets` are left out, because the user has cleared them on purpose with `--reset`.
 pub(super) fn dropped(stored: &Schedule, new: &Schedule, resets: &[Reset]) -> Vec<&'static str> {
     let mut stored = stored.clone();
     reset_options(&mut stored, resets);
