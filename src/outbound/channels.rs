@@ -74,23 +74,26 @@ impl Messenger for NetworkMessenger {
         Box::pin(async move { sending.await.map(|receipt| receipt.reply) })
     }
 
+    /// Decrypts the channel's secrets, and tries once to send the message. `storage_key` is the name under which the
+    /// cluster's settings store the channel.
     fn send_with_receipt(
         &self,
-        key: &str,
+        storage_key: &str,
         channel: &Channel,
         message: &AlertMessage,
     ) -> BoxFuture<'static, Result<Receipt, NotSent>> {
         let messenger = self.clone();
         let message = message.clone();
-        let channel = self.header_keys.open_channel(key, channel.clone());
+        let decrypted_channel = self.header_keys.open_channel(storage_key, channel.clone());
 
         Box::pin(async move {
-            if channel.has_sealed() {
+            let has_encrypted_secrets_left = decrypted_channel.has_sealed();
+            if has_encrypted_secrets_left {
                 return Err(NotSent::transient(
                     "the channel's secrets are encrypted with a key that this node's header_key_file lacks",
                 ));
             }
-            Box::pin(messenger.attempt(&channel, &message)).await
+            Box::pin(messenger.attempt(&decrypted_channel, &message)).await
         })
     }
 }
@@ -99,26 +102,30 @@ impl NetworkMessenger {
     /// Sends the message by mail or by HTTP, according to the channel, whose secrets must already be decrypted.
     async fn attempt(&self, channel: &Channel, message: &AlertMessage) -> Result<Receipt, NotSent> {
         let dashboard = self.dashboard.as_deref();
-        // Redact the channel's secrets from errors, because a library's error may quote the URL or the server's reply.
-        let redact = |failure: NotSent| NotSent {
-            cause: channel.shown(&failure.cause),
+
+        // A server's reply or a library's error may quote the channel's secret URL or login.
+        let redact = |text: &str| channel.shown(text);
+        let redact_failure = |failure: NotSent| NotSent {
+            cause: redact(&failure.cause),
             ..failure
         };
 
         if let Some(settings) = &channel.mail {
             let rendered = render(message, channel.kind, dashboard);
             let result = mail::send(&self.deliver, channel, settings, message.id, rendered).await;
-            let mut receipt = result.map_err(redact)?;
-            receipt.reply = channel.shown(&receipt.reply);
+            let mut receipt = result.map_err(redact_failure)?;
+            receipt.reply = redact(&receipt.reply);
             return Ok(receipt);
         }
 
         let now_ms = self.clock.real_ms();
         let post = post::compose(channel, message, dashboard, &self.secret, now_ms)?;
         let response = self.deliver.post(post.url, post.headers, post.json).await;
-        let reply = channel.judge(&response.map_err(redact)?)?;
+
+        // Each service signals a refusal in its own way, which `judge` turns into an error.
+        let redacted_reply = channel.judge(&response.map_err(redact_failure)?)?;
         Ok(Receipt {
-            reply,
+            reply: redacted_reply,
             is_partial: false,
         })
     }

@@ -433,7 +433,7 @@ impl HttpDeliver {
             clients: Clients::new(options, lookup, clock.clone(), entropy)?,
             credentials: Credentials::new(options.credentials_file.clone()),
             secret,
-            reports: Reports::new(clock),
+            failure_reporter: Reports::new(clock),
         }));
         deliver.renew_credentials()?;
         Ok(deliver)
@@ -441,7 +441,7 @@ impl HttpDeliver {
 
     /// Sets, once, who knows the oldest release in the cluster. Results have a cause only while all nodes know causes.
     pub fn ask_release(&self, release: impl Fn() -> u16 + Send + Sync + 'static) {
-        self.0.reports.release.get_or_init(|| Box::new(release));
+        self.0.failure_reporter.release.get_or_init(|| Box::new(release));
     }
 
     /// Reads the file of credentials again, if there is one. This blocks.

@@ -27,7 +27,7 @@ use xcron_types::id::FireId;
 use xcron_types::limits::ANSWER_BYTES_MAX;
 
 /// A synthetic greeting for use after STARTTLS, where lettre expects a greeting but servers send none.
-const GREETING: &[u8] = b"220 TLS\r\n";
+const SYNTHETIC_GREETING: &[u8] = b"220 TLS\r\n";
 /// How long a server may take to confirm the end of the session, after it has accepted the mail.
 const QUIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Timeout for an SMTP command (RFC 5321, 4.5.3.2). `MAIL_TIMEOUT`, for the final confirmation, is longer because
@@ -156,12 +156,13 @@ async fn open_session(deliver: &HttpDeliver, target: &str, security: Security) -
         .and_then(|(_, authority)| Url::parse(&format!("http://{authority}")).ok())
         .ok_or_else(|| NotSent::permanent("invalid URL"))?;
 
-    let (stream, already_read) = deliver.connect(&server).await?;
+    // Reading a proxy's response may also have consumed the start of the mail server's greeting.
+    let (stream, early_server_bytes) = deliver.connect(&server).await?;
     let local = stream.local_addr().map_err(connection_failed)?;
     let peer = stream.peer_addr().map_err(connection_failed)?;
 
-    let (stream, greeting) = match security {
-        Security::Plain => return greet(SmtpStream::new(&already_read, stream, peer), local).await,
+    let (stream, injected_greeting) = match security {
+        Security::Plain => return greet(SmtpStream::new(&early_server_bytes, stream, peer), local).await,
         Security::Implicit => (stream, Bytes::new()),
         Security::StartTls => {
             // lettre never gives its stream back, and its own TLS would not use our certificates. So give lettre a
@@ -173,7 +174,7 @@ async fn open_session(deliver: &HttpDeliver, target: &str, security: Security) -
                 .and_then(TcpStream::from_std)
                 .map_err(connection_failed)?;
 
-            let mut plain = greet(SmtpStream::new(&already_read, clone, peer), local).await?;
+            let mut plain = greet(SmtpStream::new(&early_server_bytes, clone, peer), local).await?;
             if !plain.can_starttls() {
                 return Err(NotSent::permanent(
                     "the server does not offer STARTTLS: use smtps://, or set `starttls` to false to send unencrypted",
@@ -182,13 +183,14 @@ async fn open_session(deliver: &HttpDeliver, target: &str, security: Security) -
             plain.command(Starttls).await.map_err(failed_at("STARTTLS"))?;
             drop(plain);
 
+            // lettre expects every new stream to start with a greeting, but servers send none after STARTTLS.
             let original = TcpStream::from_std(socket).map_err(connection_failed)?;
-            (original, Bytes::from_static(GREETING))
+            (original, Bytes::from_static(SYNTHETIC_GREETING))
         }
     };
 
     let encrypted = deliver.encrypt(&server, stream).await?;
-    greet(SmtpStream::new(&greeting, encrypted, peer), local).await
+    greet(SmtpStream::new(&injected_greeting, encrypted, peer), local).await
 }
 
 async fn greet(wire: impl AsyncTokioStream + 'static, own: SocketAddr) -> Result<AsyncSmtpConnection, NotSent> {

@@ -50,6 +50,7 @@ pub(super) fn compose(
             }
             body
         }
+        // `Email` only completes the match: the caller sends mail by SMTP instead.
         ChannelKind::Webhook | ChannelKind::Email => json!(notification(message, dashboard)),
     };
     let json = body.to_string().into_bytes();

@@ -14,7 +14,7 @@ use crate::deliver::clients::Clients;
 use crate::deliver::connection::Connection;
 use crate::deliver::endpoint::{Endpoint, Link, Permit, Probe, RequestSlot};
 use crate::deliver::failure::{Failure, Fault};
-use crate::deliver::limiter::{Demand, Outcome};
+use crate::deliver::limiter::{Outcome, RequestClass};
 use crate::deliver::site::Site;
 
 /// Delay before the first reuse of a connection to a target. A server that silently closes after each response has
@@ -30,17 +30,18 @@ pub(super) struct Acquiring<'a> {
     pub(super) endpoint: &'a Arc<Endpoint>,
     pub(super) site: &'a Site,
     pub(super) flow: Target,
-    pub(super) demand: Demand,
-    pub(super) needs_new: bool,
+    pub(super) request_class: RequestClass,
+    pub(super) needs_new_connection: bool,
     /// The attempt's deadline. Extended by the time spent queueing, which should not count against the receiver.
     pub(super) deadline: &'a mut Instant,
 }
 
 impl Acquiring<'_> {
-    /// Waits for a permit and a connection. Returns `None` if the wait times out because the target is still busy with
-    /// this node's other requests.
+    /// Waits for a connection, and for a permit under the target's concurrency limit. Returns `None` if the wait times
+    /// out because the target is still busy with this node's other requests.
     ///
-    /// `initial_slot` is a slot that the caller already holds, and is used before joining the target's queue.
+    /// The target's queue hands out slots, each of which tells the attempt its next step: send, connect or probe. An
+    /// `initial_slot` that the caller already holds is used before queueing.
     pub(super) async fn run(self, mut initial_slot: Option<RequestSlot>) -> Result<Option<(Link, Permit)>, Failure> {
         let mut stalls = 0;
         let mut waiting_since = self.clients.now();
@@ -53,12 +54,14 @@ impl Acquiring<'_> {
                 tokio::select! {
                     biased;
                     () = &mut queue_timeout => return Ok(None),
-                    slot = self.endpoint.wait_for_slot(self.flow, self.demand, self.needs_new) => slot,
+                    slot = self.endpoint.wait_for_slot(self.flow, self.request_class, self.needs_new_connection) => {
+                        slot
+                    }
                 }
             };
 
             // Before the first reuse, give a server that closes after each response the time to do so.
-            if matches!(&slot, RequestSlot::Send(link, _) if link.is_on_trial) {
+            if matches!(&slot, RequestSlot::Send(link, _) if link.is_reuse_unproven) {
                 sleep(FIRST_REUSE_DELAY).await;
             }
 
@@ -68,7 +71,7 @@ impl Acquiring<'_> {
             waiting_since = now;
 
             match slot {
-                RequestSlot::Probe(probe) => self.probe(probe).await,
+                RequestSlot::ProbeForFreeWorker(probe) => self.probe_for_free_worker(probe).await,
                 RequestSlot::Send(mut link, permit) => {
                     if link.connection.is_usable() {
                         return Ok(Some((link, permit)));
@@ -92,19 +95,20 @@ impl Acquiring<'_> {
         }
     }
 
-    /// Opens an empty connection to test whether the target has a free worker. Runs in the background if the pool has
-    /// room for the extra socket, and otherwise delays this attempt.
-    async fn probe(&self, probe: Probe) {
+    /// Tests whether the target has a free worker, by connecting without sending a request. Runs in the background if
+    /// the pool has room for the extra socket, and otherwise delays this attempt.
+    async fn probe_for_free_worker(&self, probe: Probe) {
         let connector = self.clients.connector().clone();
         let uri = self.site.uri.clone();
         let reservation = self.clients.pool().reserve_connection();
 
-        // A server closes an empty connection as soon as one of its workers accepts it.
+        // Once a worker accepts the connection, it reads the end of the stream and closes its side too.
         let closed_by_target = async move {
-            let Ok(connection) = Connection::open(connector, uri, || ()).await else {
+            let on_tcp_connected = || ();
+            let Ok(connection) = Connection::open(connector, uri, on_tcp_connected).await else {
                 return false;
             };
-            connection.until_closed().await.is_ok()
+            connection.half_close_and_wait().await.is_ok()
         };
         let probing = Box::pin(async move {
             let was_accepted = timeout(Duration::from_millis(TARGET_QUEUE_MS_MAX), closed_by_target).await;
@@ -155,7 +159,7 @@ impl Acquiring<'_> {
         match opened {
             Ok(connection) => {
                 // Without a reservation in the pool, the connection is closed after this request.
-                let reservation = if self.needs_new {
+                let reservation = if self.needs_new_connection {
                     None
                 } else {
                     self.clients.pool().reserve_connection()

@@ -8,36 +8,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use tokio::time::sleep;
-use tokio::time::timeout;
+use tokio::time::{Sleep, sleep, timeout};
 
 use crate::deliver::clients::Clients;
 use crate::deliver::connection::Connection;
-use crate::deliver::endpoint::{Endpoint, Link, PendingConnection};
+use crate::deliver::endpoint::{Endpoint, Link, PendingConnection, Reservation};
 use crate::deliver::failure::Failure;
-use crate::deliver::limiter::Demand;
+use crate::deliver::limiter::{InFlightLimits, RequestClass};
 use crate::deliver::site::Site;
 use xcron_types::id::TaskId;
 
 /// The longest expected delay between a due time and the start of its attempt, on a node that is not busy.
-const SLACK: Duration = Duration::from_millis(5);
+const DISPATCH_DELAY_MAX: Duration = Duration::from_millis(5);
 /// A connection that was opened in advance is closed if it is still unused this long after the due time.
 const UNUSED_TIMEOUT: Duration = Duration::from_millis(500);
 /// Safety margin for connecting in advance. The lead time is at least three times the last connect time, plus this
 /// margin, plus `HANDSHAKE_COST` per connection.
-const MARGIN: Duration = Duration::from_millis(25);
+const SAFETY_MARGIN: Duration = Duration::from_millis(25);
 
 /// Number of TLS handshakes that may be timed to finish at the due time, even for an unknown target.
-const TLS_WAVE: usize = 32;
+const PARALLEL_HANDSHAKES_MAX: usize = 32;
 
+/// The processing time that one handshake is assumed to need.
 const HANDSHAKE_COST: Duration = Duration::from_millis(1);
 /// Factor by which handshakes may slow down on a busy machine before they are abandoned. Restarting them would only add
 /// load.
-const BUSY_FACTOR: u32 = 20;
+const BUSY_SLOWDOWN_MAX: u32 = 20;
 
 /// If `fire.preconnect_ms` is at least this long, the operator wants early warning of unreachable targets, so a test
 /// connection is allowed even without TLS.
-const EARLY_WARNING: Duration = Duration::from_secs(2);
+const EARLY_WARNING_LEAD: Duration = Duration::from_secs(2);
 
 /// Attempts that will begin at the same moment, at one target.
 #[derive(Clone, Debug)]
@@ -59,166 +59,240 @@ pub struct Expected {
 pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected) -> Result<(), Failure> {
     let namespace = expected.task_id.namespace();
     let endpoint = clients.endpoint(namespace, site);
-    let due = clients.now() + expected.due_in;
-    let sleep_until_before_due =
-        |lead: Duration| sleep(due.saturating_sub(clients.now() + lead.min(expected.ahead_max)));
-
-    // Resolve the name first, so that the lookup does not inflate the measured connect time.
-    sleep_until_before_due(expected.ahead_max).await;
-    clients.is_ready(&expected.url, namespace).await;
-
-    // A test connection can do harm: some receivers, such as `nc -l`, accept only one connection.
-    let (mut connect_time, is_reachable) = endpoint.connect_time();
-    let may_test = site.has_tls() || endpoint.may_hold() > 0 || expected.ahead_max >= EARLY_WARNING;
-    let is_untried = !is_reachable && !may_test;
-
-    // If the receiver accepts only one connection, closing it before a slightly late attempt would fail the run.
-    let may_accept_only_one = is_untried && expected.connections == 1;
-    let opener = Preconnector {
+    let mut preconnector = Preconnector {
         clients,
         site,
         endpoint: &endpoint,
-        due,
-        grace: if may_accept_only_one { UNUSED_TIMEOUT } else { MARGIN },
+        expected,
+        attempts_due_at: clients.now() + expected.due_in,
+        blocking_time_max: SAFETY_MARGIN,
     };
 
-    let tests_second_connection = site.has_tls() && endpoint.is_worth_a_trial();
-    if tests_second_connection || (may_test && !is_reachable) {
-        connect_time = opener.test_connection(tests_second_connection).await?;
+    // `is_ready` fills the DNS cache, so that the lookup does not inflate the measured connect time.
+    preconnector.sleep_until_due_in(expected.ahead_max).await;
+    clients.is_ready(&expected.url, namespace).await;
+
+    let (mut connect_time, is_known_reachable) = endpoint.connect_time();
+    let may_test = preconnector.may_open_test_connection();
+    let stays_untested = !is_known_reachable && !may_test;
+
+    // An untested receiver may accept only one connection, as `nc -l` does. Keep that one open for longer, because
+    // closing it before a slightly late attempt would fail the run.
+    if stays_untested && expected.connections == 1 {
+        preconnector.blocking_time_max = UNUSED_TIMEOUT;
     }
 
-    // Open early as many connections as the target is known to tolerate idle.
-    let [limit, ramped_limit] = endpoint.limits(Demand::ORDINARY);
-    let early_count = endpoint.may_hold().min(expected.connections);
+    let tests_parallelism = site.has_tls() && endpoint.claim_parallelism_test();
+    let tests_reachability = may_test && !is_known_reachable;
+    if tests_parallelism || tests_reachability {
+        connect_time = preconnector.test_connection(tests_parallelism).await?;
+    }
+
+    let limits = endpoint.limits(RequestClass::ORDINARY);
+    let early_count = endpoint.tolerated_idle_connections().min(expected.connections);
     if early_count > 0 {
-        let rounds = u32::try_from(early_count.div_ceil(limit)).unwrap_or(u32::MAX);
-        let handshakes = u32::try_from(early_count).unwrap_or(u32::MAX);
-        sleep_until_before_due((2 + rounds) * connect_time + MARGIN + HANDSHAKE_COST * handshakes).await;
-        opener.open(early_count, limit, connect_time).await?;
+        let lead = early_lead_time(early_count, limits.current, connect_time);
+        preconnector.sleep_until_due_in(lead).await;
+        preconnector
+            .open_up_to(early_count, limits.current, connect_time)
+            .await?;
     }
 
-    // With TLS, more connections than the current limit may be opened safely. A handshake completes only once the
-    // server accepts the connection, so a small server gets no more requests than it has workers.
-    let total_max = if site.has_tls() {
-        ramped_limit.min(limit.max(TLS_WAVE))
-    } else {
-        limit
-    };
-    let total_count = total_max.min(expected.connections);
-
-    // Time the remaining handshakes to finish at the due time.
+    // Open the rest at the last moment. Without TLS, no more are added to early ones. An untested target may be slow
+    // to connect to, so it is assumed to benefit.
+    let total_count = preconnector.connections_max(limits).min(expected.connections);
     let needs_more = early_count == 0 || (site.has_tls() && early_count < total_count);
-    let saves_time = connect_time > SLACK || is_untried;
-    if needs_more && saves_time {
-        sleep_until_before_due(connect_time + SLACK + opener.extra_handshake_time(total_count)).await;
-        let close_unused = async {
-            sleep((due + opener.grace).saturating_sub(clients.now())).await;
-            endpoint.close_expired();
-            Ok(())
-        };
-        tokio::try_join!(opener.open(total_count, total_count, connect_time), close_unused)?;
+    let may_save_time = connect_time > DISPATCH_DELAY_MAX || stays_untested;
+    if needs_more && may_save_time {
+        preconnector.open_just_in_time(total_count, connect_time).await?;
     }
 
     Ok(())
+}
+
+/// How long before the due time to start opening `count` connections, `at_once` at a time, so that all are ready with
+/// time to spare.
+fn early_lead_time(count: usize, at_once: usize, connect_time: Duration) -> Duration {
+    const SPARE_ROUNDS: u32 = 2;
+
+    let rounds = u32::try_from(count.div_ceil(at_once)).unwrap_or(u32::MAX);
+    let handshakes = u32::try_from(count).unwrap_or(u32::MAX);
+    (SPARE_ROUNDS + rounds) * connect_time + SAFETY_MARGIN + HANDSHAKE_COST * handshakes
 }
 
 struct Preconnector<'a> {
     clients: &'a Clients,
     site: &'a Site,
     endpoint: &'a Arc<Endpoint>,
-    due: Duration,
+    expected: &'a Expected,
+    attempts_due_at: Duration,
     /// How long after the due time an unused connection stays open, if it might be occupying a worker that the target
     /// needs.
-    grace: Duration,
+    blocking_time_max: Duration,
 }
 
 impl Preconnector<'_> {
-    /// How much longer a wave of `count` connections takes than a single one.
-    fn extra_handshake_time(&self, count: usize) -> Duration {
+    /// How much longer `count` simultaneous connections take than a single one, as their TLS handshakes compete for
+    /// processor time.
+    fn tls_contention_delay(&self, count: usize) -> Duration {
         let further = if self.site.has_tls() {
-            count.clamp(1, TLS_WAVE) - 1
+            count.clamp(1, PARALLEL_HANDSHAKES_MAX) - 1
         } else {
             0
         };
         HANDSHAKE_COST * u32::try_from(further).unwrap_or(0)
     }
 
+    /// Sleeps until the attempts are due in `lead`, or in the configured maximum if that is shorter.
+    fn sleep_until_due_in(&self, lead: Duration) -> Sleep {
+        let lead = lead.min(self.expected.ahead_max);
+        sleep(self.attempts_due_at.saturating_sub(self.clients.now() + lead))
+    }
+
+    /// Whether a connection may be opened only to test the target. That would use up a receiver such as `nc -l`, which
+    /// accepts a single connection.
+    fn may_open_test_connection(&self) -> bool {
+        let is_real_server = self.site.has_tls() || self.endpoint.tolerated_idle_connections() > 0;
+        let operator_wants_early_warning = self.expected.ahead_max >= EARLY_WARNING_LEAD;
+        is_real_server || operator_wants_early_warning
+    }
+
+    /// How many connections may be opened for the due time. With TLS, this may exceed the current limit: a handshake
+    /// completes only once the server accepts the connection, so a small server gets no more than it has workers.
+    fn connections_max(&self, limits: InFlightLimits) -> usize {
+        if self.site.has_tls() {
+            limits.after_slow_start.min(limits.current.max(PARALLEL_HANDSHAKES_MAX))
+        } else {
+            limits.current
+        }
+    }
+
+    /// Brings the target to `count` connections, with handshakes timed to finish when the attempts are due. Soon after
+    /// that, closes the unused ones that may be occupying a worker of the target.
+    async fn open_just_in_time(&self, count: usize, connect_time: Duration) -> Result<(), Failure> {
+        let lead = connect_time + DISPATCH_DELAY_MAX + self.tls_contention_delay(count);
+        self.sleep_until_due_in(lead).await;
+
+        let close_unused = async {
+            let close_at = self.attempts_due_at + self.blocking_time_max;
+            sleep(close_at.saturating_sub(self.clients.now())).await;
+            self.endpoint.close_expired();
+            Ok(())
+        };
+        let at_once = count;
+        tokio::try_join!(self.open_up_to(count, at_once, connect_time), close_unused)?;
+        Ok(())
+    }
+
     /// Opens connections, `at_once` at a time, until the target has `count`. `connect_time` is how long one usually
-    /// takes. Returns an error only if all of them fail.
-    async fn open(&self, count: usize, at_once: usize, connect_time: Duration) -> Result<(), Failure> {
-        let Some(until_due) = self.due.checked_sub(self.clients.now()) else {
+    /// takes. Returns an error only if every connection fails. Running out of time is no error, because the attempts
+    /// can still connect by themselves.
+    async fn open_up_to(&self, count: usize, at_once: usize, connect_time: Duration) -> Result<(), Failure> {
+        let Some(until_due) = self.attempts_due_at.checked_sub(self.clients.now()) else {
             return Ok(());
         };
 
-        // Reserve pool capacity, to bound the sockets that no attempt owns yet.
-        let mut planned = Vec::new();
-        for placeholder in self.endpoint.lacking(count, self.due + SLACK) {
-            let Some(reservation) = self.clients.pool().reserve_connection() else {
-                break;
-            };
-            planned.push((placeholder, reservation));
-        }
-
-        let handshakes = stream::iter(planned).map(|(placeholder, reservation)| async move {
+        let planned = self.reserve_missing_connections(count);
+        let handshakes = stream::iter(planned).map(|(pending, reservation)| async move {
             let began = self.clients.now();
-            let connection = self.clients.open(self.site, self.endpoint, || ()).await?;
+            let connection = self.open_one().await?;
             drop(reservation);
 
+            // The start was timed for the slowest of `count` competing handshakes, so this one may be done early.
             let took = self.clients.now().saturating_sub(began);
-            self.pool_or_close(Some(placeholder), connection, took + self.extra_handshake_time(count));
+            let allowed_earliness = took + self.tls_contention_delay(count);
+            self.pool_or_close(Some(pending), connection, allowed_earliness);
             Ok(())
         });
         let opening = handshakes.buffer_unordered(at_once.max(1)).collect::<Vec<_>>();
 
-        // Attempts wait for these connections instead of opening their own. So give up if the connections take much
-        // longer than new ones would.
-        let time_limit = until_due + connect_time + self.grace + BUSY_FACTOR * self.extra_handshake_time(count);
+        let time_limit = until_due + self.lateness_max(count, connect_time);
         let results = timeout(time_limit, opening).await.unwrap_or_default();
         results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 
+    fn open_one(&self) -> impl Future<Output = Result<Connection, Failure>> {
+        let on_tcp_connected = || ();
+        self.clients.open(self.site, self.endpoint, on_tcp_connected)
+    }
+
+    /// Announces the connections that the target lacks to have `count`, as far as the pool has room for them. The
+    /// reservations bound the sockets that no attempt owns yet.
+    fn reserve_missing_connections(&self, count: usize) -> Vec<(PendingConnection, Reservation)> {
+        let needed_at = self.attempts_due_at + DISPATCH_DELAY_MAX;
+        let mut planned = Vec::new();
+
+        for pending in self.endpoint.announce_missing_connections(count, needed_at) {
+            let Some(reservation) = self.clients.pool().reserve_connection() else {
+                break;
+            };
+            planned.push((pending, reservation));
+        }
+        planned
+    }
+
+    /// How long after the due time `count` unfinished handshakes are abandoned. Attempts wait for them instead of
+    /// opening their own connections, so they must not take much longer than new ones would.
+    fn lateness_max(&self, count: usize, connect_time: Duration) -> Duration {
+        connect_time + self.blocking_time_max + BUSY_SLOWDOWN_MAX * self.tls_contention_delay(count)
+    }
+
     /// Opens one connection to see whether the target is reachable, and returns how long that took.
-    async fn test_connection(&self, tests_second_connection: bool) -> Result<Duration, Failure> {
+    ///
+    /// With `tests_parallelism`, also tests whether the target accepts a second connection while the first is idle.
+    /// Requests that are sent one at a time never reveal that.
+    async fn test_connection(&self, tests_parallelism: bool) -> Result<Duration, Failure> {
         let began = self.clients.now();
-        let first = self.clients.open(self.site, self.endpoint, || ()).await?;
+        let first = self.open_one().await?;
         let took = self.clients.now().saturating_sub(began);
 
-        // Try a second connection, because runs sent one at a time never reveal whether the target serves several.
-        if tests_second_connection
-            && let Ok(Ok(second)) = timeout(2 * took + MARGIN, self.clients.open(self.site, self.endpoint, || ())).await
-        {
-            self.endpoint.served_another();
+        if tests_parallelism && let Ok(Ok(second)) = timeout(2 * took + SAFETY_MARGIN, self.open_one()).await {
+            self.endpoint.note_idle_connection_tolerated();
             second.close();
         }
 
-        // Keep the connection only if the target lacks one, and is not blocked by an idle one.
-        let mut placeholder = self.endpoint.lacking(1, self.due + SLACK).pop();
-        if self.endpoint.may_hold() == 0 {
-            placeholder = None;
-        }
-        let early_allowance = Duration::ZERO;
-        self.pool_or_close(placeholder, first, early_allowance);
-
+        self.keep_if_useful(first);
         Ok(took)
     }
 
-    /// Pools a connection for the upcoming attempts, or closes it if it might block the target until the due time.
-    /// `allowance` is how much earlier than planned the handshake may have finished.
-    ///
-    /// Without a `placeholder`, no attempt expects the connection, so it is closed.
-    fn pool_or_close(&self, placeholder: Option<PendingConnection>, connection: Connection, allowance: Duration) {
-        let now = self.clients.now();
-        let may_hold = self.endpoint.may_hold() > 0;
-        let is_nearly_due = now + MARGIN + allowance >= self.due;
+    /// Pools a test connection if the target has no other and tolerates an idle one. Otherwise closes it.
+    fn keep_if_useful(&self, connection: Connection) {
+        let needed_at = self.attempts_due_at + DISPATCH_DELAY_MAX;
+        let mut pending = self.endpoint.announce_missing_connections(1, needed_at).pop();
+        if self.endpoint.tolerated_idle_connections() == 0 {
+            pending = None;
+        }
 
-        if let Some((placeholder, reservation)) = placeholder.zip(self.clients.pool().reserve_connection())
-            && (may_hold || is_nearly_due)
+        let allowed_earliness = Duration::ZERO;
+        self.pool_or_close(pending, connection, allowed_earliness);
+    }
+
+    /// Hands a new connection to the upcoming attempts, which wait for it through `pending`. Closes it instead if no
+    /// attempt expects it (`None`), the pool is full, or leaving it idle could harm the target.
+    fn pool_or_close(&self, pending: Option<PendingConnection>, connection: Connection, allowed_earliness: Duration) {
+        let idle_deadline = self.safe_idle_deadline(allowed_earliness);
+
+        if let Some((pending, reservation)) = pending.zip(self.clients.pool().reserve_connection())
+            && let Some(idle_deadline) = idle_deadline
         {
-            let idle_time = if may_hold { UNUSED_TIMEOUT } else { self.grace };
-            let link = Link::new(connection, Some(reservation));
-            placeholder.arrived(link, now.max(self.due) + idle_time);
+            pending.fulfil(Link::new(connection, Some(reservation)), idle_deadline);
         } else {
             connection.close();
         }
+    }
+
+    /// Returns until when a connection that is ready now may stay unused, or `None` if it must be closed at once.
+    ///
+    /// A server with one worker serves nobody else while it waits for a request on an idle connection. So unless the
+    /// target is known to tolerate idle connections, the attempts must be due within about `allowed_earliness`.
+    fn safe_idle_deadline(&self, allowed_earliness: Duration) -> Option<Duration> {
+        let now = self.clients.now();
+        let expected_use_at = now.max(self.attempts_due_at);
+        if self.endpoint.tolerated_idle_connections() > 0 {
+            return Some(expected_use_at + UNUSED_TIMEOUT);
+        }
+
+        let is_nearly_due = now + SAFETY_MARGIN + allowed_earliness >= self.attempts_due_at;
+        is_nearly_due.then(|| expected_use_at + self.blocking_time_max)
     }
 }

@@ -15,7 +15,7 @@ use xcron_types::limits::ANSWER_BYTES_MAX;
 pub(super) struct ReadBody {
     pub(super) bytes: Vec<u8>,
     /// `Ok` if `bytes` is the whole body, and otherwise the reason why it is incomplete.
-    pub(super) end: Result<(), BodyFault>,
+    pub(super) read_result: Result<(), BodyFault>,
     pub(super) claims_json: bool,
 }
 
@@ -28,9 +28,9 @@ impl ReadBody {
         deadline: Pin<&mut Sleep>,
     ) -> Self {
         let mut bytes = Vec::new();
-        let mut end = tokio::select! {
+        let mut read_result = tokio::select! {
             biased;
-            end = read_into(&mut bytes, response.body_mut(), bytes_max) => end,
+            read_result = read_into(&mut bytes, response.body_mut(), bytes_max) => read_result,
             () = deadline => Err(BodyFault::Incomplete),
         };
 
@@ -39,7 +39,7 @@ impl ReadBody {
         let mut encodings = headers.get_all(CONTENT_ENCODING).into_iter();
         if !bytes.is_empty() && encodings.any(|name| is_compression(name.as_bytes())) {
             bytes = Vec::new();
-            end = Err(BodyFault::Compressed);
+            read_result = Err(BodyFault::Compressed);
         }
 
         let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
@@ -49,8 +49,8 @@ impl ReadBody {
         let charset = parts.find_map(|part| part.strip_prefix("charset=")).unwrap_or_default();
 
         Self {
-            bytes: in_utf8(bytes, charset.trim_matches('"'), end.is_ok()),
-            end,
+            bytes: in_utf8(bytes, charset.trim_matches('"'), read_result.is_ok()),
+            read_result,
             claims_json: media_type.ends_with("/json") || media_type.ends_with("+json"),
         }
     }

@@ -123,12 +123,15 @@ impl Reading {
         self.keeps_response(response, false) || self.condition(status).is_some() || self.batch.is_some()
     }
 
-    /// Reads the body until `deadline`. Returns `answer`, changed to a rejection if `success_if` fails, and the
-    /// redacted response if it is to be captured.
+    /// Reads the body until `deadline`, and checks it against the task's `success_if` condition. For a batch request,
+    /// also records in `self.batch` which runs the body lists as failed.
+    ///
+    /// Returns `result_by_status`, changed to a rejection if the condition fails, and a redacted copy of the response
+    /// if the task's history keeps one.
     pub(super) async fn read(
         &self,
         mut response: Response<impl ResponseBody>,
-        answer: TargetAnswer,
+        result_by_status: TargetAnswer,
         secrets: &Secrets,
         mut deadline: Pin<&mut Sleep>,
     ) -> (TargetAnswer, Option<Box<Captured>>) {
@@ -144,9 +147,12 @@ impl Reading {
         let body = ReadBody::of(&mut response, bytes_max, deadline.as_mut()).await;
 
         if let Some(batch) = &self.batch {
-            batch.receive(body.end.and_then(|()| batch::readable(&body.bytes, body.claims_json)));
+            let validated_body = body
+                .read_result
+                .and_then(|()| batch::readable(&body.bytes, body.claims_json));
+            batch.receive(validated_body);
         }
-        let rejection = match (condition, body.end) {
+        let rejection = match (condition, body.read_result) {
             (None, _) => None,
             (Some(_), Err(fault)) => Some(fault),
             (Some(condition), Ok(())) => condition.check(&body.bytes).err(),
@@ -159,7 +165,7 @@ impl Reading {
         };
 
         // Drain the rest of the body, so that the connection can be reused.
-        if body.end == Err(BodyFault::TooLarge) && !is_checked {
+        if body.read_result == Err(BodyFault::TooLarge) && !is_checked {
             tokio::select! {
                 biased;
                 () = read_and_drop(response.into_body()) => {}
@@ -167,8 +173,12 @@ impl Reading {
             }
         }
 
-        let answer = if rejection.is_some() { answer.rejected() } else { answer };
-        (answer, captured)
+        let result = if rejection.is_some() {
+            result_by_status.rejected()
+        } else {
+            result_by_status
+        };
+        (result, captured)
     }
 
     /// Builds the copy of a response for the task's history. For a redirect that counts as a failure, the copy begins
@@ -188,13 +198,13 @@ impl Reading {
                 // Keep only valid text. A binary body would be shown in Base64, making the redirect's location
                 // unreadable too.
                 let text = body.bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-                let is_whole = body.end.is_ok() && text.len() == body.bytes.len();
+                let is_whole = body.read_result.is_ok() && text.len() == body.bytes.len();
 
                 let location = secret::masked(&String::from_utf8_lossy(location.as_bytes()));
                 let with_location = format!("Location: {location}\n{text}");
                 secrets.redact(with_location.as_bytes(), CAPTURED_BYTES_MAX, is_whole)
             }
-            _ => secrets.redact(&body.bytes, CAPTURED_BYTES_MAX, body.end.is_ok()),
+            _ => secrets.redact(&body.bytes, CAPTURED_BYTES_MAX, body.read_result.is_ok()),
         };
 
         let content_type = response.headers().get(CONTENT_TYPE);

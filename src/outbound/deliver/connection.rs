@@ -116,6 +116,9 @@ impl Connection {
 
             self.timer.as_mut().poll(context).map(Ok::<_, Failure>)
         });
+
+        // Tokio's cooperative budget could postpone the first write, and the caller's permission to send might expire
+        // meanwhile.
         unconstrained(exchange).await?;
 
         // The connection itself serves as the response's body.
@@ -155,7 +158,7 @@ impl Connection {
         self.read_bytes += length;
 
         if length == 0 {
-            let is_complete = self.decoder.closed();
+            let is_complete = self.decoder.end_stream();
             if !is_complete {
                 return Poll::Ready(Err(Failure::new(NoAnswer::Reset, "end of stream")));
             }
@@ -164,7 +167,7 @@ impl Connection {
     }
 
     /// Shuts down the write side without sending a request, and waits for the target to react.
-    pub(super) async fn until_closed(mut self) -> io::Result<()> {
+    pub(super) async fn half_close_and_wait(mut self) -> io::Result<()> {
         self.io.shutdown().await?;
         drop(self.io.read(&mut [0]).await);
         Ok(())

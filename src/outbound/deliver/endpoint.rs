@@ -14,7 +14,7 @@ use xcron_types::limits::KEPT_CONNECTION_IDLE_MS;
 
 use crate::deliver::HeldAttempts;
 use crate::deliver::connection::Connection;
-use crate::deliver::limiter::{Demand, Limiter, Outcome, PROBE_INTERVAL, Precedence, Ticket};
+use crate::deliver::limiter::{InFlightLimits, Limiter, Outcome, PROBE_INTERVAL, Precedence, RequestClass, Ticket};
 
 const IDLE_TIMEOUT: Duration = Duration::from_millis(KEPT_CONNECTION_IDLE_MS);
 /// A target that has responded within this time is taken to be reachable.
@@ -22,7 +22,7 @@ const REACHED_WITHIN: Duration = Duration::from_secs(5);
 /// Minimum time for which connection reuse stays disabled after a reused connection broke. Afterwards, a connection
 /// that survives idling enables reuse again, so that one receiver restart does not cost a handshake on every later
 /// request.
-const NO_REUSE_MIN: Duration = Duration::from_secs(10);
+const REUSE_DISABLED_MIN: Duration = Duration::from_secs(10);
 
 pub(super) struct Endpoint {
     state: Mutex<State>,
@@ -44,9 +44,9 @@ struct State {
     /// Number of connections currently being opened in advance.
     preconnecting: usize,
     /// The largest number of connections that the target has kept open while serving a new one.
-    tolerated_idle: usize,
+    tolerated_idle_connections: usize,
     /// Whether the target kept the latest new connection open after responding.
-    keeps_alive: bool,
+    kept_latest_connection_open: bool,
     reuse: Reuse,
     /// Time that the latest connection took to complete its TCP handshake, and its total setup time.
     connect_times: Option<(Duration, Duration)>,
@@ -58,14 +58,14 @@ enum Reuse {
     #[default]
     Untried,
     Works,
-    Broke(Duration),
+    DisabledSince(Duration),
 }
 
 struct Waiter {
     flow: Target,
-    demand: Demand,
-    needs_new: bool,
-    slot: oneshot::Sender<RequestSlot>,
+    request_class: RequestClass,
+    needs_new_connection: bool,
+    slot_sender: oneshot::Sender<RequestSlot>,
 }
 
 /// An attempt's permission to leave the target's queue: to send on an open connection, to connect, or to probe.
@@ -74,40 +74,61 @@ pub(super) enum RequestSlot {
     Connect(Permit),
     /// The attempt opens an empty connection to test whether the target has a free worker, and then waits in the queue
     /// again.
-    Probe(Probe),
+    ProbeForFreeWorker(Probe),
+}
+
+/// One connection's place in the pool. Dropping the reservation frees the place.
+pub(super) struct Reservation {
+    pub(super) _permit: OwnedSemaphorePermit,
+    /// When the connection stops being reused, even if it is busy.
+    pub(super) retire_at: Duration,
 }
 
 /// An open connection.
 pub(super) struct Link {
     pub(super) connection: Box<Connection>,
-    /// The permit and retirement time from [`crate::deliver::pool::Pool::reserve_connection`]. `None` means that the
-    /// connection is closed after one request.
-    reservation: Option<(OwnedSemaphorePermit, Duration)>,
+    /// `None` means that the connection is closed after one request.
+    reservation: Option<Reservation>,
     /// When the idle connection expires. `None` while the attempt that opened the connection still holds it.
     usable_until: Option<Duration>,
     keep_alive_token: Option<Arc<()>>,
     /// Whether reuse is unproven: the target has never served two requests on one connection, and may be about to close
     /// this one.
-    pub(super) is_on_trial: bool,
+    pub(super) is_reuse_unproven: bool,
 }
 
 impl Link {
-    pub(super) fn new(connection: Connection, reservation: Option<(OwnedSemaphorePermit, Duration)>) -> Self {
+    pub(super) fn new(connection: Connection, reservation: Option<Reservation>) -> Self {
         Self {
             connection: Box::new(connection),
             reservation,
             usable_until: None,
             keep_alive_token: None,
-            is_on_trial: false,
+            is_reuse_unproven: false,
         }
     }
 
-    pub(super) fn may_be_kept(&self) -> bool {
+    pub(super) fn has_pool_reservation(&self) -> bool {
         self.reservation.is_some()
     }
 
     pub(super) fn was_idle(&self) -> bool {
         self.usable_until.is_some()
+    }
+
+    fn start_idle_timeout(&mut self, now: Duration) {
+        let reservation = self.reservation.as_ref();
+        self.usable_until = reservation.map(|reservation| (now + IDLE_TIMEOUT).min(reservation.retire_at));
+    }
+
+    /// Whether the connection has stayed open after an earlier response.
+    fn was_kept_alive(&self) -> bool {
+        self.keep_alive_token.is_some()
+    }
+
+    /// Whether this pooled connection will have expired by `time`.
+    fn is_expired_at(&self, time: Duration) -> bool {
+        self.usable_until.is_none_or(|until| until <= time)
     }
 }
 
@@ -133,7 +154,7 @@ impl Permit {
     /// wait to find out whether the target is down.
     pub(super) fn usual_tcp_time(&self) -> Option<Duration> {
         let (tcp, _) = self.endpoint.state.lock().connect_times?;
-        (!self.ticket.is_baseline).then_some(tcp)
+        (!self.ticket.is_at_burst_start).then_some(tcp)
     }
 
     /// Whether the target was busy with this node's other requests while this one tried to connect.
@@ -187,7 +208,7 @@ pub(super) struct PendingConnection(Arc<Endpoint>);
 
 impl PendingConnection {
     /// Makes the opened connection available to attempts. If still unused at `until`, the connection is closed.
-    pub(super) fn arrived(self, mut link: Link, until: Duration) {
+    pub(super) fn fulfil(self, mut link: Link, until: Duration) {
         link.usable_until = Some(until);
         self.0.state.lock().preconnected.push_back(link);
     }
@@ -216,46 +237,45 @@ impl Endpoint {
         }
     }
 
-    /// Returns two limits on requests in flight to this target: the current one, and the one after ramp-up. See
-    /// [`Limiter::limits`].
-    pub(super) fn limits(&self, demand: Demand) -> [usize; 2] {
-        self.state.lock().limiter.limits(demand)
+    pub(super) fn limits(&self, request_class: RequestClass) -> InFlightLimits {
+        self.state.lock().limiter.limits(request_class)
     }
 
     /// The current limit on requests in flight to this target, assuming a 10 s timeout and one sending node.
     pub(super) fn limit(&self) -> usize {
-        self.limits(Demand::ORDINARY)[0]
+        self.limits(RequestClass::ORDINARY).current
     }
 
     /// Counts the attempts that are waiting because of this target's adaptive concurrency limit, and adds them to
     /// `held`, by flow.
     pub(super) fn count_held(&self, held: &mut BTreeMap<Target, HeldAttempts>) {
         let state = self.state.lock();
-        let is_held = |waiter: &&Waiter| waiter.demand.precedence != Precedence::Exempt && !waiter.slot.is_closed();
+        let is_held =
+            |waiter: &&Waiter| waiter.request_class.precedence != Precedence::Exempt && !waiter.slot_sender.is_closed();
         for waiter in state.waiting.iter().filter(is_held) {
             let flow = held.entry(waiter.flow).or_default();
             flow.count += 1;
-            flow.limit = flow.limit.max(state.limiter.limits(waiter.demand)[0]);
+            flow.limit = flow.limit.max(state.limiter.limits(waiter.request_class).current);
         }
     }
 
     /// Returns how many idle connections can be held open without blocking the target, as observed so far.
-    pub(super) fn may_hold(&self) -> usize {
-        self.state.lock().tolerated_idle
+    pub(super) fn tolerated_idle_connections(&self) -> usize {
+        self.state.lock().tolerated_idle_connections
     }
 
     /// Returns whether to test a second simultaneous connection: the target supports keep-alive, but has never had two
     /// at once. True only once per keep-alive response on a new connection.
-    pub(super) fn is_worth_a_trial(&self) -> bool {
+    pub(super) fn claim_parallelism_test(&self) -> bool {
         let mut state = self.state.lock();
-        std::mem::take(&mut state.keeps_alive) && state.tolerated_idle == 0
+        std::mem::take(&mut state.kept_latest_connection_open) && state.tolerated_idle_connections == 0
     }
 
     /// Records that the target completed a TLS handshake while another connection was idle, so holding one open is
     /// safe.
-    pub(super) fn served_another(&self) {
+    pub(super) fn note_idle_connection_tolerated(&self) {
         let mut state = self.state.lock();
-        state.tolerated_idle = state.tolerated_idle.max(1);
+        state.tolerated_idle_connections = state.tolerated_idle_connections.max(1);
     }
 
     pub(super) fn has_connections(&self) -> bool {
@@ -280,22 +300,28 @@ impl Endpoint {
 
     /// Takes an open connection without queueing. Returns `None` if there is none, the target's concurrency limit is
     /// reached, or other attempts are waiting.
-    pub(super) fn take(self: &Arc<Self>, demand: Demand) -> Option<RequestSlot> {
+    pub(super) fn try_take_slot(self: &Arc<Self>, request_class: RequestClass) -> Option<RequestSlot> {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
-        if !state.waiting.is_empty() || !state.limiter.has_room(demand, 0) {
+        if !state.waiting.is_empty() || !state.limiter.has_room(request_class, 0) {
             return None;
         }
 
-        let link = state.take(now)?;
-        Some(self.admit(&mut state, demand, Some(link), now))
+        let link = state.take_open_connection(now)?;
+        Some(self.admit(&mut state, request_class, Some(link), now))
     }
 
     /// Counts a request as in flight. The slot lets it send on `link`, or open a connection if there is none.
-    fn admit(self: &Arc<Self>, state: &mut State, demand: Demand, link: Option<Link>, now: Duration) -> RequestSlot {
+    fn admit(
+        self: &Arc<Self>,
+        state: &mut State,
+        request_class: RequestClass,
+        link: Option<Link>,
+        now: Duration,
+    ) -> RequestSlot {
         let mut permit = Permit {
             endpoint: self.clone(),
-            ticket: state.limiter.admit(demand, now),
+            ticket: state.limiter.admit(request_class, now),
             outcome: Outcome::Unknown,
         };
         let Some(link) = link else {
@@ -305,20 +331,27 @@ impl Endpoint {
         RequestSlot::Send(link, permit)
     }
 
-    /// Waits in the queue, which is ordered by precedence and then by age.
-    pub(super) async fn wait_for_slot(self: &Arc<Self>, flow: Target, demand: Demand, needs_new: bool) -> RequestSlot {
-        let (sender, mut receiver) = oneshot::channel();
+    /// Queues an attempt until the target's concurrency limit lets it proceed. Attempts are served by the priority of
+    /// their `request_class`, and then in order of arrival. `flow` only labels the attempt in statistics.
+    pub(super) async fn wait_for_slot(
+        self: &Arc<Self>,
+        flow: Target,
+        request_class: RequestClass,
+        needs_new_connection: bool,
+    ) -> RequestSlot {
+        let (slot_sender, mut slot_receiver) = oneshot::channel();
         self.state.lock().enqueue(Waiter {
             flow,
-            demand,
-            needs_new,
-            slot: sender,
+            request_class,
+            needs_new_connection,
+            slot_sender,
         });
 
         loop {
-            // Poll periodically, because no event signals that a probe is due.
+            // A waiter may also be asked to probe whether the target has a free worker. No event signals that such a
+            // probe is due, so poll.
             self.serve_waiters(self.state.lock());
-            if let Ok(slot) = timeout(PROBE_INTERVAL, &mut receiver).await {
+            if let Ok(slot) = timeout(PROBE_INTERVAL, &mut slot_receiver).await {
                 return slot.expect("only a waiter that has left is dropped");
             }
         }
@@ -337,28 +370,32 @@ impl Endpoint {
         let mut index = 0;
 
         while let Some(waiter) = state.waiting.get(index) {
-            let Waiter { demand, needs_new, .. } = *waiter;
-            if waiter.slot.is_closed() {
+            let Waiter {
+                request_class,
+                needs_new_connection,
+                ..
+            } = *waiter;
+            if waiter.slot_sender.is_closed() {
                 state.waiting.remove(index);
                 continue;
             }
 
-            let slot = if !state.limiter.has_room(demand, 0) {
-                // The limit is reached. A probe, an empty connection, may show that the target can take more.
-                let Some(probe) = self.begin_probe(&mut state, demand, now) else {
+            let slot = if !state.limiter.has_room(request_class, 0) {
+                // The limit is reached. If a test connection finds a free worker at the target, the limit can rise.
+                let Some(probe) = self.begin_probe(&mut state, request_class, now) else {
                     break;
                 };
-                RequestSlot::Probe(probe)
-            } else if !needs_new && let Some(link) = state.take(now) {
-                self.admit(&mut state, demand, Some(link), now)
-            } else if !needs_new && promised < state.preconnecting {
+                RequestSlot::ProbeForFreeWorker(probe)
+            } else if !needs_new_connection && let Some(link) = state.take_open_connection(now) {
+                self.admit(&mut state, request_class, Some(link), now)
+            } else if !needs_new_connection && promised < state.preconnecting {
                 // This waiter stays queued until a connection that is being opened in advance is ready.
                 promised += 1;
                 index += 1;
                 continue;
-            } else if state.limiter.has_room(demand, promised as u64) {
+            } else if state.limiter.has_room(request_class, promised as u64) {
                 // This waiter opens its own connection.
-                self.admit(&mut state, demand, None, now)
+                self.admit(&mut state, request_class, None, now)
             } else {
                 // The remaining capacity is reserved for the promised connections, which would otherwise sit unused.
                 index += 1;
@@ -372,17 +409,17 @@ impl Endpoint {
         // Unlock first: dropping a slot whose waiter has gone takes the same lock.
         drop(state);
         for (waiter, slot) in grants {
-            drop(waiter.slot.send(slot));
+            drop(waiter.slot_sender.send(slot));
         }
     }
 
     /// Starts a probe if one is due. A target with TLS needs none, because each handshake shows that a worker is free.
-    fn begin_probe(self: &Arc<Self>, state: &mut State, demand: Demand, now: Duration) -> Option<Probe> {
+    fn begin_probe(self: &Arc<Self>, state: &mut State, request_class: RequestClass, now: Duration) -> Option<Probe> {
         if self.has_tls {
             return None;
         }
 
-        let position = state.limiter.begin_probe(demand, now)?;
+        let position = state.limiter.begin_probe(request_class, now)?;
         Some(Probe {
             endpoint: self.clone(),
             position,
@@ -392,43 +429,21 @@ impl Endpoint {
 
     /// Returns a connection to the pool after a response, or closes it if it cannot be kept. The permit is dropped
     /// last, because that admits the next attempt, which should find the connection in the pool.
-    pub(super) fn responded(&self, mut link: Link, mut permit: Permit) {
+    pub(super) fn release_after_response(&self, mut link: Link, mut permit: Permit) {
         permit.outcome = Outcome::Response {
             is_new_connection: !link.was_idle(),
         };
         let now = self.clock.monotonic();
-        let is_usable = link.may_be_kept() && link.connection.is_usable();
+        let can_stay_open = link.has_pool_reservation() && link.connection.is_usable();
 
         let mut state = self.state.lock();
         state.reached_at = Some(now);
-        let may_reuse = !matches!(state.reuse, Reuse::Broke(_));
-        // Each keep-alive connection holds a clone of `keep_alive_token`, and the endpoint holds the original.
-        let kept_alive = Arc::strong_count(&self.keep_alive_token) - 1;
-
-        if link.keep_alive_token.is_some() {
-            // The target has served a further request on the same connection.
-            state.limiter.takes_at_once(kept_alive as u64);
-            if state.reuse == Reuse::Untried {
-                state.reuse = Reuse::Works;
-            }
-        } else if is_usable {
-            // The target has served a new connection while the others stayed open.
-            if may_reuse {
-                state.tolerated_idle = state.tolerated_idle.max(kept_alive);
-            }
-            link.keep_alive_token = Some(self.keep_alive_token.clone());
-            state.keeps_alive = may_reuse;
-        } else if link.may_be_kept() {
-            state.note_no_keep_alive();
-        }
+        self.track_keep_alive(&mut state, &mut link, can_stay_open);
 
         // While reuse is disabled, keep one idle connection, to see whether it survives.
-        let idle_max = if may_reuse { self.idle_max } else { 1 };
-        if is_usable && state.idle.len() < idle_max {
-            link.usable_until = link
-                .reservation
-                .as_ref()
-                .map(|(_, retire_at)| (now + IDLE_TIMEOUT).min(*retire_at));
+        let idle_max = if state.is_reuse_disabled() { 1 } else { self.idle_max };
+        if can_stay_open && state.idle.len() < idle_max {
+            link.start_idle_timeout(now);
             state.idle.push(link);
             return;
         }
@@ -437,10 +452,36 @@ impl Endpoint {
         link.connection.close();
     }
 
+    /// Learns from a response on `link` whether the target supports keep-alive, and on how many connections at once.
+    fn track_keep_alive(&self, state: &mut State, link: &mut Link, can_stay_open: bool) {
+        // Each keep-alive connection holds a clone of `keep_alive_token`, and the endpoint holds the original.
+        let open_connections = Arc::strong_count(&self.keep_alive_token) - 1;
+
+        if link.was_kept_alive() {
+            // The target has served a further request on the same connection.
+            state.limiter.record_parallelism(open_connections as u64);
+            if state.reuse == Reuse::Untried {
+                state.reuse = Reuse::Works;
+            }
+        } else if can_stay_open {
+            // The target has served a new connection while the others stayed open, so those do not block it. This is
+            // not trusted while reuse is disabled because a connection broke.
+            let is_trusted = !state.is_reuse_disabled();
+            if is_trusted {
+                state.tolerated_idle_connections = state.tolerated_idle_connections.max(open_connections);
+            }
+            link.keep_alive_token = Some(self.keep_alive_token.clone());
+            state.kept_latest_connection_open = is_trusted;
+        } else if link.has_pool_reservation() {
+            // The pool had room for the connection, but the target has left it unusable.
+            state.note_no_keep_alive();
+        }
+    }
+
     /// Returns a connection on which this attempt sent nothing. A never-used connection is closed instead, because it
     /// may be blocking the target.
     pub(super) fn give_back(self: &Arc<Self>, link: Link) {
-        if link.keep_alive_token.is_none() {
+        if !link.was_kept_alive() {
             return link.connection.close();
         }
         let mut state = self.state.lock();
@@ -450,20 +491,23 @@ impl Endpoint {
 
     /// Records that the target closed this connection unexpectedly. Disables reuse if it was a keep-alive connection.
     pub(super) fn note_broken(&self, link: &Link) {
-        if link.keep_alive_token.is_some() {
-            self.state.lock().stop_reuse(self.clock.monotonic());
+        if link.was_kept_alive() {
+            self.state.lock().disable_reuse(self.clock.monotonic());
         }
     }
 
     /// Returns one placeholder for each connection that must be opened for the target to have `count` at `due`.
-    pub(super) fn lacking(self: &Arc<Self>, count: usize, due: Duration) -> Vec<PendingConnection> {
+    /// While a placeholder exists, an attempt waits for its connection.
+    pub(super) fn announce_missing_connections(
+        self: &Arc<Self>,
+        count: usize,
+        due: Duration,
+    ) -> Vec<PendingConnection> {
         let mut state = self.state.lock();
         state.preconnected.retain_mut(|link| link.connection.is_usable());
 
         let links = state.idle.iter().chain(&state.preconnected);
-        let open_at_due = links
-            .filter(|link| link.usable_until.is_some_and(|until| due < until))
-            .count();
+        let open_at_due = links.filter(|link| !link.is_expired_at(due)).count();
         let missing = count
             .min(self.idle_max)
             .saturating_sub(open_at_due + state.preconnecting);
@@ -476,16 +520,15 @@ impl Endpoint {
     pub(super) fn close_expired(&self) {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
-        let is_expired = |link: &Link| link.usable_until.is_none_or(|until| until <= now);
+        let is_expired = |link: &Link| link.is_expired_at(now);
 
         // Whether a connection has survived its idle time shows whether the target supports keep-alive.
         let mut expired_idle: Vec<Link> = state.idle.extract_if(.., |link| is_expired(link)).collect();
         for link in &mut expired_idle {
-            let has_survived = link.connection.is_usable();
-            match state.reuse {
-                Reuse::Broke(at) if has_survived && now >= at + NO_REUSE_MIN => state.reuse = Reuse::Untried,
-                Reuse::Untried if !has_survived => state.note_no_keep_alive(),
-                _ => {}
+            if link.connection.is_usable() {
+                state.reenable_reuse_if_due(now);
+            } else if state.reuse == Reuse::Untried {
+                state.note_no_keep_alive();
             }
         }
 
@@ -501,23 +544,23 @@ impl Endpoint {
 
 impl State {
     /// Takes a usable open connection, preferring those opened in advance. Closes the unusable ones that it meets.
-    fn take(&mut self, now: Duration) -> Option<Link> {
+    fn take_open_connection(&mut self, now: Duration) -> Option<Link> {
         loop {
             let mut link = match self.preconnected.pop_front() {
                 Some(link) => link,
-                None if matches!(self.reuse, Reuse::Broke(_)) => return None,
+                None if self.is_reuse_disabled() => return None,
                 None => self.idle.pop()?,
             };
-            link.is_on_trial = link.keep_alive_token.is_some() && self.reuse == Reuse::Untried;
+            link.is_reuse_unproven = link.was_kept_alive() && self.reuse == Reuse::Untried;
 
-            let is_fresh = link.usable_until.is_some_and(|until| now < until);
+            let is_fresh = !link.is_expired_at(now);
             if is_fresh && link.connection.is_usable() {
                 return Some(link);
             }
 
             // The target has closed the very first connection that was to be reused.
-            if is_fresh && link.is_on_trial {
-                self.stop_reuse(now);
+            if is_fresh && link.is_reuse_unproven {
+                self.disable_reuse(now);
             }
             link.connection.close();
         }
@@ -525,22 +568,32 @@ impl State {
 
     /// Queues a waiter behind all those of the same or a higher precedence.
     fn enqueue(&mut self, waiter: Waiter) {
-        let precedence = waiter.demand.precedence;
+        let precedence = waiter.request_class.precedence;
         let index = self
             .waiting
-            .partition_point(|other| other.demand.precedence >= precedence);
+            .partition_point(|other| other.request_class.precedence >= precedence);
         self.waiting.insert(index, waiter);
     }
 
     /// Records that the target has closed a connection that this node wanted to keep.
     fn note_no_keep_alive(&mut self) {
-        self.tolerated_idle = 0;
-        self.keeps_alive = false;
+        self.tolerated_idle_connections = 0;
+        self.kept_latest_connection_open = false;
     }
 
-    fn stop_reuse(&mut self, now: Duration) {
-        self.reuse = Reuse::Broke(now);
-        self.tolerated_idle = 0;
+    fn is_reuse_disabled(&self) -> bool {
+        matches!(self.reuse, Reuse::DisabledSince(_))
+    }
+
+    fn disable_reuse(&mut self, now: Duration) {
+        self.reuse = Reuse::DisabledSince(now);
+        self.tolerated_idle_connections = 0;
         self.idle.clear();
+    }
+
+    fn reenable_reuse_if_due(&mut self, now: Duration) {
+        if matches!(self.reuse, Reuse::DisabledSince(since) if now >= since + REUSE_DISABLED_MIN) {
+            self.reuse = Reuse::Untried;
+        }
     }
 }

@@ -2,22 +2,24 @@
 //!
 //! A request is admitted, then connected, then finished. Admission needs room under two bounds:
 //!
-//! - `capacity` keeps requests from timing out in the target's queue. Response times and timeouts adjust it after each round.
-//! - `ramp` is twice the requests that the target was seen to take at once. It protects a small server before any round has ended.
+//! - `load_limit` bounds the *load*, the summed weight of the requests in flight, so that none times out in the
+//!   target's queue. Response times and timeouts adjust it after each round.
+//! - `slow_start_limit`, the design's *ramp*, is twice the requests that the target was seen to take at once. This
+//!   protects a small server before any round has ended.
 //!
-//! For example, nginx takes every connection, so the ramp soon stops mattering. If the workers behind it finish 16 requests a second,
-//! the capacity goes from 32 to 40, which they finish in a quarter of a 10 s timeout.
+//! For example, nginx takes every connection, so slow start soon stops mattering. If the workers behind it finish 16
+//! requests a second, the load limit goes from 32 requests to 40, which they finish in a quarter of a 10 s timeout.
 
 use std::time::Duration;
 
-/// The initial and lowest slow-start limit (`ramp`) on requests in flight. Fits the shortest listen queue in common
+/// The initial and lowest slow-start limit on requests in flight. Fits the shortest listen queue in common
 /// use, which holds five connections.
-const RAMP_MIN: u64 = 4;
-/// The weight with which a request counts against the target's capacity, given a 10 s timeout and one sending node. See
-/// [`Demand::new`].
+const SLOW_START_MIN: u64 = 4;
+/// The weight with which a request counts against the target's load limit, given a 10 s timeout and one sending node.
+/// See [`RequestClass::new`].
 const UNIT: u64 = 1_024;
-const CAPACITY_FIRST: u64 = 32 * UNIT;
-/// Number of priority requests that may exceed the capacity, so that a hanging flow does not block the target's other
+const INITIAL_LOAD_LIMIT: u64 = 32 * UNIT;
+/// Number of priority requests that may exceed the load limit, so that a hanging flow does not block the target's other
 /// flows.
 const RESERVE: u64 = 2;
 /// A request's whole timeout, in the unit that the limiter uses for response times. They are counted in thousandths of
@@ -27,9 +29,15 @@ const WHOLE_TIMEOUT: u64 = 1_000;
 /// if it is the fastest that this node has seen.
 const PROMPT_MAX: Duration = Duration::from_secs(1);
 /// How many slow responses in a row it takes to infer a queue. Fewer may just be slow requests, such as an export.
-const QUEUE_EVIDENCE: u64 = 3;
-/// After this long without a request, a capacity that was cut returns to its initial value.
-const FORGET_AFTER: Duration = Duration::from_secs(10);
+const QUEUE_SAMPLES_MIN: u64 = 3;
+/// How many requests at the start of a burst are assumed to meet no queue at the target.
+const BURST_START_REQUESTS: u64 = 2;
+/// The largest factor by which the load limit may grow beyond a round's peak load.
+const GROWTH_FACTOR_MAX: u64 = 8;
+/// How many requests must be in flight at once for a round to show that the target works in parallel.
+const PARALLEL_REQUESTS_MIN: u64 = 8;
+/// After this long without a request, a load limit that was cut returns to its initial value.
+const LOAD_LIMIT_RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// The pause before each probe, an empty connection that tests whether the target has a free worker.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -48,48 +56,55 @@ pub enum Precedence {
 
 /// The weight and priority of one request under its target's adaptive concurrency limit.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Demand {
+pub(super) struct RequestClass {
     timeout: Duration,
-    load: u64,
+    weight: u64,
     pub(super) precedence: Precedence,
 }
 
-impl Demand {
+impl RequestClass {
     pub(super) const ORDINARY: Self = Self {
         timeout: Duration::from_secs(10),
-        load: UNIT,
+        weight: UNIT,
         precedence: Precedence::Normal,
     };
 
-    /// Computes a request's weight (`load`) under the target's concurrency limit. A timeout above 10 s tolerates a
+    /// Computes a request's weight under the target's concurrency limit. A timeout above 10 s tolerates a
     /// longer queue, so it lowers the weight. The weight is multiplied by the number of sending `nodes`, so that a
     /// whole cluster starts no more requests at first than a single node would.
     pub(super) fn new(timeout: Duration, nodes: usize, precedence: Precedence) -> Self {
         Self {
             timeout,
-            load: (UNIT * nodes.max(1) as u64 * 10).div_ceil(timeout.as_secs().max(10)),
+            weight: (UNIT * nodes.max(1) as u64 * 10).div_ceil(timeout.as_secs().max(10)),
             precedence,
         }
     }
 
-    fn share_of_timeout(self, time: Duration) -> u64 {
+    fn permille_of_timeout(self, time: Duration) -> u64 {
         let share = time.as_micros() * u128::from(WHOLE_TIMEOUT) / self.timeout.as_micros().max(1);
         u32::try_from(share).unwrap_or(u32::MAX).into()
     }
 }
 
+/// How many requests of one class may be in flight to a target.
+#[derive(Clone, Copy)]
+pub(super) struct InFlightLimits {
+    pub(super) current: usize,
+    pub(super) after_slow_start: usize,
+}
+
 /// An admitted request, with the limiter's counters at its admission.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
-    demand: Demand,
+    request_class: RequestClass,
     pub(super) admitted_at: Duration,
-    load: u64,
-    finished: u64,
+    load_at_admission: u64,
+    finished_at_admission: u64,
     /// Whether this is one of the first two requests after an idle period, which cannot queue behind this node's other
     /// requests.
-    pub(super) is_baseline: bool,
+    pub(super) is_at_burst_start: bool,
     /// The request's position among all that got a connection, from 1.
-    position: Option<u64>,
+    connection_order: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,14 +119,14 @@ pub(super) enum Outcome {
     Unknown,
 }
 
-/// Measurements for one adjustment of the capacity. A round ends when as much load has finished as was in flight at its
-/// peak.
+/// Measurements for one adjustment of the load limit. A round ends when as much load has finished as was in flight at
+/// its peak.
 #[derive(Debug, Default)]
 struct Round {
     began: Duration,
-    peak: u64,
-    answered: u64,
-    timed_out: u64,
+    peak_load: u64,
+    answered_load: u64,
+    timed_out_load: u64,
     /// The shortest response time among requests sent near the round's peak load. The minimum reveals queueing: a queue
     /// delays every request, whereas an uneven handler delays only some.
     quickest: Option<u64>,
@@ -119,23 +134,85 @@ struct Round {
     samples: u64,
 }
 
+impl Round {
+    fn is_over(&self) -> bool {
+        self.answered_load + self.timed_out_load >= self.peak_load
+    }
+
+    /// Records a response time, if the request was sent at more than three quarters of the peak load.
+    fn sample_if_near_peak(&mut self, load_at_admission: u64, response_permille: u64) {
+        if 4 * load_at_admission > 3 * self.peak_load {
+            let quickest = self.quickest.unwrap_or(response_permille);
+            self.quickest = Some(quickest.min(response_permille));
+            self.samples += 1;
+        }
+    }
+}
+
+/// The measurements of a round that has ended. Times are in thousandths of the timeout.
+#[derive(Clone, Copy, Debug, Default)]
+struct RoundSummary {
+    peak_load: u64,
+    answered_load: u64,
+    timed_out_load: u64,
+    quickest_response: u64,
+    samples: u64,
+    duration: u64,
+}
+
+impl RoundSummary {
+    /// Whether the round was slow in a way that a queue cannot explain: less load than in the `previous` round did not
+    /// speed up the responses, or one was fast at full load.
+    fn shows_slow_handler(&self, previous: &Self) -> bool {
+        let is_slow = self.timed_out_load == 0 && self.duration > WHOLE_TIMEOUT / 3;
+        let load_fell_by_a_third = 3 * self.peak_load <= 2 * previous.peak_load;
+        let is_equally_slow =
+            self.quickest_response.abs_diff(previous.quickest_response) <= self.quickest_response / 16;
+        let had_fast_response = self.quickest_response <= self.duration / 8;
+
+        is_slow && ((load_fell_by_a_third && is_equally_slow) || had_fast_response)
+    }
+
+    /// Whether even the quickest response took noticeably longer than `unqueued_time`, as happens in a queue.
+    fn delayed_every_request(&self, unqueued_time: u64) -> bool {
+        let noticeably_slower = unqueued_time * 9 / 8;
+        let negligible_time = (self.duration / 8).max(WHOLE_TIMEOUT / 16);
+        self.answered_load > 0 && self.quickest_response > noticeably_slower.max(negligible_time)
+    }
+
+    fn had_many_timeouts(&self) -> bool {
+        8 * self.timed_out_load > self.peak_load
+    }
+
+    /// Whether the round was short, and many requests together took hardly longer than the quickest alone.
+    fn was_fast_and_parallel(&self, request_weight: u64) -> bool {
+        let had_many_requests = self.peak_load >= PARALLEL_REQUESTS_MIN * request_weight;
+        had_many_requests && self.duration <= (self.quickest_response * 5 / 4).min(WHOLE_TIMEOUT / 8)
+    }
+
+    /// Estimates the load that the target would finish in `time` at this round's throughput.
+    fn load_finished_in(&self, time: u64) -> u64 {
+        (self.answered_load * time / self.duration).min(GROWTH_FACTOR_MAX * self.peak_load)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Limiter {
-    ramp: u64,
+    slow_start_limit: u64,
     in_flight: u64,
-    capacity: u64,
+    load_limit: u64,
+    /// The summed weight of the requests in flight.
     load: u64,
     round: Round,
     /// The target's response time when requests do not queue there, in thousandths of the timeout.
-    baseline: u64,
-    /// Whether requests have queued at the target since this limiter was last idle. If so, `capacity` follows the
+    unqueued_time: u64,
+    /// Whether requests have queued at the target since this limiter was last idle. If so, `load_limit` follows the
     /// target's throughput.
-    has_queued: bool,
+    is_target_queueing: bool,
     /// The samples of the latest rounds, as long as each of them looked like a queue.
     slow_samples: u64,
     last_finished_at: Duration,
-    /// The previous round's peak load and shortest response time.
-    last_round: (u64, u64),
+    previous_round: RoundSummary,
     /// How many requests have ever got a connection, and how many of those have finished.
     connected: u64,
     finished: u64,
@@ -148,67 +225,63 @@ pub(super) struct Limiter {
 impl Limiter {
     pub(super) fn new() -> Self {
         Self {
-            ramp: RAMP_MIN,
-            capacity: CAPACITY_FIRST,
+            slow_start_limit: SLOW_START_MIN,
+            load_limit: INITIAL_LOAD_LIMIT,
             ..Self::default()
         }
     }
 
-    /// Returns two in-flight limits for requests like `demand`: the current one, and the one that applies after
-    /// ramp-up.
-    pub(super) fn limits(&self, demand: Demand) -> [usize; 2] {
-        let most = self.capacity.div_ceil(demand.load);
-        [most.min(self.ramp), most].map(|limit| usize::try_from(limit).unwrap_or(usize::MAX))
+    /// Converts the limits into numbers of requests of this class.
+    pub(super) fn limits(&self, request_class: RequestClass) -> InFlightLimits {
+        let requests_max = self.load_limit.div_ceil(request_class.weight);
+        InFlightLimits {
+            current: usize::try_from(requests_max.min(self.slow_start_limit)).unwrap_or(usize::MAX),
+            after_slow_start: usize::try_from(requests_max).unwrap_or(usize::MAX),
+        }
     }
 
     /// Returns whether the request may start while leaving capacity for `others` similar requests.
-    pub(super) fn has_room(&self, demand: Demand, others: u64) -> bool {
-        demand.precedence == Precedence::Exempt
-            || self.in_flight + others < self.ramp && self.has_capacity(demand, others)
+    pub(super) fn has_room(&self, request_class: RequestClass, others: u64) -> bool {
+        request_class.precedence == Precedence::Exempt
+            || self.in_flight + others < self.slow_start_limit && self.fits_load_limit(request_class, others)
     }
 
-    fn has_capacity(&self, demand: Demand, others: u64) -> bool {
-        let reserve = RESERVE * u64::from(demand.precedence == Precedence::Priority);
-        self.load + others * demand.load < self.capacity + reserve * demand.load
+    fn fits_load_limit(&self, request_class: RequestClass, others: u64) -> bool {
+        let reserve = RESERVE * u64::from(request_class.precedence == Precedence::Priority);
+        self.load + others * request_class.weight < self.load_limit + reserve * request_class.weight
     }
 
     /// Counts a request as in flight. The caller must have checked [`Self::has_room`], and must pass the ticket to
     /// [`Self::finish`].
-    pub(super) fn admit(&mut self, demand: Demand, now: Duration) -> Ticket {
+    pub(super) fn admit(&mut self, request_class: RequestClass, now: Duration) -> Ticket {
         if self.in_flight == 0 {
             self.begin_burst(now);
         }
 
-        if demand.precedence != Precedence::Exempt {
+        if request_class.precedence != Precedence::Exempt {
             self.in_flight += 1;
             self.admitted_since_idle += 1;
-            self.load += demand.load;
-            self.round.peak = self.round.peak.max(self.load);
+            self.load += request_class.weight;
+            // The next adjustment of the limit needs the highest load of this measurement round.
+            self.round.peak_load = self.round.peak_load.max(self.load);
         }
 
         Ticket {
-            demand,
+            request_class,
             admitted_at: now,
-            load: self.load,
-            finished: self.finished,
-            is_baseline: self.admitted_since_idle <= 2,
-            position: None,
+            load_at_admission: self.load,
+            finished_at_admission: self.finished,
+            is_at_burst_start: self.admitted_since_idle <= BURST_START_REQUESTS,
+            // Set by `connect`, once the request has a connection.
+            connection_order: None,
         }
     }
 
-    /// Resets the measurements for the first request after an idle period.
+    /// Resets the measurements, and any outdated limits, for the first request after an idle period.
     fn begin_burst(&mut self, now: Duration) {
-        if self.has_queued {
-            // Start the new burst with low limits. This node may have had the target to itself at the end of the last
-            // burst, but must now share it with the other nodes again.
-            self.has_queued = false;
-            self.capacity = self.capacity.min(CAPACITY_FIRST);
-            self.ramp = RAMP_MIN;
-        }
-        if now >= self.last_finished_at + FORGET_AFTER {
-            self.capacity = self.capacity.max(CAPACITY_FIRST);
-        }
+        self.reset_outdated_limits(now);
 
+        self.is_target_queueing = false;
         self.slow_samples = 0;
         self.admitted_since_idle = 0;
         self.quickest_on_new_connection = Duration::MAX;
@@ -216,13 +289,28 @@ impl Limiter {
         self.begin_round(now);
     }
 
+    /// Returns the limits to their initial values where the last burst is a poor guide for the next one.
+    fn reset_outdated_limits(&mut self, now: Duration) {
+        // Undo increases if the target was saturated. This node may have had it to itself at the end of the last
+        // burst, but must now share it with the other nodes again.
+        if self.is_target_queueing {
+            self.load_limit = self.load_limit.min(INITIAL_LOAD_LIMIT);
+            self.slow_start_limit = SLOW_START_MIN;
+        }
+
+        // Undo decreases once the target has had time to recover.
+        if now >= self.last_finished_at + LOAD_LIMIT_RECOVERY_TIME {
+            self.load_limit = self.load_limit.max(INITIAL_LOAD_LIMIT);
+        }
+    }
+
     /// Records that a request has a connection. Only a TLS handshake raises the slow-start limit, because the kernel
     /// completes a TCP handshake before the server accepts the connection.
     pub(super) fn connect(&mut self, ticket: &mut Ticket, has_tls: bool) {
         self.connected += 1;
-        ticket.position = Some(self.connected);
+        ticket.connection_order = Some(self.connected);
         if has_tls {
-            self.takes_at_once(self.awaiting_response());
+            self.record_parallelism(self.awaiting_response());
         }
     }
 
@@ -230,8 +318,9 @@ impl Limiter {
         self.connected - self.finished
     }
 
-    pub(super) fn takes_at_once(&mut self, requests: u64) {
-        self.ramp = self.ramp.max(2 * requests);
+    /// Records that the target has taken this many `requests` at once, which lets slow start allow twice as many.
+    pub(super) fn record_parallelism(&mut self, requests: u64) {
+        self.slow_start_limit = self.slow_start_limit.max(2 * requests);
     }
 
     /// Starts a probe if one is due and only the slow-start limit holds a request back. Returns the probe's position in
@@ -239,8 +328,8 @@ impl Limiter {
     ///
     /// A probe is an empty connection, which a server closes as soon as a worker accepts it. Without TLS, this is the
     /// only way to detect free workers before the first response.
-    pub(super) fn begin_probe(&mut self, demand: Demand, now: Duration) -> Option<u64> {
-        if now < self.next_probe || !self.has_capacity(demand, 0) {
+    pub(super) fn begin_probe(&mut self, request_class: RequestClass, now: Duration) -> Option<u64> {
+        if now < self.next_probe || !self.fits_load_limit(request_class, 0) {
             return None;
         }
 
@@ -252,170 +341,180 @@ impl Limiter {
     /// accepted at once. `position` comes from [`Self::begin_probe`], or is `None` if the server did not close the
     /// probe.
     pub(super) fn finish_probe(&mut self, position: Option<u64>, now: Duration) {
-        self.takes_at_once(position.unwrap_or(0).saturating_sub(self.finished));
+        self.record_parallelism(position.unwrap_or(0).saturating_sub(self.finished));
         self.next_probe = now + PROBE_INTERVAL;
     }
 
     /// Stops counting a request as in flight, and adjusts the limits according to its outcome and response time.
     ///
-    /// The capacity is adjusted once per round, which ends when as much load has finished as was in flight at its peak.
+    /// The load is the summed weight of the requests in flight. Its limit is adjusted after each measurement round,
+    /// which ends when as much load has finished as was in flight at its peak.
     pub(super) fn finish(&mut self, ticket: Ticket, outcome: Outcome, now: Duration) {
-        let demand = ticket.demand;
-        // Only a request that got a connection has a position.
-        if ticket.position.is_some() {
+        let request_class = ticket.request_class;
+        let was_connected = ticket.connection_order.is_some();
+        if was_connected {
             self.finished += 1;
         }
-        if demand.precedence == Precedence::Exempt {
+        if request_class.precedence == Precedence::Exempt {
             return;
         }
 
         self.last_finished_at = now;
         self.in_flight -= 1;
-        self.load -= demand.load;
+        self.load -= request_class.weight;
 
         let took = now.saturating_sub(ticket.admitted_at);
-        let response_time = demand.share_of_timeout(took);
+        let response_permille = request_class.permille_of_timeout(took);
         match outcome {
             Outcome::Response { is_new_connection } => {
-                self.round.answered += demand.load;
-                if ticket.is_baseline {
-                    self.baseline = response_time;
+                self.round.answered_load += request_class.weight;
+                // The first requests of a burst show how fast the target responds without a queue.
+                if ticket.is_at_burst_start {
+                    self.unqueued_time = response_permille;
                 }
                 if is_new_connection {
-                    self.adjust_ramp(ticket, took);
+                    self.adjust_slow_start_limit(ticket, took);
                 }
             }
-            Outcome::Timeout => self.round.timed_out += demand.load,
-            Outcome::Dropped => return self.lower_ramp(),
+            Outcome::Timeout => self.round.timed_out_load += request_class.weight,
+            Outcome::Dropped => return self.lower_slow_start_limit(),
             Outcome::Unknown => return,
         }
 
-        let is_in_order = ticket.position.is_some_and(|position| self.finished <= position);
-        if self.has_queued && response_time > WHOLE_TIMEOUT / 2 && is_in_order {
-            // This request took over half its timeout and no later one overtook it, so the target's queue is too long.
-            // Halve the load now, because the regular adjustment would come too late.
-            self.capacity = self.capacity.min(ticket.load / 2).max(demand.load);
-        }
+        self.halve_load_if_queued_too_long(ticket, response_permille);
+        self.round
+            .sample_if_near_peak(ticket.load_at_admission, response_permille);
 
-        let was_sent_near_peak = 4 * ticket.load > 3 * self.round.peak;
-        if was_sent_near_peak {
-            let quickest = self.round.quickest.unwrap_or(response_time);
-            self.round.quickest = Some(quickest.min(response_time));
-            self.round.samples += 1;
-        }
-
-        let is_round_over = self.round.answered + self.round.timed_out >= self.round.peak;
-        if is_round_over {
-            self.adjust_capacity(demand, now);
+        if self.round.is_over() {
+            self.adjust_load_limit(request_class, now);
             self.begin_round(now);
         }
     }
 
-    /// Adjusts the slow-start limit (`ramp`) after a response on a new connection. A response far slower than the
+    /// Cuts the load limit at once if the target's queue has made a request take over half its timeout. The adjustment
+    /// at the end of the round would come too late.
+    fn halve_load_if_queued_too_long(&mut self, ticket: Ticket, response_permille: u64) {
+        // A queue keeps requests in order. One that was overtaken was slow for a reason of its own.
+        let has_finished_in_order = ticket.connection_order.is_some_and(|order| self.finished <= order);
+
+        if self.is_target_queueing && response_permille > WHOLE_TIMEOUT / 2 && has_finished_in_order {
+            let one_request = ticket.request_class.weight;
+            self.load_limit = self.load_limit.min(ticket.load_at_admission / 2).max(one_request);
+        }
+    }
+
+    /// Adjusts the slow-start limit after a response on a new connection. A response far slower than the
     /// quickest lowers it, and evidence that the server handles several requests at once raises it.
-    fn adjust_ramp(&mut self, ticket: Ticket, took: Duration) {
+    fn adjust_slow_start_limit(&mut self, ticket: Ticket, took: Duration) {
         self.quickest_on_new_connection = self.quickest_on_new_connection.min(took);
         if took > 4 * self.quickest_on_new_connection + PROBE_INTERVAL {
-            self.lower_ramp();
+            self.lower_slow_start_limit();
         }
         // Estimate the server's parallelism. A fast request ran alongside all that were in flight at its start; a
         // slower one at least alongside those that it overtook.
         let is_prompt = took <= PROMPT_MAX.min(self.quickest_on_new_connection * 3 / 2);
-        let finished_before = if is_prompt { ticket.finished } else { self.finished };
-        let served_at_once = ticket.position.unwrap_or(0).saturating_sub(finished_before);
-        self.takes_at_once(served_at_once);
+        let finished_before = if is_prompt {
+            ticket.finished_at_admission
+        } else {
+            self.finished
+        };
+        let served_at_once = ticket.connection_order.unwrap_or(0).saturating_sub(finished_before);
+        self.record_parallelism(served_at_once);
     }
 
     /// Lowers the slow-start limit on requests in flight by one. A single lost packet thus costs little, while the many
     /// drops of a full listen queue remove the whole excess.
-    fn lower_ramp(&mut self) {
-        self.ramp = (self.ramp - 1).max(RAMP_MIN);
+    fn lower_slow_start_limit(&mut self) {
+        self.slow_start_limit = (self.slow_start_limit - 1).max(SLOW_START_MIN);
     }
 
-    /// Sets the capacity from the measurements of the round that has just ended.
-    fn adjust_capacity(&mut self, demand: Demand, now: Duration) {
-        let Some(quickest) = self.round.quickest else { return };
-        let round_time = demand.share_of_timeout(now.saturating_sub(self.round.began)).max(1);
+    /// Sets the load limit from the measurements of the round that has just ended.
+    fn adjust_load_limit(&mut self, request_class: RequestClass, now: Duration) {
+        let Some(quickest_response) = self.round.quickest else {
+            return;
+        };
+        let elapsed = now.saturating_sub(self.round.began);
+        let round = RoundSummary {
+            peak_load: self.round.peak_load,
+            answered_load: self.round.answered_load,
+            timed_out_load: self.round.timed_out_load,
+            quickest_response,
+            samples: self.round.samples,
+            // At least 1, because throughput is computed by dividing by it.
+            duration: request_class.permille_of_timeout(elapsed).max(1),
+        };
 
-        self.detect_queue(quickest, round_time);
-        self.capacity = self.next_capacity(demand, quickest, round_time).max(demand.load);
+        self.detect_queue(&round);
+        self.previous_round = round;
+
+        // Always leave room for one request.
+        self.load_limit = self
+            .next_load_limit(&round, request_class.weight)
+            .max(request_class.weight);
     }
 
-    /// Decides whether a round's delays come from a queue at the target or from a slow handler. `quickest` is the
-    /// round's shortest response time. Both times are in thousandths of the timeout.
-    fn detect_queue(&mut self, quickest: u64, round_time: u64) {
-        let round = &self.round;
-        let (last_peak, last_quickest) = self.last_round;
-        self.last_round = (round.peak, quickest);
-
-        // If lowering the load did not speed up the responses, or some were fast at full load, the delay comes from a
-        // slow handler. It becomes the new baseline.
-        let load_has_dropped = 3 * round.peak <= 2 * last_peak;
-        let is_as_slow_with_less_load = load_has_dropped && quickest.abs_diff(last_quickest) <= quickest / 16;
-        let had_fast_response = quickest <= round_time / 8;
-        let is_slow_round = round.timed_out == 0 && round_time > WHOLE_TIMEOUT / 3;
-        if is_slow_round && (is_as_slow_with_less_load || had_fast_response) {
-            self.baseline = round_time;
-            self.has_queued = false;
+    /// Decides whether the delays in a measurement round come from a queue at the target or from a slow handler. Also
+    /// updates `unqueued_time`, the estimated response time without a queue.
+    fn detect_queue(&mut self, round: &RoundSummary) {
+        // Sending less would not speed up a slow handler, so accept its time as normal.
+        if round.shows_slow_handler(&self.previous_round) {
+            self.unqueued_time = round.duration;
+            self.is_target_queueing = false;
         }
 
-        // A queue delays every request, so even the quickest is noticeably slower than the baseline.
-        let queue_threshold = (self.baseline * 9 / 8).max(round_time / 8).max(WHOLE_TIMEOUT / 16);
-        if round.answered > 0 && quickest > queue_threshold {
+        // Only several delayed responses in a row are evidence of a queue.
+        if round.delayed_every_request(self.unqueued_time) {
             self.slow_samples += round.samples;
         } else {
             self.slow_samples = 0;
         }
-        self.has_queued |= self.slow_samples >= QUEUE_EVIDENCE;
+        self.is_target_queueing |= self.slow_samples >= QUEUE_SAMPLES_MIN;
 
-        self.baseline = self.baseline.min(quickest.max(round_time));
+        // Lower the estimate if the target has become faster. One quick response is not enough: the whole round must
+        // have been quick too.
+        let observed_time = round.quickest_response.max(round.duration);
+        self.unqueued_time = self.unqueued_time.min(observed_time);
     }
 
-    /// Chooses the capacity for the next round, so that requests finish well within their timeout.
-    ///
-    /// The capacity is the load that may be in flight. `quickest` is the last round's shortest response time, and
-    /// `round_time` its duration, both in thousandths of the timeout.
-    fn next_capacity(&self, demand: Demand, quickest: u64, round_time: u64) -> u64 {
-        let peak = self.round.peak;
-        let answered = self.round.answered;
-        // The load that the target would finish in `time` at this round's throughput, with growth limited to eightfold.
-        let finished_within = |time: u64| (answered * time / round_time).min(8 * peak);
-
-        // The target's queue is dangerously long, so at least halve the load.
-        if self.has_queued && quickest > WHOLE_TIMEOUT / 3 {
-            return self.capacity.min(peak / 2).min(finished_within(WHOLE_TIMEOUT / 2));
+    /// Chooses how much load (the summed weight of requests) may be in flight, so that requests finish well within
+    /// their timeout. `round` has the latest measurements, with times relative to `WHOLE_TIMEOUT`.
+    fn next_load_limit(&self, round: &RoundSummary, request_weight: u64) -> u64 {
+        let is_queue_too_long = self.is_target_queueing && round.quickest_response > WHOLE_TIMEOUT / 3;
+        if is_queue_too_long {
+            let halved = self.load_limit.min(round.peak_load / 2);
+            return halved.min(round.load_finished_in(WHOLE_TIMEOUT / 2));
         }
 
-        // Many requests timed out, but perhaps not from overload, so do not cut the capacity below its initial value.
-        // The flow's circuit breaker deals with a target that is down.
-        if 8 * self.round.timed_out > peak {
-            return self.capacity.min(CAPACITY_FIRST.max(answered / 2));
+        // Timeouts need not come from overload, so they do not cut the limit below its initial value. The flow's
+        // circuit breaker deals with a target that is down.
+        if round.had_many_timeouts() {
+            return self.load_limit.min(INITIAL_LOAD_LIMIT.max(round.answered_load / 2));
         }
 
-        // A round that used less than half of the capacity has not tested it.
-        if 2 * peak < self.capacity {
-            return self.capacity;
+        // A round that used less than half of the limit has not tested it.
+        if 2 * round.peak_load < self.load_limit {
+            return self.load_limit;
         }
 
         // The queue is tolerable. Follow the target's throughput, and keep growing slightly.
-        if self.has_queued {
-            return finished_within(WHOLE_TIMEOUT / 4).max(self.capacity.min(peak) * 17 / 16);
+        if self.is_target_queueing {
+            let slightly_more = self.load_limit.min(round.peak_load) * 17 / 16;
+            return round.load_finished_in(WHOLE_TIMEOUT / 4).max(slightly_more);
         }
 
-        // If the target served all requests quickly and in parallel, allow what it can finish in 80% of the timeout,
-        // even without any further worker. Otherwise grow more carefully.
-        let was_parallel = peak >= 8 * demand.load && round_time <= (quickest * 5 / 4).min(WHOLE_TIMEOUT / 8);
-        if was_parallel {
-            finished_within(WHOLE_TIMEOUT * 4 / 5)
-        } else {
-            finished_within(WHOLE_TIMEOUT / 3).max(peak * 3 / 2)
+        // Grow boldly for a fast target. Even if its throughput rises no further, requests take 80% of their timeout.
+        if round.was_fast_and_parallel(request_weight) {
+            return round.load_finished_in(WHOLE_TIMEOUT * 4 / 5);
         }
+
+        // Otherwise grow more carefully, but by at least half.
+        round.load_finished_in(WHOLE_TIMEOUT / 3).max(round.peak_load * 3 / 2)
     }
 
     fn begin_round(&mut self, now: Duration) {
         self.round = Round {
             began: now,
-            peak: self.load,
+            peak_load: self.load,
             ..Round::default()
         };
     }

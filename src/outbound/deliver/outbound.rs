@@ -23,7 +23,7 @@ use xcron_types::limits::CHANNEL_REPLY_BYTES_MAX;
 impl HttpDeliver {
     /// Posts JSON on a new connection, within the callback timeout.
     pub(crate) async fn post(&self, url: Url, mut headers: HeaderMap, json: Vec<u8>) -> Result<ServiceReply, NotSent> {
-        self.check(&url)?;
+        self.ensure_target_allowed(&url)?;
 
         headers.insert(
             CONTENT_TYPE,
@@ -51,7 +51,7 @@ impl HttpDeliver {
     /// Sends a GET on a new connection, and expects a 2xx within the callback timeout. Errors omit the URL's path and
     /// query.
     pub async fn ping(&self, url: Url) -> Result<(), String> {
-        self.check(&url).map_err(|refusal| refusal.cause)?;
+        self.ensure_target_allowed(&url).map_err(|refusal| refusal.cause)?;
         let request = ServiceRequest {
             url: &url,
             headers: HeaderMap::new(),
@@ -68,7 +68,7 @@ impl HttpDeliver {
 
     /// A connection to the host and port of an `http` URL, and the bytes that the server has already sent on it.
     pub(crate) async fn connect(&self, server: &Url) -> Result<(TcpStream, Bytes), NotSent> {
-        self.check(server)?;
+        self.ensure_target_allowed(server)?;
         let connector = self.0.clients.connector();
         let host = server.host_str().unwrap_or_default();
         let port = server.port_or_known_default().unwrap_or_default();
@@ -88,7 +88,7 @@ impl HttpDeliver {
         tls.connect(name, stream).await.map_err(failed)
     }
 
-    fn check(&self, url: &Url) -> Result<(), NotSent> {
+    fn ensure_target_allowed(&self, url: &Url) -> Result<(), NotSent> {
         if !self.0.clients.permits(url) {
             return Err(not_sent(Failure::new(NoAnswer::NotAllowed, "")));
         }

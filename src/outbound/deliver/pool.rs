@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
@@ -16,9 +16,11 @@ use xcron_runtime::fast_map::FastMap;
 use xcron_types::limits::{KEPT_CONNECTION_MS_MAX, KEPT_CONNECTION_MS_MIN, WATCHED_FLOWS_MAX};
 
 use crate::deliver::HeldAttempts;
-use crate::deliver::endpoint::Endpoint;
+use crate::deliver::endpoint::{Endpoint, Reservation};
 
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+/// Unused endpoints are evicted whenever the number of endpoints reaches a multiple of this.
+const EVICTION_STEP: usize = WATCHED_FLOWS_MAX;
 
 /// Identifies an endpoint by TLS configuration id, origin (scheme, host and port) and namespace.
 type Key = (u64, Arc<str>, Box<str>);
@@ -76,14 +78,9 @@ impl Pool {
             return endpoint.clone();
         }
 
-        if endpoints.len().is_multiple_of(WATCHED_FLOWS_MAX) {
-            // The table has grown large, so evict unused endpoints. Keep those with the highest concurrency limits,
-            // which took longest to learn, so that a flood of one-off calls does not evict them.
-            let mut limits: Vec<usize> = endpoints.values().map(|endpoint| endpoint.limit()).collect();
-            limits.sort_unstable();
-            if let Some(&cutoff) = limits.iter().nth_back(WATCHED_FLOWS_MAX / 2) {
-                endpoints.retain(|_, endpoint| is_in_use(endpoint) || endpoint.limit() > cutoff);
-            }
+        // Endpoints in use survive an eviction, so with a plain threshold every insertion could scan the whole table.
+        if endpoints.len().is_multiple_of(EVICTION_STEP) {
+            evict_unused(&mut endpoints);
         }
 
         let (_, origin, _) = &key;
@@ -102,16 +99,26 @@ impl Pool {
         held
     }
 
-    /// Reserves pool capacity for a new connection. Returns the permit and the time at which the connection is retired
-    /// even if busy, or `None` if the pool is full.
-    pub(super) fn reserve_connection(&self) -> Option<(OwnedSemaphorePermit, Duration)> {
+    /// Reserves pool capacity for a new connection. Returns `None` if the pool is full.
+    pub(super) fn reserve_connection(&self) -> Option<Reservation> {
         // Random, so that nodes that were started together do not reconnect to a target at the same moment.
         let life_ms =
             KEPT_CONNECTION_MS_MIN + self.entropy.next_u64() % (KEPT_CONNECTION_MS_MAX - KEPT_CONNECTION_MS_MIN + 1);
-        Some((
-            self.connection_permits.clone().try_acquire_owned().ok()?,
-            self.clock.monotonic() + Duration::from_millis(life_ms),
-        ))
+        Some(Reservation {
+            _permit: self.connection_permits.clone().try_acquire_owned().ok()?,
+            retire_at: self.clock.monotonic() + Duration::from_millis(life_ms),
+        })
+    }
+}
+
+/// Removes unused endpoints, except for those with the highest concurrency limits. Those limits took longest to learn,
+/// and should survive a flood of one-off calls.
+fn evict_unused(endpoints: &mut FastMap<Key, Arc<Endpoint>>) {
+    let mut limits: Vec<usize> = endpoints.values().map(|endpoint| endpoint.limit()).collect();
+    limits.sort_unstable();
+
+    if let Some(&cutoff) = limits.iter().nth_back(EVICTION_STEP / 2) {
+        endpoints.retain(|_, endpoint| is_in_use(endpoint) || endpoint.limit() > cutoff);
     }
 }
 

@@ -66,7 +66,7 @@ impl Secrets {
 
         if name == "cookie" {
             for (_, value) in value.split(';').filter_map(|cookie| cookie.split_once('=')) {
-                self.add_part(value.trim().trim_matches('"'));
+                self.add_unless_short(value.trim().trim_matches('"'));
             }
             return;
         }
@@ -76,23 +76,23 @@ impl Secrets {
             return;
         };
         let token = token.trim();
-        self.add_part(token);
+        self.add_unless_short(token);
 
         if scheme.eq_ignore_ascii_case("basic")
             && let Ok(login) = STANDARD.decode(token)
             && let Some((user, password)) = String::from_utf8_lossy(&login).split_once(':')
         {
             // Some services take an API key as the user name.
-            self.add_part(if password.is_empty() { user } else { password });
+            self.add_unless_short(if password.is_empty() { user } else { password });
         }
     }
 
     /// Adds the secret parameters of a callback URL.
     pub(super) fn add_query(&mut self, url: &str) {
         for value in secret::values(url) {
-            self.add_part(value);
+            self.add_unless_short(value);
             for (decoded, _) in form_urlencoded::parse(value.replace('=', "%3D").as_bytes()) {
-                self.add_part(&decoded);
+                self.add_unless_short(&decoded);
             }
         }
     }
@@ -102,10 +102,10 @@ impl Secrets {
     pub(super) fn add_report_url(&mut self, url: &str) {
         self.add(url);
         let parts = url.split(['/', '?', '&', '=']).skip(3);
-        self.add_part(parts.max_by_key(|part| part.len()).unwrap_or_default());
+        self.add_unless_short(parts.max_by_key(|part| part.len()).unwrap_or_default());
     }
 
-    fn add_part(&mut self, part: &str) {
+    fn add_unless_short(&mut self, part: &str) {
         if part.len() >= PART_BYTES_MIN {
             self.add(part);
         }
@@ -128,25 +128,29 @@ impl Secrets {
         self.0.iter().map(Vec::len).max().unwrap_or(0) * ESCAPED_BYTES_MAX
     }
 
-    /// Returns, for each offset in `text`, the end of the longest secret that starts there, or 0 if none does.
+    /// Returns, for each offset in `text`, the end of the longest secret that starts there, or 0 if none does. Secrets
+    /// are also found behind URL, JSON and HTML escapes.
+    ///
+    /// If `is_whole` is false, `text` was truncated, so the start of a secret at its end counts as a secret too.
     fn secret_ends(&self, text: &[u8], is_whole: bool) -> Vec<usize> {
         let mut ends = vec![0; text.len()];
         if self.0.is_empty() || text.is_empty() {
             return ends;
         }
 
-        // The faster kinds of automaton take longer to build than they save on a single text.
+        // The faster kinds of automaton take longer to build than they save on a single text. Building fails only
+        // for huge patterns, and these all come from one request.
         let automaton = AhoCorasick::builder()
             .kind(Some(AhoCorasickKind::NoncontiguousNFA))
             .dense_depth(1)
             .build(&self.0)
             .expect("the headers of a request are far below its limits");
 
-        // A `%` before a secret makes its start look like an escape, so the text is also searched as it is. `offsets`
-        // maps each byte of a view to its offset in `text`.
+        // Search both the unescaped and the verbatim text, because a `%` before a secret makes its start look like an
+        // escape. `offsets` maps each byte of `haystack` to its offset in `text`.
         let verbatim: (Vec<u8>, Vec<usize>) = (text.to_vec(), (0..text.len()).collect());
-        for (view, offsets) in [verbatim, unescaped(text)] {
-            for secret in automaton.find_overlapping_iter(&view) {
+        for (haystack, offsets) in [verbatim, unescaped(text)] {
+            for secret in automaton.find_overlapping_iter(&haystack) {
                 let start = offsets[secret.start()];
                 let end = offsets.get(secret.end()).copied().unwrap_or(text.len());
                 ends[start] = ends[start].max(end);
@@ -156,7 +160,7 @@ impl Secrets {
             }
 
             // A truncated text may end in the middle of a secret, and even in the middle of one of its escapes.
-            for truncated in [&view[..], without_open_escape(&view)] {
+            for truncated in [&haystack[..], without_open_escape(&haystack)] {
                 if let Some(at) = (0..truncated.len()).find(|at| self.is_prefix_of_secret(&truncated[*at..])) {
                     ends[offsets[at]] = text.len();
                 }

@@ -39,31 +39,29 @@ impl Reports {
         }
     }
 
-    /// Converts a failed request to `url` into the attempt's result. `is_sent` means that part of the request may have
-    /// been sent.
-    pub(super) fn failed(&self, url: &str, failure: &Failure, is_sent: bool) -> Delivered {
+    /// Converts a failed request to `url` into the attempt's result (`Delivered` covers failures too), and logs it if
+    /// its exact cause is known. `is_sent` means that part of the request may have been sent.
+    pub(super) fn log_and_convert(&self, url: &str, failure: &Failure, is_sent: bool) -> Delivered {
         let kind = match failure.fault {
-            Fault::Lacks(limit) => return Delivered::NotTried(limit),
+            Fault::Lacks(local_resource) => return Delivered::NotTried(local_resource),
             Fault::Failed(NoAnswer::Caused(cause)) => {
                 self.log(url, cause, &failure.text);
-
-                // Record the exact cause only if every node can read it, and otherwise its general kind. Release 0.1.0
-                // would misread the cause as an HTTP status.
-                let is_understood = self
-                    .release
-                    .get()
-                    .is_none_or(|release| Feature::ExactCauses.is_read_by(release()));
-                if is_understood {
-                    NoAnswer::Caused(cause)
-                } else {
-                    cause.of()
-                }
+                self.kind_readable_by_all_nodes(cause)
             }
             Fault::Failed(kind) => kind,
         };
 
         let answer = TargetAnswer::None { kind };
         Delivered::Ended { answer, is_sent }
+    }
+
+    /// Returns the exact cause if every node can read it, and otherwise its general kind. Release 0.1.0 would misread
+    /// the cause as an HTTP status.
+    fn kind_readable_by_all_nodes(&self, cause: Cause) -> NoAnswer {
+        match self.release.get() {
+            Some(oldest_release) if !Feature::ExactCauses.is_read_by(oldest_release()) => cause.of(),
+            _ => NoAnswer::Caused(cause),
+        }
     }
 
     /// Warns that a target is unreachable, with a rate limit for each target and cause.

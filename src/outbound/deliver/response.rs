@@ -75,7 +75,7 @@ impl Decoder {
     }
 
     /// Records that the target has closed the connection. Returns whether the response is complete.
-    pub(super) fn closed(&mut self) -> bool {
+    pub(super) fn end_stream(&mut self) -> bool {
         self.is_last = true;
         if self.next == Next::BodyUntilClose {
             self.next = Next::Nothing;
@@ -95,7 +95,7 @@ impl Decoder {
             let unsearched = &input[searched.saturating_sub(2)..];
             let may_be_complete = searched == 0 || unsearched.windows(2).any(|pair| pair == b"\n\n" || pair == b"\n\r");
             let head = if may_be_complete && !input.is_empty() {
-                self.parse(input)?
+                self.consume_head(input)?
             } else {
                 None
             };
@@ -104,7 +104,7 @@ impl Decoder {
                 break;
             }
 
-            // Another head follows an interim response, such as `100 Continue`.
+            // `consume_head` has advanced `self.next`: to another head after an interim response like `100 Continue`.
             let is_interim = matches!(self.next, Next::Head { .. });
             if !is_interim {
                 return Ok(head);
@@ -115,7 +115,7 @@ impl Decoder {
     }
 
     /// Takes a head from `input`, if it is complete, and notes what follows it.
-    fn parse(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
+    fn consume_head(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
         let mut header_storage = [MaybeUninit::uninit(); ANSWER_HEADERS_MAX];
         let mut parsed = httparse::Response::new(&mut []);
         let progress = httparse::ParserConfig::default()
@@ -288,11 +288,11 @@ fn after_line(expected: Next, line: &[u8]) -> Result<Next, Malformed> {
 
 /// A decoded response: its status, its headers, and its body if that is complete. `None` if no response head was
 /// decoded.
-type Read = Option<(StatusCode, HeaderMap, Option<Vec<u8>>)>;
+type DecodedResponse = Option<(StatusCode, HeaderMap, Option<Vec<u8>>)>;
 
 /// Decodes a response for tests and fuzzing: feeds `wire` to the decoder in pieces of `step` bytes, and then ends the
 /// stream. Returns the response, and whether the connection could have been reused for another request.
-pub fn decoded(wire: &[u8], step: usize, is_head_request: bool) -> (Read, bool) {
+pub fn decoded(wire: &[u8], step: usize, is_head_request: bool) -> (DecodedResponse, bool) {
     let mut decoder = Decoder::default();
     decoder.begin(is_head_request);
 
@@ -311,7 +311,7 @@ pub fn decoded(wire: &[u8], step: usize, is_head_request: bool) -> (Read, bool) 
     });
 
     let is_reusable = decoder.allows_request() && input.is_empty();
-    let is_complete = result.is_ok() && decoder.closed();
+    let is_complete = result.is_ok() && decoder.end_stream();
     let response = head.map(|head| (head.status(), head.headers().clone(), is_complete.then_some(body)));
     (response, is_reusable)
 }

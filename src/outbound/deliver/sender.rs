@@ -20,7 +20,7 @@ use crate::deliver::credentials::{Credential, Credentials, Token};
 use crate::deliver::endpoint::{Endpoint, RequestSlot};
 use crate::deliver::failure::{Failure, Fault};
 use crate::deliver::headers::{DEFAULTS, own_headers, task_headers};
-use crate::deliver::limiter::{Demand, Outcome};
+use crate::deliver::limiter::{Outcome, RequestClass};
 use crate::deliver::redact::Secrets;
 use crate::deliver::report::Reports;
 use crate::deliver::request::RequestBytes;
@@ -42,7 +42,7 @@ pub(super) struct Sender {
     pub(super) credentials: Credentials,
     /// Signs the requests.
     pub(super) secret: ClusterSecret,
-    pub(super) reports: Reports,
+    pub(super) failure_reporter: Reports,
 }
 
 /// A response's result, and its captured content if that is to be stored.
@@ -58,7 +58,7 @@ struct Sending<'a> {
     token: Option<Arc<Token>>,
     secret: &'a ClusterSecret,
     pacing: Pacing,
-    demand: Demand,
+    request_class: RequestClass,
     /// Deadline for the whole attempt, including reading the response.
     deadline: Instant,
 }
@@ -67,12 +67,15 @@ struct Sending<'a> {
 #[derive(Default)]
 struct Progress {
     is_sent: bool,
-    learned: Learned,
+    observations: Learned,
 }
 
 impl Sender {
     /// Makes one attempt of a callback. Returns its result with any response or error to keep in the history, and what
     /// it has shown about the target's connections. `may_send` can withdraw the request just before it is written.
+    ///
+    /// `extras` says how to check and capture the response, and `pacing` how the request is queued under the target's
+    /// concurrency limit.
     pub(super) async fn attempt(
         self: Arc<Self>,
         attempt: Attempt,
@@ -99,16 +102,17 @@ impl Sender {
 
                 let is_kept = extras.reading.capture != Capture::Never;
                 let captured = is_kept.then(|| Box::new(self.captured_error(&attempt, &extras, &failure)));
-                (self.reports.failed(&attempt.url, &failure, is_sent), captured)
+                let result = self.failure_reporter.log_and_convert(&attempt.url, &failure, is_sent);
+                (result, captured)
             }
         };
 
-        (exchanged, progress.learned)
+        (exchanged, progress.observations)
     }
 
     /// Builds the redacted error stored in the history for an attempt that got no response.
     fn captured_error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Captured {
-        let secrets = secrets(attempt, extras, None, None);
+        let secrets = request_secrets(attempt, extras, None, None);
         let message = secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX);
         let address = if failure.has_tried_target() {
             self.clients.addresses_of(&attempt.url)
@@ -124,7 +128,7 @@ impl Sender {
     pub(super) async fn connect_ahead(self: Arc<Self>, expected: Expected) -> Option<TargetAnswer> {
         let failure = self.prepare_target(&expected).await.err()?;
 
-        match self.reports.failed(&expected.url, &failure, false) {
+        match self.failure_reporter.log_and_convert(&expected.url, &failure, false) {
             Delivered::Ended { answer, .. } => Some(answer),
             Delivered::Withdrawn | Delivered::NotTried(_) => None,
         }
@@ -160,18 +164,11 @@ impl Sender {
         }
 
         let connector = self.clients.connector().clone();
-        let Err(failure) = connector.connect(site.uri.clone(), || ()).await else {
+        let on_tcp_connected = || ();
+        let Err(failure) = connector.connect(site.uri.clone(), on_tcp_connected).await else {
             return Some(true);
         };
-
-        match failure.fault {
-            // A TLS failure still proves that the target is reachable. The target may just want a client certificate,
-            // which probes do not have.
-            Fault::Failed(NoAnswer::Caused(cause)) if cause.of() == NoAnswer::Tls => Some(true),
-            Fault::Failed(kind) if kind.is_connect_failure() => Some(false),
-            Fault::Lacks(LocalLimit::Route) => Some(false),
-            Fault::Failed(_) | Fault::Lacks(_) => None,
-        }
+        reachability_shown_by(failure.fault)
     }
 
     /// Parses the URL's origin. Fails if the URL is invalid or the target rules forbid it.
@@ -185,6 +182,9 @@ impl Sender {
 
     /// Sends the request with its target's credentials. `None` means that nothing was sent, because the pre-send check
     /// failed or the target stayed busy.
+    ///
+    /// `extras` says how to check and capture the response, and `pacing` how the request is queued. `progress` collects
+    /// the facts that the caller needs even after a failure.
     async fn send(
         &self,
         attempt: &Attempt,
@@ -234,25 +234,29 @@ impl Sender {
             token,
             secret: &self.secret,
             pacing,
-            demand: Demand::new(attempt_timeout, pacing.nodes, pacing.precedence),
+            request_class: RequestClass::new(attempt_timeout, pacing.nodes, pacing.precedence),
             deadline,
         };
         let endpoint = clients.endpoint(attempt.task_id.namespace(), &site);
-        let answered = sending.exchange(&endpoint, &site, &headers, progress).await;
+        let result = sending.exchange(&endpoint, &site, &headers, progress).await;
 
-        let [current_limit, _] = endpoint.limits(sending.demand);
-        progress.learned.connect_limit = Some(current_limit);
+        progress.observations.connect_limit = Some(endpoint.limits(sending.request_class).current);
         // The deadline was extended by exactly the time that the attempt spent in the target's queue.
-        progress.learned.waited = sending.deadline - deadline;
-        answered
+        progress.observations.waited = sending.deadline - deadline;
+        result
     }
 }
 
 impl Sending<'_> {
-    /// Serialises the signed request. Unless the connection `may_be_kept`, the request asks the target to close it.
+    /// Serialises the signed request. Without `keep_alive`, the request asks the target to close the connection.
     ///
     /// Returns two buffers: the head with the start of the body, and the rest of the body.
-    fn request(&self, site: &Site, headers: &HeaderMap, may_be_kept: bool) -> Result<(Vec<u8>, &[u8]), Failure> {
+    fn serialise_request(
+        &self,
+        site: &Site,
+        headers: &HeaderMap,
+        keep_alive: bool,
+    ) -> Result<(Vec<u8>, &[u8]), Failure> {
         let attempt = self.attempt;
         let path = path_of(&attempt.url).ok_or_else(bad_url)?;
 
@@ -260,7 +264,10 @@ impl Sending<'_> {
         own_headers(attempt, self.extras, self.secret, |name, value| {
             request.header(name, value.as_bytes());
         });
-        if self.extras.reading.batch.is_some() {
+
+        // The receiver of a batch needs the time left, to stop early and respond with the runs that it has not done.
+        let is_batch = self.extras.reading.batch.is_some();
+        if is_batch {
             #[expect(clippy::disallowed_methods, reason = "the deadline is a timer of the runtime")]
             let time_left = self.deadline.saturating_duration_since(Instant::now());
             request.header(webhook::TIMEOUT, format!("{:.3}", time_left.as_secs_f64()).as_bytes());
@@ -270,7 +277,7 @@ impl Sending<'_> {
             request.header(name.as_str(), value.as_bytes());
         }
         request.header("host", site.host.as_bytes());
-        if !may_be_kept {
+        if !keep_alive {
             request.header("connection", b"close");
         }
 
@@ -278,6 +285,8 @@ impl Sending<'_> {
     }
 
     /// Gets a connection, sends the request and reads the response. `None` means that nothing was sent.
+    ///
+    /// `site` is the target's address, and `endpoint` holds its open connections and its queue of waiting attempts.
     async fn exchange(
         &mut self,
         endpoint: &Arc<Endpoint>,
@@ -285,19 +294,24 @@ impl Sending<'_> {
         headers: &HeaderMap,
         progress: &mut Progress,
     ) -> Result<Option<ResponseResult>, Failure> {
-        let needs_new = self.attempt.needs_own_connection;
-        let ready_slot = if needs_new { None } else { endpoint.take(self.demand) };
+        let needs_new_connection = self.attempt.needs_own_connection;
+        let ready_slot = if needs_new_connection {
+            None
+        } else {
+            endpoint.try_take_slot(self.request_class)
+        };
+
         // Use an open connection at once, unless the target has yet to prove that it supports reuse.
         let acquired = match ready_slot {
-            Some(RequestSlot::Send(link, permit)) if !link.is_on_trial => Some((link, permit)),
+            Some(RequestSlot::Send(link, permit)) if !link.is_reuse_unproven => Some((link, permit)),
             slot => {
                 let acquiring = Acquiring {
                     clients: self.clients,
                     endpoint,
                     site,
                     flow: self.pacing.flow,
-                    demand: self.demand,
-                    needs_new,
+                    request_class: self.request_class,
+                    needs_new_connection,
                     deadline: &mut self.deadline,
                 };
                 // Box this slow path, so that it does not enlarge the future of every attempt that finds an open
@@ -306,10 +320,11 @@ impl Sending<'_> {
             }
         };
         let Some((mut link, permit)) = acquired else {
-            progress.learned.is_still_held = true;
+            // The wait has timed out, with the attempt still held back by the target's concurrency limit.
+            progress.observations.is_still_held = true;
             return Ok(None);
         };
-        let (start, rest) = self.request(site, headers, link.may_be_kept())?;
+        let (head_and_body_start, body_rest) = self.serialise_request(site, headers, link.has_pool_reservation())?;
 
         // There must be no await between this check and writing the first byte. Otherwise the node could lose the right
         // to send in between, for example by losing its Raft leadership.
@@ -321,11 +336,8 @@ impl Sending<'_> {
         progress.is_sent = true;
         let sent_at = self.clients.now();
         let is_head_request = self.attempt.method == task::Method::Head;
-        let response = match link
-            .connection
-            .send([&start, rest], is_head_request, self.deadline)
-            .await
-        {
+        let request = [head_and_body_start.as_slice(), body_rest];
+        let response = match link.connection.send(request, is_head_request, self.deadline).await {
             Ok(Some(response)) => response,
             Ok(None) => {
                 permit.finish(Outcome::Timeout);
@@ -334,36 +346,44 @@ impl Sending<'_> {
             Err(failure) => {
                 // The target was probably closing this idle connection just as it was reused.
                 if failure.is_reset() && link.was_idle() && !link.connection.has_received_bytes() {
-                    progress.learned.was_stale = true;
+                    progress.observations.was_stale = true;
                     endpoint.note_broken(&link);
                 }
                 return Err(failure);
             }
         };
 
-        progress.learned.is_busy = is_busy(&response, self.pacing.busy);
-        if let Some(time_in_handler) = handler_time(response.headers()) {
-            let took = self.clients.now().saturating_sub(sent_at);
-            progress.learned.transit = Some(took.saturating_sub(time_in_handler));
-        }
+        self.observe_target_load(&response, sent_at, &mut progress.observations);
 
-        let answered = if response.body().is_end_stream() && !self.extras.reading.needs_body(&response) {
-            (self.answer(&response), None)
+        let can_skip_body = response.body().is_end_stream() && !self.extras.reading.needs_body(&response);
+        let result = if can_skip_body {
+            let captured_body = None;
+            (self.handle_status(&response), captured_body)
         } else {
-            Box::pin(self.read(response)).await
+            Box::pin(self.read_body(response)).await
         };
 
-        if progress.learned.is_busy {
+        if progress.observations.is_busy {
             // A load balancer may tie a connection to one process. A new connection can reach a process that is free.
             link.connection.close();
         } else {
-            endpoint.responded(link, permit);
+            endpoint.release_after_response(link, permit);
         }
-        Ok(Some(answered))
+        Ok(Some(result))
+    }
+
+    /// Records whether the response says that the target is busy, and how long the request spent outside its handler.
+    fn observe_target_load<B>(&self, response: &Response<B>, sent_at: Duration, observations: &mut Learned) {
+        observations.is_busy = is_busy(response, self.pacing.busy);
+
+        if let Some(time_in_handler) = handler_time(response.headers()) {
+            let took = self.clients.now().saturating_sub(sent_at);
+            observations.transit = Some(took.saturating_sub(time_in_handler));
+        }
     }
 
     /// Derives the attempt's result from the response's status and headers. A 401 also discards the OAuth token.
-    fn answer<B>(&self, response: &Response<B>) -> TargetAnswer {
+    fn handle_status<B>(&self, response: &Response<B>) -> TargetAnswer {
         // After a 401, discard the OAuth token so that the next attempt fetches a new one. Do not resend the request
         // here, because the target may have acted on it.
         if response.status() == StatusCode::UNAUTHORIZED
@@ -377,11 +397,11 @@ impl Sending<'_> {
 
     /// Reads the body until the attempt's deadline: to check or capture it, or else only to keep the connection
     /// reusable.
-    async fn read(&self, response: Response<impl ResponseBody>) -> ResponseResult {
-        let answer = self.answer(&response);
+    async fn read_body(&self, response: Response<impl ResponseBody>) -> ResponseResult {
+        let answer = self.handle_status(&response);
         if self.extras.reading.needs_body(&response) {
             let token = self.token.as_ref().map(|token| &token.header);
-            let secrets = secrets(self.attempt, self.extras, self.credential, token);
+            let secrets = request_secrets(self.attempt, self.extras, self.credential, token);
             let deadline = pin!(sleep_until(self.deadline));
             return Box::pin(self.extras.reading.read(response, answer, &secrets, deadline)).await;
         }
@@ -391,13 +411,25 @@ impl Sending<'_> {
     }
 }
 
+/// Returns whether a failed connection shows the target to be reachable, or `None` if it proves nothing.
+fn reachability_shown_by(fault: Fault) -> Option<bool> {
+    match fault {
+        // The target has responded, and may just want a client certificate, which probes do not have.
+        Fault::Failed(NoAnswer::Caused(cause)) if cause.of() == NoAnswer::Tls => Some(true),
+        Fault::Failed(kind) if kind.is_connect_failure() => Some(false),
+        // This node has no network route to the target.
+        Fault::Lacks(LocalLimit::Route) => Some(false),
+        Fault::Failed(_) | Fault::Lacks(_) => None,
+    }
+}
+
 fn bad_url() -> Failure {
     Failure::new(NoAnswer::BadUrl, "invalid callback URL")
 }
 
 /// Collects the secret values in an attempt's request, so that they can be redacted from what is stored. `token` is the
 /// `Authorization` value with an OAuth token, if any.
-fn secrets(
+fn request_secrets(
     attempt: &Attempt,
     extras: &Extras,
     credential: Option<&Credential>,
@@ -405,8 +437,9 @@ fn secrets(
 ) -> Secrets {
     let mut secrets = Secrets::default();
 
+    let marked_secret_by_task = &extras.reading.secret_headers;
     for (name, value) in attempt.headers.iter() {
-        if task::is_secret(name) || extras.reading.secret_headers.contains(name) {
+        if task::is_secret(name) || marked_secret_by_task.contains(name) {
             secrets.add_header(name, value);
         }
     }
@@ -422,6 +455,8 @@ fn secrets(
     }
 
     secrets.add_query(&attempt.url);
+
+    // Anybody who knows the report URL of a long job can report its result.
     if let Some(report_to) = &extras.report_to {
         secrets.add_report_url(&report_to.url);
     }

@@ -88,8 +88,8 @@ impl ServiceRequest<'_> {
         Ok(self.read(Response::from(response), clients, timer).await)
     }
 
-    /// Sends the request with xcron's own client. reqwest would give the proxy a host name, which the proxy might
-    /// resolve to an address that the node's rules for targets forbid.
+    /// Sends the request with xcron's own client, whose connector tunnels through the proxy. reqwest would give the
+    /// proxy a host name, which the proxy might resolve to an address that the node's rules for targets forbid.
     async fn send_with_proxy(self, clients: &Clients) -> Result<ServiceResponse, ServiceError> {
         let timer = sleep(clients.attempt_time());
         let url = self.url.as_str();
@@ -97,17 +97,22 @@ impl ServiceRequest<'_> {
             return Err(ServiceError::unsent(Failure::new(NoAnswer::BadUrl, "invalid URL")));
         };
 
-        let opening = Box::pin(Connection::open(clients.connector().clone(), site.uri.clone(), || ()));
+        let proxy_connector = clients.connector().clone();
+        let on_tcp_connected = || ();
+        let opening = Box::pin(Connection::open(proxy_connector, site.uri.clone(), on_tcp_connected));
         let mut connection = opening.await.map_err(ServiceError::unsent)?;
 
         let method = if self.body.is_some() { Method::Post } else { Method::Get };
         let mut request = RequestBytes::new(method, &path, &self.headers, self.body.as_deref().unwrap_or_default());
         request.header("host", site.host.as_bytes());
         request.header("connection", b"close");
-        let (start, rest) = request.finish();
+        let (head_and_body_start, body_rest) = request.finish();
 
         let is_head_request = false;
-        let response = match connection.send([&start, rest], is_head_request, timer.deadline()).await {
+        let response = match connection
+            .send([&head_and_body_start, body_rest], is_head_request, timer.deadline())
+            .await
+        {
             Ok(Some(response)) => response,
             Ok(None) => return Err(ServiceError::timed_out()),
             Err(failure) => return Err(ServiceError { failure, is_sent: true }),

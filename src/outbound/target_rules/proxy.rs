@@ -57,6 +57,7 @@ impl ProxyUrl {
 
         let authorization = match (url.username(), url.password()) {
             ("", None) => None,
+            // The URL was copied from output in which xcron had replaced the credentials by `***`.
             (HIDDEN, None) => return Err(NotAProxy::Hidden),
             (user, password) => Some(basic(&decoded(user), &decoded(password.unwrap_or_default()))),
         };

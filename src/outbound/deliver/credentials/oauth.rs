@@ -258,7 +258,7 @@ impl Tokens {
         };
         let response = request.send(&self.clients).await.map_err(|error| error.failure)?;
 
-        if response.status.is_success() && response.body.end == Err(BodyFault::TooLarge) {
+        if response.status.is_success() && response.body.read_result == Err(BodyFault::TooLarge) {
             return Err(Failure::new(
                 NoAnswer::BadAnswer,
                 format!("response is larger than {OAUTH_ANSWER_BYTES_MAX} bytes"),

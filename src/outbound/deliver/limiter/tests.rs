@@ -92,15 +92,15 @@ impl Model {
     }
 
     fn send(&mut self, scenario: Scenario, node: usize, limiter: &mut Limiter, left: &mut u64) {
-        let demand = Demand::new(
+        let request_class = RequestClass::new(
             Duration::from_millis(scenario.timeout_ms),
             scenario.nodes,
             Precedence::Normal,
         );
         let now = Duration::from_millis(self.now_ms);
         while *left > 0 && limiter.in_flight < IN_FLIGHT_MAX {
-            if !limiter.has_room(demand, 0) {
-                if let Some(position) = limiter.begin_probe(demand, now) {
+            if !limiter.has_room(request_class, 0) {
+                if let Some(position) = limiter.begin_probe(request_class, now) {
                     let ms = if scenario.has_proxy {
                         0
                     } else {
@@ -111,7 +111,7 @@ impl Model {
                 }
                 return;
             }
-            let mut ticket = limiter.admit(demand, now);
+            let mut ticket = limiter.admit(request_class, now);
             if self.random() % 100 < scenario.lost_percent {
                 self.after(250, Event::Finish(node, ticket, Outcome::Dropped));
                 continue;
@@ -311,24 +311,24 @@ fn lost_packets_delay_only_their_own_runs() {
 
 #[test]
 fn timeouts_take_back_what_was_learned() {
-    let (mut limiter, demand) = (
+    let (mut limiter, request_class) = (
         Limiter {
-            capacity: 256 * UNIT,
+            load_limit: 256 * UNIT,
             ..Limiter::new()
         },
-        Demand::ORDINARY,
+        RequestClass::ORDINARY,
     );
-    let tickets: Vec<_> = (0..256).map(|_| limiter.admit(demand, Duration::ZERO)).collect();
+    let tickets: Vec<_> = (0..256).map(|_| limiter.admit(request_class, Duration::ZERO)).collect();
     for ticket in tickets {
-        limiter.finish(ticket, Outcome::Timeout, demand.timeout);
+        limiter.finish(ticket, Outcome::Timeout, request_class.timeout);
     }
-    assert_eq!(limiter.limits(demand)[1], 32);
+    assert_eq!(limiter.limits(request_class).after_slow_start, 32);
 }
 
 #[test]
 fn one_slow_response_beside_two_quick_ones_is_no_queue() {
     let mut limiter = Limiter::new();
-    let tickets = [(); 3].map(|()| limiter.admit(Demand::ORDINARY, Duration::ZERO));
+    let tickets = [(); 3].map(|()| limiter.admit(RequestClass::ORDINARY, Duration::ZERO));
 
     for (ticket, took_ms) in tickets.into_iter().zip([500, 500, 4_000]) {
         let response = Outcome::Response {
@@ -336,17 +336,17 @@ fn one_slow_response_beside_two_quick_ones_is_no_queue() {
         };
         limiter.finish(ticket, response, Duration::from_millis(took_ms));
     }
-    assert_eq!(limiter.limits(Demand::ORDINARY)[1], 32);
+    assert_eq!(limiter.limits(RequestClass::ORDINARY).after_slow_start, 32);
 }
 
 #[test]
 fn a_lowered_limit_is_forgotten_only_after_idleness() {
     for (idle_secs, limit) in [(9, 2), (10, 32)] {
         let mut limiter = Limiter {
-            capacity: 2 * UNIT,
+            load_limit: 2 * UNIT,
             ..Limiter::new()
         };
-        limiter.admit(Demand::ORDINARY, Duration::from_secs(idle_secs));
-        assert_eq!(limiter.limits(Demand::ORDINARY)[1], limit);
+        limiter.admit(RequestClass::ORDINARY, Duration::from_secs(idle_secs));
+        assert_eq!(limiter.limits(RequestClass::ORDINARY).after_slow_start, limit);
     }
 }

@@ -14,6 +14,9 @@ use tokio::time::sleep;
 
 use xcron_types::limits::LOOKUP_PROMPT_MS;
 
+/// A lookup that has run for this long counts as slow, and may lose its permit.
+const PREEMPTIBLE_AFTER: Duration = Duration::from_millis(LOOKUP_PROMPT_MS);
+
 #[derive(Debug)]
 pub(super) struct Permits(Mutex<State>);
 
@@ -23,17 +26,33 @@ struct State {
     /// A counter that numbers the DNS lookups in their order of arrival.
     next: u64,
     /// Lookups per namespace. Namespaces without lookups are removed.
-    shares: HashMap<Arc<str>, Share>,
+    namespaces: HashMap<Arc<str>, NamespaceLookups>,
 }
 
 /// The lookups of one namespace, oldest first.
 #[derive(Debug, Default)]
-struct Share {
+struct NamespaceLookups {
     /// Lookups waiting for a permit. Each is notified when it gets one.
     waiting: BTreeMap<u64, Arc<Notify>>,
     running: BTreeSet<u64>,
     /// Running lookups that are slow enough to be preempted. Each is notified if it loses its permit.
     slow: BTreeMap<u64, Arc<Notify>>,
+}
+
+impl NamespaceLookups {
+    fn permits_held(&self) -> usize {
+        self.running.len()
+    }
+
+    /// Whether fairness lets a waiting lookup take one of this namespace's permits. A difference of one permit between
+    /// namespaces counts as fair, because that permit would otherwise move back and forth.
+    fn should_yield_permit(&self, fewest_held_by_waiter: usize, most_held: usize) -> bool {
+        let is_among_largest = self.permits_held() + 1 >= most_held;
+        let starves_another_namespace = self.permits_held() > fewest_held_by_waiter + 1;
+        let blocks_own_lookups = !self.waiting.is_empty();
+
+        is_among_largest && (starves_another_namespace || blocks_own_lookups)
+    }
 }
 
 /// One DNS lookup's place in the wait queue, or its permit once it runs. Dropping the ticket gives up either.
@@ -48,21 +67,23 @@ impl Permits {
         Self(Mutex::new(State {
             free: permits.max(1),
             next: 0,
-            shares: HashMap::new(),
+            namespaces: HashMap::new(),
         }))
     }
 
-    /// Waits for a permit and runs the lookup. Returns `None` if the lookup was slow and another one preempted it.
+    /// Waits for a permit and runs a DNS lookup. Returns `None` if the lookup was slow and another one preempted it.
     pub(super) async fn run<T>(&self, namespace: Arc<str>, lookup: impl Future<Output = T>) -> Option<T> {
         // The first notification grants the permit, and a second takes it away.
         let signal = Arc::new(Notify::new());
+
+        // Dropping the ticket leaves the queue, or releases the permit.
         let ticket = self.ticket(namespace);
-        ticket.change(|share| share.waiting.insert(ticket.number, signal.clone()));
+        ticket.update_and_redistribute(|lookups| lookups.waiting.insert(ticket.number, signal.clone()));
         signal.notified().await;
 
         let preempted = async {
-            sleep(Duration::from_millis(LOOKUP_PROMPT_MS)).await;
-            ticket.change(|share| share.slow.insert(ticket.number, signal.clone()));
+            sleep(PREEMPTIBLE_AFTER).await;
+            ticket.update_and_redistribute(|lookups| lookups.slow.insert(ticket.number, signal.clone()));
             signal.notified().await;
         };
 
@@ -87,77 +108,82 @@ impl Permits {
     #[cfg(test)]
     pub(super) fn count(&self) -> (usize, usize) {
         let state = self.0.lock();
-        (state.free, state.shares.len())
+        (state.free, state.namespaces.len())
     }
 }
 
 impl Ticket<'_> {
     /// Applies `change` to the lookups of the ticket's namespace, and then redistributes the permits.
-    fn change<T>(&self, change: impl FnOnce(&mut Share) -> T) {
+    fn update_and_redistribute<T>(&self, change: impl FnOnce(&mut NamespaceLookups) -> T) {
         let state = &mut *self.permits.0.lock();
-        let share = state.shares.entry(self.namespace.clone()).or_default();
-        let running_before = share.running.len();
-        change(share);
-        state.free += running_before - share.running.len();
-        if share.running.is_empty() && share.waiting.is_empty() {
-            state.shares.remove(&self.namespace);
+        let lookups = state.namespaces.entry(self.namespace.clone()).or_default();
+        let running_before = lookups.permits_held();
+        change(lookups);
+        state.free += running_before - lookups.permits_held();
+        if lookups.running.is_empty() && lookups.waiting.is_empty() {
+            state.namespaces.remove(&self.namespace);
         }
-        while state.start_one() || state.stop_one() {}
+        while state.grant_one() || state.preempt_one() {}
     }
 }
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        self.change(|share| {
-            share.waiting.remove(&self.number);
-            share.slow.remove(&self.number);
-            share.running.remove(&self.number)
+        self.update_and_redistribute(|lookups| {
+            lookups.waiting.remove(&self.number);
+            lookups.slow.remove(&self.number);
+            lookups.running.remove(&self.number)
         });
     }
 }
 
 impl State {
     /// Gives a free permit to a waiting lookup. Returns `false` if there is no free permit or no waiter.
-    fn start_one(&mut self) -> bool {
+    fn grant_one(&mut self) -> bool {
         if self.free == 0 {
             return false;
         }
 
         // Choose the namespace that holds the fewest permits. The oldest lookup breaks a tie.
-        let waiting = self.shares.values_mut().filter(|share| !share.waiting.is_empty());
-        let neediest = waiting.min_by_key(|share| (share.running.len(), share.waiting.keys().next().copied()));
-        let Some(share) = neediest else { return false };
+        let waiting = self
+            .namespaces
+            .values_mut()
+            .filter(|lookups| !lookups.waiting.is_empty());
+        let neediest = waiting.min_by_key(|lookups| (lookups.permits_held(), lookups.waiting.keys().next().copied()));
+        let Some(lookups) = neediest else { return false };
 
-        let (number, signal) = share.waiting.pop_first().expect("it has a waiting lookup");
-        share.running.insert(number);
+        let (number, signal) = lookups.waiting.pop_first().expect("it has a waiting lookup");
+        lookups.running.insert(number);
         self.free -= 1;
         signal.notify_one();
         true
     }
 
-    /// Preempts a slow lookup if a waiting one is entitled to its permit. Returns whether a permit was freed.
-    fn stop_one(&mut self) -> bool {
-        let waiting = self.shares.values().filter(|share| !share.waiting.is_empty());
-        let Some(fewest_held) = waiting.map(|share| share.running.len()).min() else {
+    /// Frees a permit for a waiting DNS lookup, by cancelling the oldest slow lookup of one of the namespaces that hold
+    /// the most permits. Returns whether a lookup was cancelled.
+    fn preempt_one(&mut self) -> bool {
+        let with_waiters = self.namespaces.values().filter(|lookups| !lookups.waiting.is_empty());
+        let Some(fewest_held_by_waiter) = with_waiters.map(NamespaceLookups::permits_held).min() else {
             return false;
         };
-        let most_held = self.shares.values().map(|share| share.running.len()).max().unwrap_or(0);
+        let most_held = self
+            .namespaces
+            .values()
+            .map(NamespaceLookups::permits_held)
+            .max()
+            .unwrap_or(0);
 
-        // A difference of one permit counts as fair. Otherwise the permit would move back and forth.
-        let candidates = self.shares.values_mut().filter(|share| {
-            let held = share.running.len();
-            let has_entitled_waiter = held > fewest_held + 1 || !share.waiting.is_empty();
-            let is_among_largest = held + 1 >= most_held;
-            !share.slow.is_empty() && has_entitled_waiter && is_among_largest
+        let candidates = self.namespaces.values_mut().filter(|lookups| {
+            !lookups.slow.is_empty() && lookups.should_yield_permit(fewest_held_by_waiter, most_held)
         });
-        let Some(share) = candidates.max_by_key(|share| share.running.len()) else {
+        let Some(victim) = candidates.max_by_key(|lookups| lookups.permits_held()) else {
             return false;
         };
 
-        let (number, signal) = share.slow.pop_first().expect("it has a slow lookup");
-        share.running.remove(&number);
+        let (number, cancel_signal) = victim.slow.pop_first().expect("it has a slow lookup");
+        victim.running.remove(&number);
         self.free += 1;
-        signal.notify_one();
+        cancel_signal.notify_one();
         true
     }
 }

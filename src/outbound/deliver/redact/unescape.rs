@@ -16,7 +16,10 @@ const NAMED: [(&str, char); 10] = [
     ("lowbar", '_'),
 ];
 
-/// Returns the unescaped bytes, and the offset in `text` that each came from.
+/// Decodes URL (`%2F`), JSON (`\u002F`, `\/`) and HTML (`&#47;`) escapes, even nested ones, so that a secret can be
+/// found however it was escaped. Returns the decoded bytes, and the offset in `text` that each came from.
+///
+/// For example, `a%252Fb` becomes `a/b` with the offsets `[0, 1, 6]`.
 pub(super) fn unescaped(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
     let mut plain = Vec::with_capacity(text.len());
     let mut offsets = Vec::with_capacity(text.len());
@@ -34,11 +37,15 @@ pub(super) fn unescaped(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
         }
     }
 
-    normalised(plain, offsets)
+    normalise_backslashes_and_plus(plain, offsets)
 }
 
-/// Drops backslashes, and replaces `+` by a space. A byte after backslashes takes the offset of the first of them.
-fn normalised(bytes: Vec<u8>, offsets: Vec<usize>) -> (Vec<u8>, Vec<usize>) {
+/// Drops backslashes and replaces `+` by a space, so that JSON's `a\/b` matches `a/b`, and a form's `a+b` matches
+/// `a b`.
+///
+/// `offsets` has each byte's position in the original, escaped text. A byte after backslashes takes the position of the
+/// first of them, so that they are redacted with it.
+fn normalise_backslashes_and_plus(bytes: Vec<u8>, offsets: Vec<usize>) -> (Vec<u8>, Vec<usize>) {
     let mut kept_bytes = Vec::new();
     let mut kept_offsets = Vec::new();
     let mut first_backslash = None;
@@ -67,7 +74,8 @@ fn last_escape(text: &[u8]) -> Option<(usize, Vec<u8>)> {
         [.., b'\\', b'x', _, _] => return Some((4, vec![escaped_byte()?])),
         [.., b';'] => last_html_entity(text)?,
         [.., b'\\', b'u', _, _, _, _, b'\\', b'u', _, _, _, _] => {
-            // A UTF-16 surrogate pair, such as `\ud83d\ude00`. Each half carries ten bits of the character.
+            // A UTF-16 surrogate pair, such as `\ud83d\ude00`. Each half carries ten bits of the character. The caller
+            // decodes after every byte, so a first half that was a character by itself would be gone by now.
             let high_surrogate = hex_from_end(10, 6)? & 0x3ff;
             let low_surrogate = hex_from_end(4, 0)? & 0x3ff;
             (12, 0x1_0000 + (high_surrogate << 10) + low_surrogate)

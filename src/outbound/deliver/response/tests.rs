@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 
-async fn by_hyper(wire: &[u8], is_head_request: bool) -> Read {
+async fn by_hyper(wire: &[u8], is_head_request: bool) -> DecodedResponse {
     let (near, mut far) = tokio::io::duplex(1 << 16);
     let handshake = http1::Builder::new()
         .allow_obsolete_multiline_headers_in_responses(true)
