@@ -28,7 +28,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Body of the 503 response while xcron has not decided the worker's claim (its request for the sole right to execute
 /// the run). The worker keeps retrying the claim, because a node may have granted it. If no node has, the 503 lets
 /// xcron try another worker.
-const UNCONFIRMED: &str = "no node has confirmed the claim yet; check the worker's `origins`";
+const CLAIM_UNDECIDED_TEXT: &str = "no node has confirmed the claim yet; check the worker's `origins`";
 
 enum Admission {
     Repeat(StatusCode, &'static str),
@@ -49,7 +49,7 @@ impl Worker {
     }
 
     /// Responds to a health probe. `None` for any other request, including a callback to a probe's path.
-    fn probe(&self, request: &Request<Incoming>) -> Option<(StatusCode, &'static str)> {
+    fn respond_to_health_check(&self, request: &Request<Incoming>) -> Option<(StatusCode, &'static str)> {
         let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
         if !is_read || request.headers().contains_key(webhook::ID) {
             return None;
@@ -66,7 +66,7 @@ impl Worker {
     /// xcron has decided the worker's claim (its request to be the only one to execute the run), but not for the
     /// command.
     async fn handle(self: &Arc<Self>, request: Request<Incoming>) -> Result<(StatusCode, String), Refusal> {
-        if let Some((status, text)) = self.probe(&request) {
+        if let Some((status, text)) = self.respond_to_health_check(&request) {
             return Ok((status, text.to_owned()));
         }
 
@@ -81,7 +81,7 @@ impl Worker {
         }
 
         // The run executes in its own Tokio task, so a client that disconnects cannot leave it half started.
-        let admission = self.run_store(|run_store| self.admit(run_store, &config, request))?;
+        let admission = self.with_run_store(|run_store| self.admit(run_store, &config, request))?;
         let pending_claim = match admission {
             Admission::Repeat(status, text) => return Ok((status, text.to_owned())),
             Admission::New(pending_claim) => pending_claim,
@@ -89,13 +89,13 @@ impl Worker {
 
         // The claim is undecided if the time runs out, or if the run gives up and drops the channel.
         let Ok(Ok(claim)) = timeout(RESPONSE_TIMEOUT, pending_claim).await else {
-            return Err(unavailable(UNCONFIRMED));
+            return Err(unavailable(CLAIM_UNDECIDED_TEXT));
         };
         let text = match claim {
             ClaimResult::Won { .. } => "started",
             // Respond with 202 although the command has not started. xcron has already assigned the run to this worker,
             // and learns of the failure from the final report.
-            ClaimResult::Unsaved(reason) => &format!("not started: {reason}"),
+            ClaimResult::WonButNotSaved(reason) => &format!("not started: {reason}"),
             ClaimResult::Lost => "not started: another worker has the run, or it has ended",
             ClaimResult::Refused(cause) => {
                 return Err(unavailable(&format!(
@@ -108,6 +108,9 @@ impl Worker {
 
     /// Starts the requested run if there is capacity for it. xcron may send a run more than once, so a run that is in
     /// progress or has succeeded is not started again.
+    ///
+    /// A new run begins with a claim: the worker asks xcron for the sole right to execute it. `Admission::New` holds
+    /// the channel on which xcron's decision arrives.
     fn admit(
         self: &Arc<Self>,
         run_store: &mut RunStore,
@@ -120,12 +123,12 @@ impl Worker {
         }
         if matches!(run_state, RunState::Claiming | RunState::Running) {
             // A repeated request can bring a new URL at which xcron expects the result.
-            run_store.repeat(&request.id, request.sent_secs, &request.headers.report_path);
+            run_store.record_repeated_request(&request.id, request.sent_secs, &request.headers.report_path);
         }
 
         match run_state {
             RunState::Startable => {}
-            RunState::Claiming => return Err(unavailable(UNCONFIRMED)),
+            RunState::Claiming => return Err(unavailable(CLAIM_UNDECIDED_TEXT)),
             RunState::Running => return Ok(Admission::Repeat(StatusCode::ACCEPTED, "already started")),
             RunState::Succeeded => return Ok(Admission::Repeat(StatusCode::OK, "already succeeded")),
             RunState::Replayed => {
@@ -168,8 +171,7 @@ impl Worker {
     }
 
     /// Handles a test call (a trial callback that belongs to no run), and returns its result as the response. The
-    /// worker does not claim a test call from xcron, report on it or store it. The command runs only if the job sets
-    /// `test_calls`.
+    /// worker stores no run for it, and sends no reports to xcron. The command runs only if the job sets `test_calls`.
     async fn handle_test_call(
         &self,
         config: &WorkerConfig,
@@ -183,8 +185,8 @@ impl Worker {
             ));
         }
 
-        self.run_store(|run_store| self.check_capacity(run_store, config, &request.job))?;
-        let lock_path = config.state.join("test.guard");
+        self.with_run_store(|run_store| self.check_capacity(run_store, config, &request.job))?;
+        let lock_path = config.state_directory.join("test.guard");
         let log_path = self.log_path(&request);
         if command::is_running(&lock_path) {
             return Err(busy("the command of another test call is running".to_owned()));

@@ -34,11 +34,11 @@ impl Cleaner {
     }
 
     pub(crate) fn clean(&mut self, bytes: &[u8]) -> String {
-        let text = self.unredacted(bytes);
+        let text = self.decode_to_plain_text(bytes);
         self.secrets.redact(&text)
     }
 
-    fn unredacted(&mut self, bytes: &[u8]) -> String {
+    fn decode_to_plain_text(&mut self, bytes: &[u8]) -> String {
         let text = self.decoder.decode(bytes);
         plain_text(&text)
     }
@@ -116,7 +116,7 @@ impl Tail {
     }
 
     fn render(&mut self, redact: fn(&Secrets, &str) -> String) -> String {
-        let text = self.cleaner.unredacted(&self.bytes);
+        let text = self.cleaner.decode_to_plain_text(&self.bytes);
         let secrets = &self.cleaner.secrets;
         let text = redact(secrets, &text);
 
@@ -175,7 +175,8 @@ impl CopyQueue {
     pub(crate) fn take_lines(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         for bytes in self.waiting.drain(..) {
-            let text = self.cleaner.unredacted(&bytes);
+            let text = self.cleaner.decode_to_plain_text(&bytes);
+            // A truncated line may end inside a secret. For a line with its newline, this is ordinary redaction.
             let mut line = self.cleaner.secrets.redact_unfinished(&text);
             if line.ends_with('\n') {
                 line.pop();

@@ -108,7 +108,10 @@ fn non_empty(text: String) -> Option<String> {
     if text.is_empty() { None } else { Some(text) }
 }
 
-/// Passes on the output that a guard sends, and returns the command's exit. `None` means that the guard has died.
+/// Reads the JSON lines from a guard, the child process that supervises a command, and returns the command's exit.
+/// `None` means that the guard has died.
+///
+/// Until then, each message may bring the latest tail of the output, for `live_output`, and lines for the worker's log.
 async fn read_until_exit(
     messages: ChildStdout,
     job: &str,
@@ -118,15 +121,19 @@ async fn read_until_exit(
     let mut messages = BufReader::new(messages).lines();
     loop {
         let message = messages.next_line().await.ok()??;
-        let Ok(output) = serde_json::from_str::<NewOutput>(&message) else {
+        let Ok(NewOutput {
+            live: latest_tail,
+            copied: lines_to_log,
+        }) = serde_json::from_str(&message)
+        else {
             // The only other kind of message is the guard's last one, the `Exit`.
             return serde_json::from_str(&message).ok();
         };
 
-        if let Some(update) = output.live {
+        if let Some(update) = latest_tail {
             live_output.send_replace(update);
         }
-        for line in output.copied {
+        for line in lines_to_log {
             info!(job, id, "output: {line}");
             // Heartbeats share this task, and must not wait for thousands of lines.
             tokio::task::yield_now().await;
@@ -196,6 +203,7 @@ fn final_report(exit: Exit, stop_reason: &str) -> ClaimedReport {
     report.output = non_empty(exit.output);
 
     let status = exit.status.map(ExitStatus::from_raw);
+    // A job can list nonzero codes that count as success in its `harmless_exit_codes`.
     let is_success = exit.is_harmless || status.is_some_and(|status| status.success());
 
     // The result is unknown if some of the command's processes could not be killed. It is also unknown after our

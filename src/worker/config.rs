@@ -55,7 +55,7 @@ pub(crate) fn config_error(text: String) -> anyhow::Error {
 #[derive(Debug)]
 pub struct WorkerConfig {
     pub listen: SocketAddr,
-    pub(crate) state: PathBuf,
+    pub(crate) state_directory: PathBuf,
     /// The secrets that verify callback signatures: normally one, and two while the cluster secret is being rotated.
     pub(crate) secrets: Vec<SigningSecret>,
     pub(crate) reporter: Reporter,
@@ -166,7 +166,7 @@ impl WorkerConfig {
             listen: file.listen.unwrap_or(DEFAULT_LISTEN),
             concurrency: parser.concurrency(&file)?,
             jobs: parser.jobs(&file)?,
-            state: parser.state_directory(&file),
+            state_directory: parser.state_directory(&file),
             reporter: parser.reporter(&file, tls)?,
             secrets: parser.secrets(&file)?,
             stop_timeout: file.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, Into::into),
@@ -194,6 +194,7 @@ fn read_text(path: &Path) -> anyhow::Result<String> {
         anyhow::bail!("{name} is larger than {WORKER_CONFIG_BYTES_MAX} bytes");
     }
 
+    // The comment syntax only says where invalid UTF-8 is tolerated. Comments are not removed.
     text_file::decode(&bytes, Comments::Trailing).with_context(|| format!("cannot read {name}"))
 }
 
@@ -379,22 +380,23 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Copies the variables `names` from the worker's environment. `fixed` is the `environment` of the same table.
+    /// Applies a `pass_environment` setting: copies the variables `names` from the worker's own environment. Fails for
+    /// a name that is also `explicitly_set` by the `environment` setting next to it.
     fn pass_variables(
         &self,
-        environment: &mut BTreeMap<String, String>,
+        command_environment: &mut BTreeMap<String, String>,
         names: &[Spanned<String>],
-        fixed: &Variables,
+        explicitly_set: &Variables,
     ) -> anyhow::Result<()> {
         for name in names {
             self.check_variable_name(name, "pass_environment")?;
-            if fixed.contains_key(name) {
+            if explicitly_set.contains_key(name) {
                 let reason = format!("names {}, which `environment` sets too; remove one", name.get_ref());
                 return Err(self.error(name.span(), "pass_environment", reason));
             }
 
             if let Some(value) = (self.variable)(name.get_ref()) {
-                environment.insert(name.get_ref().clone(), value);
+                command_environment.insert(name.get_ref().clone(), value);
             }
         }
         Ok(())

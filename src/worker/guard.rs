@@ -28,7 +28,7 @@ use tokio::time::timeout;
 use crate::config::DEFAULT_SHELL;
 use crate::log_follower::LogFollower;
 use crate::logs::LogFile;
-use crate::processes::{KILL_INTERVAL, KILLS_MAX, save_identity, signal_descendants};
+use crate::processes::{KILL_INTERVAL, KILLS_MAX, signal_descendants, write_pid_file};
 use crate::relay::{Relay, write_line};
 
 /// The `argv[0]` that makes the xcron binary act as a guard process.
@@ -75,7 +75,7 @@ pub fn run() -> anyhow::Result<ExitCode> {
             output: cause.to_string(),
             ..Exit::default()
         };
-        save_and_unlock(&exit);
+        save_exit_and_release_lock(&exit);
         write_line(io::stdout(), &exit);
     }
     Ok(ExitCode::SUCCESS)
@@ -84,6 +84,9 @@ pub fn run() -> anyhow::Result<ExitCode> {
 /// The main function of the guard, the process that supervises one command for the worker. Reads a `Launch` from
 /// standard input, runs its command, and sends the `Exit` to the worker and to the lock file. Returns an error only if
 /// the command has not been started.
+///
+/// The lock file is inherited, already locked, as standard error. A restarted worker waits for its release, and then
+/// reads the `Exit` from it.
 async fn guard() -> io::Result<()> {
     // Lead a new session and adopt orphaned descendants, so that all of the command's processes can be found later.
     setsid()?;
@@ -142,15 +145,16 @@ async fn guard() -> io::Result<()> {
     read_all((&mut output).take(buffered_bytes), &mut capture).await;
     drop(timeout(LATE_OUTPUT_TIMEOUT, read_all(&mut output, &mut capture)).await);
 
-    // The output of a killed command may end in the middle of a secret, which needs stricter redaction.
-    let was_killed = exit.status.and_then(exit_code).is_none();
-    exit.output = if was_killed || exit.was_terminated {
+    // A command that a signal has killed, or that the guard has told to stop, may have written half a secret. That
+    // needs stricter redaction.
+    let lacks_exit_code = exit.status.and_then(exit_code).is_none();
+    exit.output = if lacks_exit_code || exit.was_terminated {
         relay.tail.lock().unfinished_text()
     } else {
         relay.tail.lock().text()
     };
     exit.log_error = log.close().err().map(|cause| cause.to_string());
-    save_and_unlock(&exit);
+    save_exit_and_release_lock(&exit);
 
     relay.finish();
     write_line(io::stdout(), &exit);
@@ -159,13 +163,13 @@ async fn guard() -> io::Result<()> {
     tokio::select! {
         () = read_all(&mut output, |_| {}) => {}
         // This branch never completes. It only reaps the background processes that exit.
-        () = tree.until(|_| false) => {}
+        () = tree.reap_until(|_| false) => {}
     }
     Ok(())
 }
 
 /// Writes the exit to the lock file (standard error), and unlocks that file.
-fn save_and_unlock(exit: &Exit) {
+fn save_exit_and_release_lock(exit: &Exit) {
     write_line(io::stderr(), exit);
     let _ = flock(io::stderr(), FlockOperation::Unlock);
 }
@@ -212,7 +216,10 @@ impl ProcessTree {
             .stderr(output.try_clone()?)
             .stdout(output)
             .spawn()?;
-        save_identity(Pid::from_child(&child), launch.identity.as_ref());
+
+        // The file lets the worker find and kill the command if this supervising process dies.
+        let pid_file = launch.identity;
+        write_pid_file(Pid::from_child(&child), pid_file.as_ref());
 
         Ok(Self {
             command: Pid::from_child(&child),
@@ -230,35 +237,40 @@ impl ProcessTree {
     /// terminated, because the command may be run again.
     async fn finish(&mut self, stop: impl Future) -> Exit {
         tokio::select! {
-            () = self.until(|tree| tree.status.is_some()) => {}
-            _ = stop => self.reap(),
+            () = self.reap_until(|tree| tree.status.is_some()) => {}
+            // Check once more, without blocking, in case the command has just exited by itself.
+            _ = stop => self.reap_exited_children(),
         }
 
         // Without an exit status, `stop` came first and the command is still running.
         let was_terminated = self.status.is_none();
-        let has_ended_cleanly = match self.status {
-            Some(status) if status == 0 || self.is_harmless() => true,
+        let has_survivors = match self.status {
+            // The job's `harmless_exit_codes` count as success too.
+            Some(status) if status == 0 || self.has_harmless_exit_code() => false,
             // Helpers of a failed command, such as `tee`, get a moment to finish first.
-            Some(_) => self.is_gone_within(LATE_OUTPUT_TIMEOUT).await || self.terminate().await,
-            None => self.terminate().await,
+            Some(_) => {
+                let have_all_ended = self.is_gone_within(LATE_OUTPUT_TIMEOUT).await || self.try_terminate_all().await;
+                !have_all_ended
+            }
+            None => !self.try_terminate_all().await,
         };
 
         Exit {
             status: self.status,
-            is_harmless: self.is_harmless(),
+            is_harmless: self.has_harmless_exit_code(),
             was_terminated,
-            has_survivors: !has_ended_cleanly,
+            has_survivors,
             ..Exit::default()
         }
     }
 
-    fn is_harmless(&self) -> bool {
+    fn has_harmless_exit_code(&self) -> bool {
         let code = self.status.and_then(exit_code);
         code.is_some_and(|code| self.harmless_exit_codes.contains(&code))
     }
 
     /// Sends SIGTERM to all processes, and SIGKILL after the grace period. Returns whether every process has ended.
-    async fn terminate(&mut self) -> bool {
+    async fn try_terminate_all(&mut self) -> bool {
         // SIGCONT is needed because a stopped process does not handle SIGTERM until it continues.
         self.signal(&[Signal::TERM, Signal::CONT]);
 
@@ -284,20 +296,20 @@ impl ProcessTree {
     }
 
     async fn is_gone_within(&mut self, limit: Duration) -> bool {
-        timeout(limit, self.until(|tree| tree.is_gone)).await.is_ok()
+        timeout(limit, self.reap_until(|tree| tree.is_gone)).await.is_ok()
     }
 
-    async fn until(&mut self, condition: impl Fn(&Self) -> bool) {
-        self.reap();
+    async fn reap_until(&mut self, condition: impl Fn(&Self) -> bool) {
+        self.reap_exited_children();
         while !condition(self) {
             self.child_exits.recv().await;
-            self.reap();
+            self.reap_exited_children();
         }
     }
 
     /// Reaps the children that have exited, and sets `is_gone` if none is left. Orphans are reparented to the guard, so
     /// a guard without children has no descendants.
-    fn reap(&mut self) {
+    fn reap_exited_children(&mut self) {
         self.is_gone = loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if pid == self.command && self.status.is_none() => {

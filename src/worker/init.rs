@@ -18,25 +18,31 @@ const GUARDS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the background processes of finished commands get between SIGTERM and the container's end.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs this program again as a child, and returns its exit code, or 128 plus the number of the signal that killed it.
+/// Acts as a container's process 1: runs the worker as a child, and afterwards lets the remaining processes end.
+/// Returns the worker's exit code, or 128 plus the number of the signal that killed it.
 pub fn run() -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let status = runtime.block_on(async {
         let mut child_exits = signal(SignalKind::child())?;
         let status = supervise_worker(&mut child_exits).await?;
         if !status.success() {
-            // The worker may have crashed. Give the guard processes that it left time to stop their commands.
+            // The worker may have crashed. Each command has a supervising process, its guard, which now needs time to
+            // stop the command and record the result.
             drop(timeout(GUARDS_TIMEOUT, reap_all(&mut child_exits)).await);
         }
 
-        // This is `kill -1`, which signals every other process of the container.
-        let _ = kill_process_group(Pid::INIT, Signal::TERM);
+        terminate_all_other_processes();
         drop(timeout(BACKGROUND_TIMEOUT, reap_all(&mut child_exits)).await);
         anyhow::Ok(status)
     })?;
 
     let code = status.code().unwrap_or(128 + status.signal().unwrap_or(0));
     Ok(u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+fn terminate_all_other_processes() {
+    // Signalling group 1 calls `kill` with the process id -1, which means every other process of the container.
+    let _ = kill_process_group(Pid::INIT, Signal::TERM);
 }
 
 /// Starts the worker as a child process, forwards signals to it, and returns its exit status. Also reaps any other

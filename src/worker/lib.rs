@@ -79,7 +79,7 @@ impl WorkerService {
             interrupt: signal(SignalKind::interrupt())?,
         };
         let hangup = signal(SignalKind::hangup())?;
-        let run_store = RunStore::open(&config.state, clock.wall_ms())?;
+        let run_store = RunStore::open(&config.state_directory, clock.wall_ms())?;
 
         Ok(Self {
             config,
@@ -181,7 +181,7 @@ fn reload(worker: &Worker, config: WorkerConfig) -> anyhow::Result<()> {
     config.check_variables()?;
 
     let previous = worker.config();
-    if config.listen != previous.listen || config.state != previous.state {
+    if config.listen != previous.listen || config.state_directory != previous.state_directory {
         anyhow::bail!("a change of `listen` or `state` needs a restart");
     }
 

@@ -76,7 +76,7 @@ struct Cursor {
     /// The bytes just before `offset`.
     preceding: Vec<u8>,
     /// When the file was last written before the command started. `None` once anything new has been read.
-    initially_modified: Option<(i64, i64)>,
+    mtime_before_command: Option<(i64, i64)>,
 }
 
 impl Cursor {
@@ -86,14 +86,14 @@ impl Cursor {
             path,
             offset: 0,
             preceding: Vec::new(),
-            initially_modified: None,
+            mtime_before_command: None,
         };
 
         if let Ok(file) = cursor.open()
             && let Ok(metadata) = file.metadata()
         {
             cursor.move_to(&file, metadata.len());
-            cursor.initially_modified = Some(modification_time(&metadata));
+            cursor.mtime_before_command = Some(modification_time(&metadata));
         }
         cursor
     }
@@ -133,7 +133,8 @@ impl Cursor {
 
         if added_bytes > 0 {
             self.move_to(&file, end);
-            self.initially_modified = None;
+            // `read_last` needs this time only to detect a rewrite when no new bytes were ever seen.
+            self.mtime_before_command = None;
         }
         Ok(bytes)
     }
@@ -144,7 +145,7 @@ impl Cursor {
         let bytes = self.read_new()?;
         let file = self.open()?;
         let modified = modification_time(&file.metadata()?);
-        if self.initially_modified.is_none_or(|initially| initially == modified) {
+        if self.mtime_before_command.is_none_or(|initially| initially == modified) {
             return Ok(bytes);
         }
 

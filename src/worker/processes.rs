@@ -66,7 +66,7 @@ impl Process {
         self.id == other.id && self.started == other.started
     }
 
-    fn has_variable(&self, assignment: &str) -> bool {
+    fn has_environment_variable(&self, assignment: &str) -> bool {
         let environment = fs::read(format!("/proc/{}/environ", self.id)).unwrap_or_default();
         environment
             .split(|byte| *byte == 0)
@@ -88,10 +88,13 @@ fn take_trees(others: &mut Vec<Process>, is_root: impl Fn(&Process) -> bool) -> 
     taken
 }
 
-/// Signals the process group `first`, and then the group of every process that descends from `guard` or is in its
-/// session. Signalling whole groups also reaches processes that are being forked.
-pub(crate) fn signal_descendants(guard: Pid, first: Option<Pid>, signals: &[Signal]) {
-    let mut groups = Vec::from_iter(first);
+/// Signals every process that descends from `guard`, a command's supervising process, or is in its session. Whole
+/// groups are signalled, to also reach processes that are being forked.
+///
+/// `command_group` comes first, so that a script cannot go on to its next line when its child dies. The guard's own
+/// group is spared, because a living guard still has to report the result.
+pub(crate) fn signal_descendants(guard: Pid, command_group: Option<Pid>, signals: &[Signal]) {
+    let mut groups = Vec::from_iter(command_group);
     for process in take_trees(&mut Process::all(), |process| process.session == guard.as_raw_pid()) {
         // A process that is exiting can show a group of -1.
         if let Some(group) = Pid::from_raw(process.group.max(0))
@@ -122,7 +125,7 @@ fn boot_id() -> Option<String> {
 }
 
 /// Writes the file by which [`kill_orphans`] finds `command`. Errors are ignored, because the command already runs.
-pub(crate) fn save_identity(command: Pid, file: &Path) {
+pub(crate) fn write_pid_file(command: Pid, file: &Path) {
     if let Some(process) = Process::read(command.as_raw_pid())
         && let Some(boot_id) = boot_id()
     {
@@ -133,7 +136,7 @@ pub(crate) fn save_identity(command: Pid, file: &Path) {
     }
 }
 
-fn load_identity(file: &Path) -> Option<Process> {
+fn read_pid_file(file: &Path) -> Option<Process> {
     let identity: Identity = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
     if identity.boot_id != boot_id()? {
         return None;
@@ -141,16 +144,16 @@ fn load_identity(file: &Path) -> Option<Process> {
     Some(identity.process)
 }
 
-/// Kills the processes of a command whose guard has died, and returns whether all have ended. `marker` is a
+/// Kills the processes of a command whose guard has died, and returns whether all have ended. `marker_variable` is a
 /// `NAME=value` that only this run's processes have inherited.
-pub(crate) async fn kill_orphans(identity_file: &Path, marker: &str) -> bool {
-    let command = load_identity(identity_file);
+pub(crate) async fn kill_orphans(pid_file: &Path, marker_variable: &str) -> bool {
+    let command = read_pid_file(pid_file);
     let session = command.map(|command| command.session);
     let mut orphans = Vec::from_iter(command);
 
     // Search again after each round, because a process may have forked before it was killed.
     for _ in 0..KILLS_MAX {
-        orphans = block_in_place(|| find_orphans(&orphans, session, marker));
+        orphans = block_in_place(|| find_orphans(&orphans, session, marker_variable));
         if orphans.iter().all(|orphan| orphan.is_zombie) {
             return true;
         }
@@ -163,14 +166,17 @@ pub(crate) async fn kill_orphans(identity_file: &Path, marker: &str) -> bool {
     false
 }
 
-/// Finds the processes that are `known`, have the `marker` or are in the guard's `session`, and their descendants.
-fn find_orphans(known: &[Process], session: Option<i32>, marker: &str) -> Vec<Process> {
+/// Finds the processes that a command has left behind after its supervising process died, with their descendants.
+///
+/// A process belongs to the command if it is already `known`, has inherited the run's `marker_variable` (`NAME=value`),
+/// or is in the Unix `session` in which the command was started.
+fn find_orphans(known: &[Process], session: Option<i32>, marker_variable: &str) -> Vec<Process> {
     // Spare this worker and its jobs: the worker has the marker too if the command has restarted it.
     let mut others = Process::all();
     take_trees(&mut others, |process| process.id == getpid().as_raw_pid());
 
     let mut orphans = take_trees(&mut others, |process| {
-        known.iter().any(|known| process.is(known)) || process.has_variable(marker)
+        known.iter().any(|known| process.is(known)) || process.has_environment_variable(marker_variable)
     });
 
     // An unrelated session may have reused the id, unless one of the command's processes is still in the session.

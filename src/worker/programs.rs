@@ -166,6 +166,7 @@ fn wrapped_command<'a>(wrapper: &str, mut arguments: &'a [&'a str]) -> &'a [&'a 
         if first.starts_with('-') {
             let takes_number = rest.first().is_some_and(|next| is_number(next));
             let includes_number = first.ends_with(|c: char| c.is_ascii_digit());
+            // The options of `flock` come before its lock file, and take either no value or a number.
             let can_be_skipped = expects_lock_file || takes_number || includes_number;
             if !can_be_skipped {
                 return &[];
@@ -174,6 +175,7 @@ fn wrapped_command<'a>(wrapper: &str, mut arguments: &'a [&'a str]) -> &'a [&'a 
             if !expects_lock_file {
                 break;
             }
+            // This word is the lock file.
             expects_lock_file = false;
         }
         arguments = rest;

@@ -3,17 +3,30 @@
 use xcron_client::{Error, Reporter};
 use xcron_types::jobs::{ClaimResponse, REPORTS_PATH};
 
-/// Given one result for each of a run's report URLs, oldest first, picks the one that the worker acts on: the newest
-/// that is not a permanent error. Its URL belongs to the attempt that xcron is waiting for. `None` if all URLs have
-/// failed permanently.
-pub(crate) fn deciding_result(results: &[Result<ClaimResponse, Error>]) -> Option<&Result<ClaimResponse, Error>> {
-    results
+/// The result that the worker acts on, after sending one report to all of a run's report URLs.
+pub(crate) enum OverallResult<'r> {
+    Accepted(&'r ClaimResponse),
+    FailedTemporarily,
+    /// Every URL has failed with an error that a retry cannot fix.
+    FailedPermanently,
+}
+
+/// Combines the results for a run's report URLs, given oldest first. The newest that is not a permanent error decides,
+/// because its URL belongs to the attempt that xcron is waiting for.
+pub(crate) fn overall_result(results: &[Result<ClaimResponse, Error>]) -> OverallResult<'_> {
+    let deciding = results
         .iter()
-        .rfind(|result| !result.as_ref().is_err_and(Reporter::is_permanent))
+        .rfind(|result| !result.as_ref().is_err_and(Reporter::is_permanent));
+
+    match deciding {
+        Some(Ok(response)) => OverallResult::Accepted(response),
+        Some(Err(_)) => OverallResult::FailedTemporarily,
+        None => OverallResult::FailedPermanently,
+    }
 }
 
 pub(crate) fn is_cancelled(results: &[Result<ClaimResponse, Error>]) -> bool {
-    matches!(deciding_result(results), Some(Ok(response)) if response.cancel)
+    matches!(overall_result(results), OverallResult::Accepted(response) if response.cancel)
 }
 
 /// Joins the errors into one log message, with the secret part of each report URL removed.

@@ -157,7 +157,7 @@ impl RunStore {
     }
 
     /// Whether a command of `job` that the previous worker process started may still be running.
-    pub(crate) fn has_inherited_run(&self, job: &str) -> bool {
+    pub(crate) fn has_run_from_before_restart(&self, job: &str) -> bool {
         self.inherited
             .iter()
             .filter_map(|id| self.get(id))
@@ -219,7 +219,7 @@ impl RunStore {
 
     /// Adds the timestamp and report path of a repeated request to a run in progress. A request that is not newer than
     /// the earlier ones may be a replay, and changes nothing.
-    pub(crate) fn repeat(&mut self, id: &str, sent_secs: u64, report: &str) {
+    pub(crate) fn record_repeated_request(&mut self, id: &str, sent_secs: u64, report: &str) {
         if self.records.get(id).is_none_or(|record| sent_secs <= record.sent_secs) {
             return;
         }
@@ -388,12 +388,12 @@ mod tests {
     #[test]
     fn only_a_newer_request_adds_its_report_url() {
         let (mut run_store, _state) = run_store();
-        run_store.repeat("a", SENT, "/replayed");
-        run_store.repeat("a", SENT + 1, "/2");
-        run_store.repeat("a", SENT + 1, "/replayed");
+        run_store.record_repeated_request("a", SENT, "/replayed");
+        run_store.record_repeated_request("a", SENT + 1, "/2");
+        run_store.record_repeated_request("a", SENT + 1, "/replayed");
         assert_eq!(run_store.records["a"].reports, ["/1", "/2"]);
         for later in 2..=WORKER_REPORT_URLS_MAX as u64 {
-            run_store.repeat("a", SENT + later, &format!("/later/{later}"));
+            run_store.record_repeated_request("a", SENT + later, &format!("/later/{later}"));
         }
         assert_eq!(run_store.records["a"].reports[0], "/2");
     }
@@ -402,7 +402,7 @@ mod tests {
     fn a_report_url_that_arrives_during_the_final_report_is_not_missed() {
         let (mut run_store, _state) = run_store();
         end(&mut run_store, false);
-        run_store.repeat("a", SENT + 1, "/2");
+        run_store.record_repeated_request("a", SENT + 1, "/2");
         assert!(!run_store.settle("a", &running().reports));
         assert_eq!(run_store.unsettled().count(), 1);
     }

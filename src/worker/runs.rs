@@ -26,7 +26,7 @@ use crate::command::{self, failure};
 use crate::config::{Job, WorkerConfig};
 use crate::logs;
 use crate::output::{message_with_log, read_progress};
-use crate::report_results::{deciding_result, describe_errors, is_cancelled};
+use crate::report_results::{OverallResult, describe_errors, is_cancelled, overall_result};
 use crate::request::RunRequest;
 use crate::run_store::{Ending, Record, RunStore};
 use xcron_client::{Error, OutputSender, Reporter};
@@ -64,7 +64,7 @@ pub(crate) enum ClaimResult {
         fence: Option<u64>,
     },
     /// xcron granted the claim, but the worker could not save that, so the run fails without starting. Holds the error.
-    Unsaved(String),
+    WonButNotSaved(String),
     Lost,
     /// Every node rejected the claim with a permanent error. Holds the error messages.
     Refused(String),
@@ -121,13 +121,13 @@ impl Worker {
     }
 
     pub(crate) async fn until(&self, condition: impl Fn(&RunStore) -> bool) {
-        while !self.run_store(|run_store| condition(run_store)) {
+        while !self.with_run_store(|run_store| condition(run_store)) {
             sleep(Duration::from_millis(50)).await;
         }
     }
 
     /// Calls `work` with the run store locked. Uses `block_in_place`, because the lock is held during disk syncs.
-    pub(crate) fn run_store<T>(&self, work: impl FnOnce(&mut RunStore) -> T) -> T {
+    pub(crate) fn with_run_store<T>(&self, work: impl FnOnce(&mut RunStore) -> T) -> T {
         block_in_place(|| work(&mut self.run_store.lock()))
     }
 
@@ -145,17 +145,7 @@ impl Worker {
             None => HEARTBEAT_INTERVAL_MAX,
         };
 
-        let record = Record {
-            job: request.job.clone(),
-            sent_secs: request.sent_secs,
-            reports: vec![request.headers.report_path.clone()],
-            heartbeat_ms: json::Duration::from(heartbeat_interval).as_millis(),
-            ended: None,
-            unreported: None,
-            claimant: Some(Reporter::new_claimant()),
-            is_unconfirmed: true,
-            log: Some(logs::location(&self.log_path(&request))),
-        };
+        let record = self.unclaimed_record(&request, heartbeat_interval);
         run_store.begin(&request.id, record)?;
 
         let run = Run {
@@ -169,14 +159,29 @@ impl Worker {
         Ok(claim_receiver)
     }
 
+    /// Builds the stored state of a new run, whose claim xcron has yet to confirm.
+    fn unclaimed_record(&self, request: &RunRequest, heartbeat_interval: Duration) -> Record {
+        Record {
+            job: request.job.clone(),
+            sent_secs: request.sent_secs,
+            reports: vec![request.headers.report_path.clone()],
+            heartbeat_ms: json::Duration::from(heartbeat_interval).as_millis(),
+            ended: None,
+            unreported: None,
+            claimant: Some(Reporter::new_claimant()),
+            is_unconfirmed: true,
+            log: Some(logs::location(&self.log_path(request))),
+        }
+    }
+
     pub(crate) fn log_path(&self, request: &RunRequest) -> PathBuf {
-        logs::path(&self.config().state, request.sent_secs, &request.id)
+        logs::path(&self.config().state_directory, request.sent_secs, &request.id)
     }
 
     async fn prune_logs(self: Arc<Self>) {
         loop {
-            let open: Vec<_> = self.run_store(|run_store| run_store.unsettled().map(str::to_owned).collect());
-            block_in_place(|| logs::prune(&self.config().state, self.clock.wall_ms(), &open));
+            let open: Vec<_> = self.with_run_store(|run_store| run_store.unsettled().map(str::to_owned).collect());
+            block_in_place(|| logs::prune(&self.config().state_directory, self.clock.wall_ms(), &open));
             sleep(PRUNE_INTERVAL).await;
         }
     }
@@ -192,10 +197,10 @@ struct TimeLimit {
 
 impl TimeLimit {
     fn new(configured: Duration) -> Self {
-        Self::with_margin(configured, Duration::ZERO)
+        Self::extended_by(configured, Duration::ZERO)
     }
 
-    fn with_margin(configured: Duration, margin: Duration) -> Self {
+    fn extended_by(configured: Duration, margin: Duration) -> Self {
         Self {
             enforced: configured + margin,
             configured,
@@ -211,12 +216,18 @@ struct Run {
 
 impl Run {
     fn record(&self) -> Record {
-        let record = self.worker.run_store(|run_store| run_store.get(&self.id).cloned());
+        let record = self.worker.with_run_store(|run_store| run_store.get(&self.id).cloned());
         record.expect("an unsettled run is never forgotten")
     }
 
     fn path(&self, extension: &str) -> PathBuf {
-        self.worker.run_store(|run_store| run_store.path(&self.id, extension))
+        self.worker
+            .with_run_store(|run_store| run_store.path(&self.id, extension))
+    }
+
+    /// The file that stays locked while the run's command is running, and afterwards says how it ended.
+    fn command_lock_path(&self) -> PathBuf {
+        self.path("guard")
     }
 
     /// Claims the run, executes its command and reports the result. `claim_sender` gets the result of the claim.
@@ -233,7 +244,9 @@ impl Run {
                 drop(claim_sender.send(claim_result.clone()));
                 match claim_result {
                     ClaimResult::Won { fence } => self.run_command(job, request, fence).await,
-                    ClaimResult::Unsaved(reason) => failure(format!("the command has not started, because {reason}")),
+                    ClaimResult::WonButNotSaved(reason) => {
+                        failure(format!("the command has not started, because {reason}"))
+                    }
                     ClaimResult::Lost | ClaimResult::Refused(_) => return,
                 }
             }
@@ -261,14 +274,16 @@ impl Run {
         let mut backoff = BACKOFF_INITIAL;
         let rejection = loop {
             let next_try = sleep(backoff);
-            let results = self.send(&self.record(), claim.clone()).await;
+            let results = self.send_to_all_urls(&self.record(), claim.clone()).await;
 
-            // There is one result for each of the run's report URLs. `None` means that all have failed permanently.
-            match deciding_result(&results) {
-                Some(Ok(response)) if response.cancel => break ClaimResult::Lost,
-                Some(Ok(response)) => return self.confirm(response.fence),
-                None => break ClaimResult::Refused(describe_errors(&results)),
-                Some(Err(_temporary)) => {}
+            match overall_result(&results) {
+                OverallResult::Accepted(response) if response.cancel => break ClaimResult::Lost,
+                OverallResult::Accepted(response) => {
+                    let fencing_token = response.fence;
+                    return self.save_won_claim(fencing_token);
+                }
+                OverallResult::FailedPermanently => break ClaimResult::Refused(describe_errors(&results)),
+                OverallResult::FailedTemporarily => {}
             }
 
             let is_first_try = backoff == BACKOFF_INITIAL;
@@ -284,14 +299,14 @@ impl Run {
         };
 
         info!(id = self.id, "job not started: its claim has lost or was refused");
-        self.worker.run_store(|run_store| run_store.forget(&self.id));
+        self.worker.with_run_store(|run_store| run_store.forget(&self.id));
         rejection
     }
 
-    fn confirm(&self, fence: Option<u64>) -> ClaimResult {
-        match self.worker.run_store(|run_store| run_store.confirm(&self.id)) {
+    fn save_won_claim(&self, fence: Option<u64>) -> ClaimResult {
+        match self.worker.with_run_store(|run_store| run_store.confirm(&self.id)) {
             Ok(()) => ClaimResult::Won { fence },
-            Err(cause) => ClaimResult::Unsaved(format!("the worker cannot save its state: {cause}")),
+            Err(cause) => ClaimResult::WonButNotSaved(format!("the worker cannot save its state: {cause}")),
         }
     }
 
@@ -301,7 +316,8 @@ impl Run {
         // Both the worker's file and the task can set a timeout. The shorter one applies.
         let mut time_limit = TimeLimit::new(job.timeout.unwrap_or(Duration::MAX));
         if let Some(task_timeout) = request.headers.timeout {
-            time_limit = time_limit.min(TimeLimit::with_margin(task_timeout, TIMEOUT_MARGIN));
+            // The margin lets xcron time out first, so that it records the failure as a timeout.
+            time_limit = time_limit.min(TimeLimit::extended_by(task_timeout, TIMEOUT_MARGIN));
         }
 
         request.set("XCRON_PROGRESS_FILE", self.path("progress").display());
@@ -311,7 +327,7 @@ impl Run {
 
         let cancelled = Notify::new();
         let stop = self.reason_to_stop(time_limit, &cancelled);
-        let command = Box::pin(self.run_after_inherited(job, request, stop));
+        let command = Box::pin(self.run_after_leftover_commands(job, request, stop));
         // The cleaner redacts the job's secrets from the progress messages in heartbeats.
         let cleaner = Cleaner::new(&job.environment);
         self.with_heartbeats(command, &cancelled, Some(cleaner)).await
@@ -319,15 +335,20 @@ impl Run {
 
     /// Runs the command once the job's commands from before a crash have ended. xcron cannot prevent that overlap: it
     /// gave up on those runs if their heartbeats stopped for long enough.
-    async fn run_after_inherited(
+    ///
+    /// Returns the final report for xcron. If `stop` completes, the run ends early, with its output as the reason.
+    async fn run_after_leftover_commands(
         &self,
         job: &Job,
         request: RunRequest,
         stop: impl Future<Output = String>,
     ) -> ClaimedReport {
         let mut stop = pin!(stop);
-        let have_earlier_runs_ended = |run_store: &RunStore| !run_store.has_inherited_run(&request.job);
-        if !self.worker.run_store(|run_store| have_earlier_runs_ended(run_store)) {
+        let have_earlier_runs_ended = |run_store: &RunStore| !run_store.has_run_from_before_restart(&request.job);
+        if !self
+            .worker
+            .with_run_store(|run_store| have_earlier_runs_ended(run_store))
+        {
             info!(
                 job = request.job,
                 id = self.id,
@@ -342,7 +363,7 @@ impl Run {
         }
 
         info!(job = request.job, id = self.id, "job started");
-        let lock_path = self.path("guard");
+        let lock_path = self.command_lock_path();
         let log_path = self.worker.log_path(&request);
         let live_output = watch::Sender::default();
         tokio::select! {
@@ -369,13 +390,16 @@ impl Run {
     async fn resume(&self) {
         let record = self.record();
         if record.ended.is_none() {
+            // A command starts only after xcron has confirmed this worker's sole right to execute the run.
             let report = if record.is_unconfirmed {
                 failure("the worker or its machine crashed before the command started".to_owned())
             } else {
-                // The command's guard process stops it when a worker dies, so only collect the result. The heartbeats
-                // carry no progress (`None`), and a cancellation would change nothing.
-                let lock_path = self.path("guard");
-                self.with_heartbeats(command::recover(&lock_path), &Notify::new(), None)
+                // The command's supervising process stops it when a worker dies, so only collect the result. Progress
+                // is not sent, because the secrets to redact from it are no longer known.
+                let lock_path = self.command_lock_path();
+                let ignored_cancellation = Notify::new();
+                let progress_cleaner = None;
+                self.with_heartbeats(command::recover(&lock_path), &ignored_cancellation, progress_cleaner)
                     .await
             };
             self.end(report);
@@ -443,7 +467,7 @@ impl Run {
             // again. A heartbeat makes that claim, so send one at once if the URLs have changed.
             if clock.monotonic() >= next_due || record.reports != claimed_urls {
                 let sent_at = clock.monotonic();
-                let results = self.send(&record, heartbeat.clone().into()).await;
+                let results = self.send_to_all_urls(&record, heartbeat.clone().into()).await;
                 claimed_urls = record.reports;
 
                 // A cancellation is out of date if another report URL has arrived meanwhile.
@@ -451,7 +475,7 @@ impl Run {
                     cancelled.notify_one();
                 }
 
-                let is_failing = deciding_result(&results).is_none_or(Result::is_err);
+                let is_failing = !matches!(overall_result(&results), OverallResult::Accepted(_));
                 if is_failing && !was_failing {
                     let cause = describe_errors(&results);
                     warn!(
@@ -473,7 +497,7 @@ impl Run {
 
     /// Adds the claimant id (which identifies this execution to xcron) and the log's location to a report, and sends it
     /// to each of the run's report URLs. Returns one result per URL, oldest URL first.
-    async fn send(&self, record: &Record, mut report: ClaimedReport) -> Vec<Result<ClaimResponse, Error>> {
+    async fn send_to_all_urls(&self, record: &Record, mut report: ClaimedReport) -> Vec<Result<ClaimResponse, Error>> {
         let never_started = record.is_unconfirmed && record.ended.is_some();
         let log = if never_started { None } else { record.log.as_deref() };
         report.message = report.message.map(|text| message_with_log(&text, log));
@@ -503,7 +527,7 @@ impl Run {
             has_succeeded,
         };
         self.worker
-            .run_store(|run_store| run_store.end(&self.id, ending, report));
+            .with_run_store(|run_store| run_store.end(&self.id, ending, report));
     }
 
     /// Retries the final report until a node accepts it, all report URLs fail permanently, or the run's record expires.
@@ -516,10 +540,10 @@ impl Run {
             };
 
             let next_try = sleep(backoff);
-            let results = self.send(&record, report.clone()).await;
+            let results = self.send_to_all_urls(&record, report.clone()).await;
 
             let is_expired = self.worker.clock.wall_ms() > ended.at_ms.saturating_add(WORKER_REMEMBERED_MS);
-            let has_failed_temporarily = matches!(deciding_result(&results), Some(Err(_)));
+            let has_failed_temporarily = matches!(overall_result(&results), OverallResult::FailedTemporarily);
             if has_failed_temporarily && !is_expired {
                 let cause = describe_errors(&results);
                 let is_first_try = backoff == BACKOFF_INITIAL;
@@ -535,9 +559,10 @@ impl Run {
                 }
 
                 // The run stays unsettled if another report URL has arrived meanwhile, which needs the report too.
+                let reported_urls = &record.reports;
                 let is_settled = self
                     .worker
-                    .run_store(|run_store| run_store.settle(&self.id, &record.reports));
+                    .with_run_store(|run_store| run_store.settle(&self.id, reported_urls));
                 if is_settled {
                     return;
                 }

@@ -41,7 +41,7 @@ fn a_variable_that_one_job_names_reaches_no_other() {
 fn paths_are_relative_to_the_file_or_to_the_home_directory() {
     let jobs = "[jobs.a]\ncommand = ['x']\n[jobs.b]\ncommand = ['x']\ndirectory = '~/b'\n";
     let config = parse(&format!("{HEAD}{jobs}")).expect("valid");
-    assert_eq!(config.state, Path::new("/etc/x/jobs.state"));
+    assert_eq!(config.state_directory, Path::new("/etc/x/jobs.state"));
     assert_eq!(config.jobs["a"].directory, Path::new("/etc/x"));
     assert_eq!(config.jobs["b"].directory, Path::new("/srv/ann/b"));
 }
