@@ -27,17 +27,17 @@ pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<
     let status = client.cluster().await?;
     let groups = GroupCount::new(status.groups.len().try_into()?).context("the node knows no groups")?;
 
-    let mut check = BackupCheck::default();
+    let mut validator = BackupCheck::default();
     let mut parts = Vec::new();
     // The extra group is the directory, which holds the cluster's settings.
     let progress = start_progress(u64::from(groups.get()) + 1);
 
     for group in groups.with_directory() {
         for attempt in 1..=TRIES_MAX {
-            // Each attempt gets a copy of the running totals, so that a failed one leaves no trace in them.
-            match save_group(client, location, group, check.clone()).await {
-                Ok((updated_check, part_names)) => {
-                    check = updated_check;
+            // The validator also counts the tasks. Each attempt gets a copy, so that a failed one is not counted.
+            match save_group(client, location, group, validator.clone()).await {
+                Ok((updated_validator, part_names)) => {
+                    validator = updated_validator;
                     parts.extend(part_names);
                     break;
                 }
@@ -63,10 +63,13 @@ pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<
         parts,
         ..Manifest::default()
     };
-    manifest.count(&check)?;
+
+    // Copy the validator's task counts and digests into the manifest.
+    manifest.count(&validator)?;
     manifest.details.key = location.key.as_ref().map(|key| key.id.clone());
 
-    // Record fingerprints of the cluster's signing secrets. Nodes of release 0.1.0 cannot provide them.
+    // Record which cluster secret was in use, without revealing it: fingerprint the signing secrets that the cluster
+    // derives from it for a fixed name. Nodes of release 0.1.0 cannot provide them.
     if let Ok(signing) = client.get_secret(FINGERPRINT_NAME).await {
         manifest.details.secrets = fingerprints(&signing.secrets);
     }
@@ -87,13 +90,13 @@ pub async fn record(client: &Client) {
     ));
 }
 
-/// Downloads one Raft group's snapshot part by part, and stores each part in `location`. `check` validates and counts
-/// the parts. Returns the updated `check`, and the names of the stored files.
+/// Downloads one Raft group's snapshot part by part, and stores each part in `location`. `validator` checks and counts
+/// the parts. Returns the updated `validator`, and the names of the stored files.
 async fn save_group(
     client: &Client,
     location: &Location,
     group: GroupId,
-    mut check: BackupCheck,
+    mut validator: BackupCheck,
 ) -> anyhow::Result<(BackupCheck, Vec<String>)> {
     let mut next_request = Some(client.backup_group(group.0));
     let mut part_names = Vec::new();
@@ -109,9 +112,9 @@ async fn save_group(
         }
 
         let part = response?;
-        check.add(&BackupPart::decode(&part.value)?)?;
+        validator.add(&BackupPart::decode(&part.value)?)?;
         part_names.push(location.add(&part.value).await?);
         next_request = part.next;
     }
-    Ok((check, part_names))
+    Ok((validator, part_names))
 }

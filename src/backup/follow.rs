@@ -3,7 +3,7 @@
 //!
 //! A base and its log form a *series*, which goes through three states:
 //!
-//! 1. Forming: the log is already being saved while the base is written and verified. A failure discards the series.
+//! 1. Awaiting its snapshot: the log is saved while the base is written and verified. A failure discards the series.
 //! 2. Restorable: the base is verified, and the log keeps growing.
 //! 3. Closed: a newer series has become restorable, or this one has a gap or is damaged. It is pruned eventually.
 //!
@@ -34,7 +34,7 @@ use crate::series::{self, BackupSeries, Histories, position_of};
 use crate::{create, probe, verify};
 use xcron_client::Client;
 use xcron_core::backup::BackupPart;
-use xcron_core::backup::log::{ChainLink, LogRead};
+use xcron_core::backup::log::{ChainLink, LogObject, LogRead};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::backup::BackupLogRequest;
 use xcron_types::id::GroupId;
@@ -42,9 +42,9 @@ use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-const BASE_INTERVAL_MS: u64 = 24 * 3_600_000;
+const SNAPSHOT_INTERVAL_MS: u64 = 24 * 3_600_000;
 /// Delay before a failed base snapshot is tried again.
-const BASE_PAUSE: Duration = Duration::from_mins(1);
+const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_mins(1);
 /// How often `xcron backup follow` checks that no file of the backup that it is appending to has gone missing.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -57,7 +57,7 @@ struct Follower {
     /// The backup encryption keys. Each new series (a full snapshot and the log that follows it) is encrypted with the
     /// first key.
     keys: Vec<BackupKey>,
-    new_base: bool,
+    forces_new_snapshot: bool,
     clock: SystemClock,
     problems: Problems,
     progress: Progress,
@@ -73,18 +73,18 @@ struct Progress {
     /// How far the cluster's Raft logs have got, as `(epoch, position)`. The epoch counts how often the log positions
     /// have gone backwards, as when disks are reset to a snapshot. The position is the sum of all Raft groups' log
     /// positions. The pair orders backups without relying on clocks; see [`SeriesStart`].
-    reach: (u64, u64),
+    epoch_and_position: (u64, u64),
     /// The latest batch of log entries that was saved to the backup. The next request to the cluster asks for the
     /// entries that follow it.
-    last: Option<LogRead>,
+    last_batch: Option<LogRead>,
     saved_ms: Option<u64>,
     restorable: Option<OpenSeries>,
     /// The new series (a full snapshot and the log that follows it) whose snapshot is not finished yet, and the
     /// background task that writes the snapshot.
-    forming: Option<(OpenSeries, BackgroundTask)>,
+    awaiting_snapshot: Option<(OpenSeries, BackgroundTask)>,
     pruning: Option<BackgroundTask>,
-    base_failed: Option<Duration>,
-    files_checked: Option<Duration>,
+    snapshot_failed_at: Option<Duration>,
+    files_checked_at: Option<Duration>,
 }
 
 async fn read_log(client: &Client, request: &BackupLogRequest) -> anyhow::Result<LogRead> {
@@ -108,14 +108,14 @@ pub async fn expect(client: &Client, is_expected: bool) -> anyhow::Result<()> {
 /// Backs up the cluster continuously, and returns only on an error that retrying cannot fix. Killing the process at any
 /// time is safe.
 ///
-/// `keep` is the number of full snapshots (bases) to retain, each with the log that follows it. `new_base` starts with
-/// a new snapshot instead of continuing the latest log.
+/// `keep` is the number of full snapshots to retain, each with the log that follows it. `forces_new_snapshot` starts
+/// with a new snapshot instead of continuing the latest log.
 pub async fn run(
     client: Client,
     location: &str,
     keep: NonZeroUsize,
     key_file: KeySource<'_>,
-    new_base: bool,
+    forces_new_snapshot: bool,
 ) -> anyhow::Result<std::convert::Infallible> {
     let keys = key_file.read()?;
     let is_reloadable = key_file.is_reloadable();
@@ -126,7 +126,7 @@ pub async fn run(
         root: Location::create(location).await?,
         keep,
         keys,
-        new_base,
+        forces_new_snapshot,
         clock: SystemClock::default(),
         problems: Problems::default(),
         progress: Progress::default(),
@@ -136,13 +136,14 @@ pub async fn run(
     loop {
         let next_poll = follower.clock.monotonic() + INTERVAL;
 
-        // Read the key file again, so that a key can be rotated without a restart. The cluster id is empty until
-        // `admit` has accepted the cluster and the initial keys.
-        let is_admitted = !follower.progress.cluster.is_empty();
-        if is_admitted {
+        // Read the key file again, so that a key can be rotated without a restart. Not before the first batch, with
+        // which `step` checks the initial keys against the existing backups.
+        let are_initial_keys_accepted = !follower.progress.cluster.is_empty();
+        if are_initial_keys_accepted {
             let keys = if is_reloadable {
                 key_file.read()
             } else {
+                // A pipe cannot be read twice. Adopting the same keys again still reports a guessable one.
                 Ok(follower.keys.clone())
             };
             follower.adopt_keys(keys);
@@ -247,15 +248,16 @@ impl Follower {
         self.check_key(&histories)?;
 
         if let Some(history) = histories.get(&batch.cluster) {
+            // The history is sorted latest first. A directory that a person has renamed is left alone.
             let resumable = history
                 .iter()
-                .find(|series| series.finished_ms.is_some() && series.is_managed());
+                .find(|series| series.has_finished_snapshot() && series.has_generated_name());
             if let Some(series) = resumable {
                 self.resume(series).await?;
             }
 
             // Remember the furthest log position that was ever saved, to notice if the cluster has gone backwards.
-            self.progress.reach = history.iter().map(BackupSeries::reach).max().unwrap_or_default();
+            self.progress.epoch_and_position = history.iter().map(BackupSeries::reach).max().unwrap_or_default();
         }
 
         self.progress.cluster.clone_from(&batch.cluster);
@@ -304,16 +306,16 @@ impl Follower {
         // Append to the existing backup only if it is encrypted exactly when this process has a key. In particular, a
         // process that was given a key must never write plain text.
         let encryption_matches = location.key.is_none() == self.keys.is_empty();
-        if self.new_base || !encryption_matches {
+        if self.forces_new_snapshot || !encryption_matches {
             return Ok(());
         }
 
         // Log files are numbered from 1. The first names the release that began the series, and the next file must link
         // to the checksum of the last.
-        let Some(first) = location.intact_log_object(1).await? else {
+        let Some(LogObject { read: first_batch, .. }) = location.intact_log_object(1).await? else {
             return Ok(());
         };
-        let Some(last) = location.intact_log_object(series.length).await? else {
+        let Some(last_file) = location.intact_log_object(series.length).await? else {
             return Ok(());
         };
 
@@ -321,18 +323,18 @@ impl Follower {
         self.progress.restorable = Some(OpenSeries {
             location: location.clone(),
             start: series.start.clone(),
-            release: first.read.release,
+            release: first_batch.release,
             length: series.length,
-            link: last.checksum,
+            last_checksum: last_file.checksum,
         });
-        self.progress.last = Some(last.read);
+        self.progress.last_batch = Some(last_file.read);
         Ok(())
     }
 
     /// Appends a batch of log entries to each open series (a full snapshot, or base, and the log that follows it).
     /// Before that, closes broken series, and begins a new one if it is due.
     async fn save(&mut self, batch: LogRead) -> anyhow::Result<()> {
-        if let Some(last) = &self.progress.last
+        if let Some(last) = &self.progress.last_batch
             && !batch.continues(last)
         {
             notify("warning: the cluster no longer has the next entries, so the backup has a gap");
@@ -352,11 +354,11 @@ impl Follower {
         // A series can begin only with a batch that reaches the end of every group's log.
         if batch.is_whole() {
             self.progress.advance_to(position_of(&batch));
-            if self.needs_base(&batch)
+            if self.needs_snapshot(&batch)
                 && let Err(error) = self.begin_series(&batch).await
             {
                 let problem = format!("cannot begin a base; retrying: {error:#}");
-                self.problems.set(Work::Base, problem);
+                self.problems.set(Work::Snapshot, problem);
             }
         }
 
@@ -364,28 +366,29 @@ impl Follower {
         if let Some(series) = &mut self.progress.restorable {
             series.append(&batch, &self.client, &mut self.problems).await?;
         }
-        if let Some((series, _)) = &mut self.progress.forming {
+        if let Some((series, _)) = &mut self.progress.awaiting_snapshot {
             series.append(&batch, &self.client, &mut self.problems).await?;
         }
 
         if batch.is_whole() {
             self.progress.saved_ms = Some(batch.began_ms);
         }
-        let has_open_series = self.progress.restorable.is_some() || self.progress.forming.is_some();
-        self.progress.last = if has_open_series { Some(batch) } else { None };
+        let has_open_series = self.progress.restorable.is_some() || self.progress.awaiting_snapshot.is_some();
+        self.progress.last_batch = if has_open_series { Some(batch) } else { None };
         Ok(())
     }
 
-    /// Whether a new full snapshot (base) should be started now: there is none, or it is a day old, or the release or
-    /// the encryption key has changed. After a failed snapshot, the next one waits for `BASE_PAUSE`.
-    fn needs_base(&self, batch: &LogRead) -> bool {
-        // Start no base snapshot while old ones are being pruned, because the pruning could delete the new one too.
-        if self.progress.forming.is_some() || self.progress.pruning.is_some() {
+    /// Whether a new full snapshot should be started now: there is none, or it is a day old, or the release or
+    /// the encryption key has changed. After a failed snapshot, the next one waits for `SNAPSHOT_RETRY_DELAY`.
+    fn needs_snapshot(&self, batch: &LogRead) -> bool {
+        // Take one snapshot at a time, and none while old ones are being pruned, which could delete the new one too.
+        if self.progress.awaiting_snapshot.is_some() || self.progress.pruning.is_some() {
             return false;
         }
 
         if let Some(series) = &self.progress.restorable {
-            let is_recent = batch.began_ms.abs_diff(series.start.began_ms) < BASE_INTERVAL_MS;
+            let cluster_now_ms = batch.began_ms;
+            let is_recent = cluster_now_ms.abs_diff(series.start.began_ms) < SNAPSHOT_INTERVAL_MS;
             let was_upgraded = batch.release > series.release;
             let has_current_key = key_id(series.location.key.as_ref()) == key_id(self.keys.first());
             if is_recent && !was_upgraded && has_current_key {
@@ -393,7 +396,7 @@ impl Follower {
             }
         }
 
-        self.is_due(self.progress.base_failed, BASE_PAUSE)
+        self.is_due(self.progress.snapshot_failed_at, SNAPSHOT_RETRY_DELAY)
     }
 
     /// Whether work that was `last` done at that time, or never, is due again.
@@ -409,7 +412,8 @@ impl Follower {
             .child(&(rotation::name_at(first_batch.began_ms) + CONTINUOUS))?;
         location.key = self.keys.first().cloned();
 
-        let (epoch, position) = self.progress.reach;
+        // Series are ordered by Raft log position, within an epoch that rises whenever positions go backwards.
+        let (epoch, position) = self.progress.epoch_and_position;
         let start = SeriesStart {
             cluster: first_batch.cluster.clone(),
             epoch,
@@ -419,18 +423,19 @@ impl Follower {
         location.put_new(SERIES, &start.encode()?.into()).await?;
 
         // A failure wakes the polling loop, so that it is reported at once.
-        let saving = save_base(self.client.clone(), location.clone(), start.clone());
+        let saving = save_snapshot(self.client.clone(), location.clone(), start.clone());
         let wake = self.wake.clone();
-        let base_task = spawn_local(async move { saving.await.inspect_err(|_| wake.notify_one()) });
+        let snapshot_task = spawn_local(async move { saving.await.inspect_err(|_| wake.notify_one()) });
 
         let series = OpenSeries {
             location,
             start,
             release: first_batch.release,
             length: 0,
-            link: ChainLink::default(),
+            // Each log file includes its predecessor's checksum, which is all zeros for the first.
+            last_checksum: ChainLink::default(),
         };
-        self.progress.forming = Some((series, base_task));
+        self.progress.awaiting_snapshot = Some((series, snapshot_task));
         Ok(())
     }
 
@@ -447,14 +452,18 @@ impl Follower {
             }
         }
 
-        if let Some((series, base)) = self.progress.forming.take_if(|(_, base)| base.is_finished()) {
-            match result_of(base).await {
+        if let Some((series, snapshot_task)) = self
+            .progress
+            .awaiting_snapshot
+            .take_if(|(_, snapshot_task)| snapshot_task.is_finished())
+        {
+            match result_of(snapshot_task).await {
                 Ok(()) => {
-                    self.problems.clear(Work::Base);
+                    self.problems.clear(Work::Snapshot);
                     self.progress.pruning = Some(self.spawn_pruning(series.start.clone()));
                     self.progress.restorable = Some(series);
                 }
-                Err(error) => self.abandon_base(series, &format!("{error:#}")),
+                Err(error) => self.abandon_snapshot(series, &format!("{error:#}")),
             }
         }
     }
@@ -466,39 +475,39 @@ impl Follower {
         spawn_local(async move { series::prune(&root, &keys, &current, keep).await })
     }
 
-    fn abandon_base(&mut self, forming: OpenSeries, reason: &str) {
+    fn abandon_snapshot(&mut self, series: OpenSeries, reason: &str) {
         self.problems.set(
-            Work::Base,
+            Work::Snapshot,
             format!("the new base failed; retrying in a minute: {reason}"),
         );
-        self.progress.base_failed = Some(self.clock.monotonic());
-        forming.discard();
+        self.progress.snapshot_failed_at = Some(self.clock.monotonic());
+        series.discard();
     }
 
     /// Stops appending to any series (a full snapshot and its log) whose files are missing or damaged, so that a new
     /// snapshot is taken. Reads back the last log file on every call, and lists all files once per `CHECK_INTERVAL`.
     async fn end_damaged_series(&mut self) -> anyhow::Result<()> {
-        if let Some((series, _)) = &self.progress.forming
-            && !series.has_last_object().await?
-            && let Some((series, base)) = self.progress.forming.take()
+        if let Some((series, _)) = &self.progress.awaiting_snapshot
+            && !series.is_last_log_file_intact().await?
+            && let Some((series, snapshot_task)) = self.progress.awaiting_snapshot.take()
         {
-            base.abort();
-            self.abandon_base(series, "its log cannot be read back");
+            snapshot_task.abort();
+            self.abandon_snapshot(series, "its log cannot be read back");
         }
 
         let Some(series) = &self.progress.restorable else {
             return Ok(());
         };
-        let mut is_intact = series.has_last_object().await?;
-        if is_intact && self.is_due(self.progress.files_checked, CHECK_INTERVAL) {
+        let mut is_intact = series.is_last_log_file_intact().await?;
+        if is_intact && self.is_due(self.progress.files_checked_at, CHECK_INTERVAL) {
             is_intact = !series.location.lacks_files(series.length).await?;
-            self.progress.files_checked = Some(self.clock.monotonic());
+            self.progress.files_checked_at = Some(self.clock.monotonic());
         }
 
         if !is_intact {
             let path = &series.location.text;
             let problem = format!("files of {path} are missing or damaged; taking a new base");
-            self.problems.set(Work::Base, problem);
+            self.problems.set(Work::Snapshot, problem);
             self.progress.restorable = None;
         }
         Ok(())
@@ -506,7 +515,7 @@ impl Follower {
 }
 
 /// Writes the full snapshot that a continuous backup's log builds on, and verifies it by reading all of it back.
-async fn save_base(client: Client, location: Location, start: SeriesStart) -> anyhow::Result<()> {
+async fn save_snapshot(client: Client, location: Location, start: SeriesStart) -> anyhow::Result<()> {
     const UNREADABLE: &str = "it cannot be read back";
 
     let mut manifest = create::save_parts(&client, &location).await?;
@@ -520,13 +529,14 @@ async fn save_base(client: Client, location: Location, start: SeriesStart) -> an
     manifest.began_at = rfc3339_ms(start.began_ms);
     manifest.details.ended_ms = Some(end.ended_ms);
 
-    // The manifest makes the base usable, so write it only after the parts are verified.
+    // The manifest makes the snapshot usable, so write it only after the parts are verified.
     verify::read_parts(&location, &manifest, async |_| Ok(()))
         .await
         .context(UNREADABLE)?;
     location.finish(&manifest).await?;
     location.manifest().await.context(UNREADABLE)?;
 
+    // Tell the cluster that a backup has finished, for its metric of the last backup's time.
     create::record(&client).await;
     notify(&format!(
         "saved a base of {} tasks in {}",
@@ -540,9 +550,9 @@ impl Progress {
     /// unfinished is deleted.
     async fn end_series(&mut self) {
         self.restorable = None;
-        if let Some((series, base)) = self.forming.take() {
-            base.abort();
-            if result_of(base).await.is_err() {
+        if let Some((series, snapshot_task)) = self.awaiting_snapshot.take() {
+            snapshot_task.abort();
+            if result_of(snapshot_task).await.is_err() {
                 series.discard();
             }
         }
@@ -550,17 +560,17 @@ impl Progress {
 
     /// Records the cluster's latest log position. A position that has gone backwards starts a new epoch.
     fn advance_to(&mut self, position: u64) {
-        let (mut epoch, previous_position) = self.reach;
+        let (mut epoch, previous_position) = self.epoch_and_position;
         if position < previous_position {
             epoch += 1;
         }
-        self.reach = (epoch, position);
+        self.epoch_and_position = (epoch, position);
     }
 
     fn request(&self) -> BackupLogRequest {
         let mut request = BackupLogRequest::default();
         request.cluster.clone_from(&self.cluster);
-        request.positions = self.last.as_ref().map(LogRead::positions).unwrap_or_default();
+        request.positions = self.last_batch.as_ref().map(LogRead::positions).unwrap_or_default();
         request.saved_at = self.saved_ms.map(Timestamp::from_millis);
         request.restorable = self.restorable.is_some();
         request

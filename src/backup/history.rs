@@ -28,8 +28,8 @@ struct Summary {
     cluster: String,
     lineage: Lineage,
     /// Whether the cluster's runs were on hold (`--hold-firing`) when its latest base snapshot was taken.
-    is_held: bool,
-    tips: Vec<Tip>,
+    are_runs_on_hold: bool,
+    log_ends: Vec<Tip>,
     /// The number of tasks in the cluster's latest base snapshot. `None` if there is no usable snapshot.
     tasks: Option<u64>,
     /// When the cluster last wrote to its backup. The time is by the cluster's clock if the last log file can be
@@ -47,20 +47,23 @@ impl Summary {
     async fn read(cluster: &str, histories: &Histories) -> anyhow::Result<Self> {
         let history = &histories[cluster];
         let latest = &history[0];
-        let last_log_stored_ms = latest.location.stored_ms(&log_name(latest.length)).await?;
+
+        // Log files are numbered from 1, so their count is the number of the last one.
+        let last_log_file = log_name(latest.length);
+        let last_log_stored_ms = latest.location.stored_ms(&last_log_file).await?;
         let last_stored_ms = last_log_stored_ms.unwrap_or(latest.start.began_ms);
         let first_stored_ms = history.iter().filter_map(|series| series.finished_ms).min();
 
         let mut summary = Self {
             cluster: cluster.to_owned(),
-            tips: tips(history).collect(),
+            log_ends: tips(history).collect(),
             ended_ms: latest.end.map_or(last_stored_ms, |end| end.at_ms),
             first_stored_ms: first_stored_ms.unwrap_or(0),
             last_stored_ms,
             ..Self::default()
         };
 
-        let Some((series, manifest)) = usable_bases(history).next() else {
+        let Some((series, manifest)) = readable_snapshots(history).next() else {
             return Ok(summary);
         };
         summary.tasks = Some(manifest.tasks);
@@ -72,7 +75,7 @@ impl Summary {
             Ok(part) => {
                 let directory = directory_in(&part)?;
                 summary.lineage = lineage_of(&directory, cluster, series.start.began_ms, histories);
-                summary.is_held = directory.firing_held_ms.is_some();
+                summary.are_runs_on_hold = directory.firing_held_ms.is_some();
             }
             // The backup store itself has failed.
             Err(error) if error.is::<BackupError>() => return Err(error),
@@ -96,13 +99,13 @@ impl Summary {
 
         // A cluster that was restored to an earlier point in time, and whose runs are still on hold, may exist only for
         // inspection. Its backups must not supersede those of the original cluster, which contain later writes.
-        if self.lineage.is_rewound && self.is_held {
+        if self.lineage.is_rewound && self.are_runs_on_hold {
             return false;
         }
 
-        // If the restore recorded where the backups of `other` ended (`seen`), they must still end there (`tips`).
+        // If the restore recorded where the backups of `other` ended (`seen`), they must still end there (`log_ends`).
         if seen.iter().any(|(cluster, ..)| *cluster == other.cluster) {
-            return other.tips.iter().all(|tip| seen.contains(tip));
+            return other.log_ends.iter().all(|end| seen.contains(end));
         }
 
         // This cluster has no record of where the backups of `other` ended. That happens after a recovery, a restore
@@ -149,6 +152,7 @@ pub fn directory_in(part: &BackupPart) -> anyhow::Result<Directory> {
 /// Determines which clusters `cluster` was restored or recovered from. `directory` is that cluster's replicated
 /// settings as of `at_ms`, which record its origin.
 pub(crate) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histories: &Histories) -> Lineage {
+    // After a recovery, the record still names the previous cluster. `held_by` then makes that the nearest ancestor.
     let mut lineage = directory.lineage().held_by(cluster, at_ms);
 
     // A restore by release 0.3.0 recorded only fingerprints of the old cluster's secret, so find ancestors by those.
@@ -157,7 +161,7 @@ pub(crate) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histo
     {
         lineage.since_ms = restored.at_ms;
         for (other, history) in histories {
-            let mut secrets = usable_bases(history).flat_map(|(_, manifest)| &manifest.details.secrets);
+            let mut secrets = readable_snapshots(history).flat_map(|(_, manifest)| &manifest.details.secrets);
             if other != cluster && secrets.any(|secret| restored.secrets.contains(secret)) {
                 lineage.ancestors.push(other.clone());
             }
@@ -207,7 +211,8 @@ pub async fn choose(
         let cluster = latest.cluster.clone();
         // The cluster can be used if it already existed at `until_ms`, or has a snapshot that had ended by then.
         let covers_time = latest.lineage.since_ms <= until_ms
-            || usable_bases(&histories[&cluster]).any(|(_, manifest)| manifest.details.ended_ms <= Some(until_ms));
+            || readable_snapshots(&histories[&cluster])
+                .any(|(_, manifest)| manifest.details.ended_ms <= Some(until_ms));
         if covers_time || candidates.len() == 1 {
             return Ok(cluster);
         }
@@ -244,7 +249,7 @@ fn check_wanted(wanted: &str, candidates: &[Summary], list: &str) -> anyhow::Res
 fn check_any_key(candidates: &[Summary], histories: &Histories, keys: &Keys) -> anyhow::Result<()> {
     let mut result = Ok(());
     for candidate in candidates {
-        let Some((_, manifest)) = usable_bases(&histories[&candidate.cluster]).next() else {
+        let Some((_, manifest)) = readable_snapshots(&histories[&candidate.cluster]).next() else {
             continue;
         };
 
@@ -257,7 +262,7 @@ fn check_any_key(candidates: &[Summary], histories: &Histories, keys: &Keys) -> 
 }
 
 /// The series whose base snapshot has a readable manifest, each with that manifest.
-fn usable_bases(history: &[BackupSeries]) -> impl Iterator<Item = (&BackupSeries, &Manifest)> {
+fn readable_snapshots(history: &[BackupSeries]) -> impl Iterator<Item = (&BackupSeries, &Manifest)> {
     history
         .iter()
         .filter_map(|series| Some((series, series.manifest.as_ref()?)))
@@ -270,7 +275,7 @@ mod tests {
     fn original(length: u64) -> Summary {
         Summary {
             cluster: "a".into(),
-            tips: vec![("a".into(), 1, length)],
+            log_ends: vec![("a".into(), 1, length)],
             ended_ms: 100,
             last_stored_ms: 100,
             ..Summary::default()
@@ -292,7 +297,7 @@ mod tests {
     #[test]
     fn a_history_is_replaced_unless_it_has_grown_whatever_the_clocks_say() {
         for clock_ms in [0, 1_000] {
-            let new = restored("b", &original(5).tips, clock_ms, clock_ms);
+            let new = restored("b", &original(5).log_ends, clock_ms, clock_ms);
             assert!(new.replaces(&original(5)) && !new.replaces(&original(6)) && !original(6).replaces(&new));
         }
     }
@@ -305,13 +310,13 @@ mod tests {
 
     #[test]
     fn two_restores_that_did_not_see_each_other_both_remain() {
-        let [first, second] = ["b", "c"].map(|cluster| restored(cluster, &original(5).tips, 200, 200));
+        let [first, second] = ["b", "c"].map(|cluster| restored(cluster, &original(5).log_ends, 200, 200));
         assert_eq!(not_superseded(&[original(5), first, second]).len(), 2);
     }
 
     #[test]
     fn a_recovery_adds_an_ancestor_and_the_stored_text_is_frozen() {
-        let recovered = restored("b", &original(5).tips, 7, 7)
+        let recovered = restored("b", &original(5).log_ends, 7, 7)
             .lineage
             .held_by("c", 9)
             .held_by("c", 11);

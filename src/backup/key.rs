@@ -8,7 +8,7 @@ use ring::rand::{SystemRandom, generate};
 
 use crate::error::{BackupError, FailureKind, usage};
 use xcron_core::backup::file::checksum;
-use xcron_runtime::secret::{PEM_REFUSAL, derive, has_public_key, key_lines, read_key_file};
+use xcron_runtime::secret::{PEM_REFUSAL, derive, has_public_key as has_guessable_line, key_lines, read_key_file};
 
 #[derive(Clone)]
 pub struct BackupKey {
@@ -91,24 +91,28 @@ pub fn pem_refusal() -> anyhow::Error {
 }
 
 /// Reads the backup encryption keys from a file that has one key on each line.
+///
+/// A PEM or SSH key file is a mistake, because its boilerplate lines become keys that anybody can guess. Existing
+/// backups may be encrypted with such a key, so it is only flagged here, for the caller to refuse or to warn about.
 fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
     let name = path.display();
     let (text, _) = read_key_file(path).with_context(|| format!("cannot read {name}"))?;
-    let is_pem = has_public_key(&text);
+    let is_pem_or_ssh_file = has_guessable_line(&text);
 
     let without_bom = text.trim_start_matches('\u{feff}');
     let lines = match key_lines(without_bom) {
         Ok(lines) => lines,
-        Err(_) if is_pem => return Err(usage(format!("{name}: {PEM_REFUSAL}"))),
+        // Naming the wrong kind of file helps more than a complaint about one of its lines.
+        Err(_) if is_pem_or_ssh_file => return Err(usage(format!("{name}: {PEM_REFUSAL}"))),
         Err(error) => return Err(usage(format!("{name}: {error}"))),
     };
 
-    // Each line of the file is a key, so flag the guessable lines of a PEM file as public. These include any
-    // description above the BEGIN line, which is recognised by its spaces: generated keys have none.
     let mut keys = Vec::new();
     for line in lines {
-        let is_public = has_public_key(line) || (is_pem && line.contains(' '));
-        keys.push(BackupKey::of(line, is_public));
+        // A PEM file may have a description above its BEGIN line. Generated keys contain no spaces.
+        let is_description = is_pem_or_ssh_file && line.contains(' ');
+        let is_guessable = has_guessable_line(line) || is_description;
+        keys.push(BackupKey::of(line, is_guessable));
     }
     Ok(keys)
 }

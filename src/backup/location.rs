@@ -36,6 +36,7 @@ const CHECK_DIRECTORY: &str = "check the permissions and the free space of the d
 
 #[derive(Clone)]
 pub struct Location {
+    /// The path of the directory, or the `s3://` URL.
     pub text: String,
     pub key: Option<BackupKey>,
     backend: Arc<Backend>,
@@ -51,9 +52,9 @@ struct Backend {
     /// `None` for a directory.
     bucket: Option<(String, Credentials)>,
     /// Replaces `store` once the bucket has asked for checksums.
-    with_checksums: OnceLock<Arc<dyn ObjectStore>>,
+    checksumming_store: OnceLock<Arc<dyn ObjectStore>>,
     /// A conditional write has failed where a plain one worked. In a directory, a conditional write is a hard link.
-    lacks_conditions: AtomicBool,
+    lacks_conditional_writes: AtomicBool,
 }
 
 impl Location {
@@ -74,11 +75,12 @@ impl Location {
     /// Creates an unencrypted location at the root of `store`. `text` is the location as the user wrote it. `bucket` is
     /// the name and the source of credentials of an S3 bucket, or `None` for a local directory.
     fn new(text: &str, store: Arc<dyn ObjectStore>, bucket: Option<(String, Credentials)>) -> Self {
+        // Whether the store demands checksums, or lacks conditional writes, is learned when a write fails.
         let backend = Backend {
             store,
             bucket,
-            with_checksums: OnceLock::new(),
-            lacks_conditions: AtomicBool::new(false),
+            checksumming_store: OnceLock::new(),
+            lacks_conditional_writes: AtomicBool::new(false),
         };
         Self {
             text: text.to_owned(),
@@ -121,8 +123,13 @@ impl Location {
         }
     }
 
+    /// The location's path on the local disk, or `None` for a location in S3.
+    fn local_directory(&self) -> Option<&str> {
+        self.backend.bucket.is_none().then_some(self.text.as_str())
+    }
+
     fn store_at(&self, prefix: &Path) -> PrefixStore<Arc<dyn ObjectStore>> {
-        let store = self.backend.with_checksums.get().unwrap_or(&self.backend.store);
+        let store = self.backend.checksumming_store.get().unwrap_or(&self.backend.store);
         PrefixStore::new(store.clone(), prefix.clone())
     }
 
@@ -133,7 +140,7 @@ impl Location {
     /// A directory inside this location. The first write creates it.
     pub fn child(&self, name: &str) -> anyhow::Result<Self> {
         Ok(Self {
-            text: inside(&self.text, name),
+            text: join_path(&self.text, name),
             prefix: Path::parse(format!("{}/{name}", self.prefix))?,
             legacy_prefix: None,
             ..self.clone()
@@ -216,7 +223,7 @@ impl Location {
                 Variables::new(std::env::vars_os()).and_then(|variables| variables.with_checksums().open(bucket_name))
         {
             // From now on, `store()` returns this client.
-            self.backend.with_checksums.get_or_init(|| Arc::new(bucket));
+            self.backend.checksumming_store.get_or_init(|| Arc::new(bucket));
             return try_put().await;
         }
         result
@@ -232,12 +239,12 @@ impl Location {
             return Ok(());
         }
 
-        let mut is_plain = self.backend.lacks_conditions.load(Ordering::Relaxed);
+        let mut is_plain = self.backend.lacks_conditional_writes.load(Ordering::Relaxed);
         let mut tries = 0;
         loop {
             let mode = if is_plain { PutMode::Overwrite } else { PutMode::Create };
             let Err(error) = self.put(name, file, mode).await else {
-                self.backend.lacks_conditions.store(is_plain, Ordering::Relaxed);
+                self.backend.lacks_conditional_writes.store(is_plain, Ordering::Relaxed);
                 return Ok(());
             };
 
@@ -309,8 +316,8 @@ impl Location {
 
     /// The names of the files in one folder of this location.
     pub(crate) async fn files(&self, folder: &str) -> anyhow::Result<BTreeSet<String>> {
-        if self.backend.bucket.is_none() {
-            return directory_entries(&inside(&self.text, folder));
+        if let Some(directory) = self.local_directory() {
+            return directory_entries(&join_path(directory, folder));
         }
         let listed = self.store().list_with_delimiter(Some(&folder.into())).await;
         let files = listed.map_err(|error| self.failed(&error))?.objects;
@@ -365,9 +372,9 @@ impl Location {
 
     /// The names of the directories in this location.
     pub(crate) async fn children(&self) -> anyhow::Result<BTreeSet<String>> {
-        if self.backend.bucket.is_none() {
-            let mut names = directory_entries(&self.text)?;
-            names.retain(|name| !std::path::Path::new(&inside(&self.text, name)).is_file());
+        if let Some(directory) = self.local_directory() {
+            let mut names = directory_entries(directory)?;
+            names.retain(|name| !std::path::Path::new(&join_path(directory, name)).is_file());
             return Ok(names);
         }
 
@@ -391,7 +398,8 @@ impl Location {
     pub(crate) async fn remove(&self) -> anyhow::Result<()> {
         remove_from(&self.store()).await.map_err(|error| self.failed(&error))?;
 
-        // Release 0.1.0 wrote under another key prefix. Files there without a manifest are an unfinished backup.
+        // Release 0.1.0 wrote under another key prefix. Files there without a manifest are leftovers, and are deleted
+        // too. With a manifest, they are a separate, complete backup, which must stay.
         if let Some(legacy_prefix) = &self.legacy_prefix
             && let Err(object_store::Error::NotFound { .. }) = self.store_at(legacy_prefix).head(&MANIFEST.into()).await
         {
@@ -399,10 +407,10 @@ impl Location {
         }
 
         // On a local disk, remove the directories too. That fails, as it should, if they hold somebody else's files.
-        if self.backend.bucket.is_none() {
-            let _ = std::fs::remove_dir(format!("{}/parts", self.text));
-            let _ = std::fs::remove_dir(format!("{}/log", self.text));
-            let _ = std::fs::remove_dir(&self.text);
+        if let Some(directory) = self.local_directory() {
+            let _ = std::fs::remove_dir(format!("{directory}/parts"));
+            let _ = std::fs::remove_dir(format!("{directory}/log"));
+            let _ = std::fs::remove_dir(directory);
         }
         Ok(())
     }
@@ -466,7 +474,7 @@ async fn remove_from(store: &impl ObjectStore) -> object_store::Result<()> {
     delete_if_present(SERIES.into()).await
 }
 
-pub(crate) fn inside(location: &str, name: &str) -> String {
+pub(crate) fn join_path(location: &str, name: &str) -> String {
     format!("{}/{name}", location.strip_suffix('/').unwrap_or(location))
 }
 

@@ -17,7 +17,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Work {
     Write,
-    Base,
+    Snapshot,
     ReadBack,
     Key,
     Prune,
@@ -27,7 +27,7 @@ pub(crate) enum Work {
 pub(crate) struct Problems {
     current: BTreeMap<Work, String>,
     /// When the problems were last sent to the cluster. `None` if they have changed since, or were never sent.
-    sent: Option<Duration>,
+    current_sent_at: Option<Duration>,
     clock: SystemClock,
 }
 
@@ -36,22 +36,25 @@ impl Problems {
         if self.current.get(&work) != Some(&text) {
             notify(&format!("warning: {text}"));
             self.current.insert(work, text);
-            self.sent = None;
+            self.current_sent_at = None;
         }
     }
 
     pub(crate) fn clear(&mut self, work: Work) {
         if self.current.remove(&work).is_some() {
-            self.sent = None;
+            self.current_sent_at = None;
         }
+    }
+
+    fn has_changed_or_repeat_is_due(&self) -> bool {
+        self.current_sent_at
+            .is_none_or(|sent_at| self.clock.monotonic() >= sent_at + REPEAT_INTERVAL)
     }
 
     /// Sends the problems to the cluster if they have changed or a repeat is due. This is a separate request, because
     /// nodes of release 0.3.0 refuse any request with the `problem` field.
     pub(crate) async fn publish(&mut self, client: &Client, cluster: &str) {
-        if let Some(sent) = self.sent
-            && self.clock.monotonic() < sent + REPEAT_INTERVAL
-        {
+        if !self.has_changed_or_repeat_is_due() {
             return;
         }
 
@@ -62,6 +65,6 @@ impl Problems {
 
         // An error can be ignored, because the next repeat sends the problems again.
         drop(client.backup_log(&request).await);
-        self.sent = Some(self.clock.monotonic());
+        self.current_sent_at = Some(self.clock.monotonic());
     }
 }

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use std::num::NonZeroUsize;
 
 use crate::error::FailureKind;
-use crate::location::{Location, inside};
+use crate::location::{Location, join_path};
 use crate::output::notify;
 use xcron_types::instant::{instant_ms, rfc3339_ms};
 
@@ -34,7 +34,7 @@ pub async fn list(location: &str) -> anyhow::Result<Vec<(u64, String)>> {
     let children = Location::open(location).await?.children().await?;
     let mut backups: Vec<_> = children
         .iter()
-        .filter_map(|name| Some((time_of(name)?, inside(location, name))))
+        .filter_map(|name| Some((time_of(name)?, join_path(location, name))))
         .collect();
     backups.sort_unstable_by(|a, b| b.cmp(a));
     Ok(backups)

@@ -25,7 +25,7 @@ pub struct BackupSeries {
     /// those supplied.
     pub location: Location,
     pub start: SeriesStart,
-    evidence: Evidence,
+    start_source: StartSource,
     /// When the backup store received the base snapshot's manifest. `None` while that snapshot is unfinished.
     pub finished_ms: Option<u64>,
     /// The manifest of the base snapshot. `None` if the snapshot is unfinished or the manifest is damaged.
@@ -41,7 +41,7 @@ pub struct BackupSeries {
 /// reliable first. The normal source is `series.json`; the others are fallbacks, because release 0.3.0 did not write
 /// that file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Evidence {
+enum StartSource {
     /// Only the directory name is available, so both the cluster and the log position are estimated.
     Name,
     /// The manifest gives the cluster and the start time, but the log position is estimated.
@@ -74,17 +74,17 @@ impl BackupSeries {
         };
 
         let length = location.log_length().await?;
-        let last_object = unlock_log(&mut location, length, manifest.as_ref(), keys).await?;
-        let end = last_object.map(|object| SeriesEnd {
-            position: position_of(&object.read),
-            at_ms: object.read.ended_ms,
+        let last_log_file = select_key_and_read_log(&mut location, length, manifest.as_ref(), keys).await?;
+        let end = last_log_file.map(|LogObject { read: batch, .. }| SeriesEnd {
+            position: position_of(&batch),
+            at_ms: batch.ended_ms,
         });
 
-        let (start, evidence) = read_start(&location, manifest.as_ref()).await?;
+        let (start, start_source) = read_start(&location, manifest.as_ref()).await?;
         Ok(Self {
             location,
             start,
-            evidence,
+            start_source,
             finished_ms,
             manifest,
             length,
@@ -103,26 +103,43 @@ impl BackupSeries {
 
     /// Whether `xcron backup follow` may extend or delete this backup, which requires that its directory still has a
     /// generated name. A directory that a person has renamed is left alone.
-    pub(crate) fn is_managed(&self) -> bool {
+    pub(crate) fn has_generated_name(&self) -> bool {
         time_in_name(&self.location).is_some()
+    }
+
+    pub(crate) fn has_finished_snapshot(&self) -> bool {
+        self.finished_ms.is_some()
+    }
+
+    fn has_readable_snapshot(&self) -> bool {
+        self.manifest.is_some()
+    }
+
+    /// Whether `xcron backup create` wrote this directory. Only continuous backups record an end time in the manifest.
+    fn is_single_backup(&self) -> bool {
+        matches!(&self.manifest, Some(manifest) if manifest.details.ended_ms.is_none())
+    }
+
+    fn log_extends_beyond(&self, other: &Self) -> bool {
+        self.reach() > other.reach()
     }
 
     /// Whether a file of this series says which cluster wrote it. Otherwise `start.cluster` is empty or a guess.
     fn names_its_cluster(&self) -> bool {
-        self.evidence > Evidence::Name
+        self.start_source > StartSource::Name
     }
 
     /// Fills in `start.position` and `start.epoch` (how often the log positions have gone backwards) if this backup's
     /// own files do not record them. Both are estimated from `previous`, the same cluster's preceding backup.
-    fn estimate_start(&mut self, previous: &Self) {
-        if self.evidence < Evidence::FirstLogObject {
+    fn fill_in_missing_log_position(&mut self, previous: &Self) {
+        if self.start_source < StartSource::FirstLogObject {
             self.start.position = previous.start.position;
         }
 
-        if self.evidence < Evidence::SeriesFile {
+        if self.start_source < StartSource::SeriesFile {
             // If the backup store's timestamps confirm that this series was written after `previous`, a lower position
             // means that the cluster's logs went backwards in between, which starts a new epoch.
-            let is_later = previous.finished_ms.is_some() && self.finished_ms > previous.finished_ms;
+            let is_later = previous.has_finished_snapshot() && self.finished_ms > previous.finished_ms;
             let went_backwards = is_later && self.start.position < previous.start.position;
             self.start.epoch = previous.start.epoch + u64::from(went_backwards);
         }
@@ -131,7 +148,7 @@ impl BackupSeries {
 
 /// Sets the key of `location`, and returns its log object `number` if that can be decoded. The manifest names the key.
 /// Without a manifest, each key is tried, and finally no encryption.
-async fn unlock_log(
+async fn select_key_and_read_log(
     location: &mut Location,
     number: u64,
     manifest: Option<&Manifest>,
@@ -154,12 +171,12 @@ async fn unlock_log(
 }
 
 /// Reads the cluster, time and log position at which a backup series began, from the most reliable of its files that is
-/// intact. The `Evidence` says which source that was.
-async fn read_start(location: &Location, manifest: Option<&Manifest>) -> anyhow::Result<(SeriesStart, Evidence)> {
+/// intact. The `StartSource` says which source that was.
+async fn read_start(location: &Location, manifest: Option<&Manifest>) -> anyhow::Result<(SeriesStart, StartSource)> {
     if let Some(file) = location.read(SERIES).await?
         && let Some(start) = SeriesStart::decode(&file)
     {
-        return Ok((start, Evidence::SeriesFile));
+        return Ok((start, StartSource::SeriesFile));
     }
 
     let mut start = SeriesStart::default();
@@ -167,18 +184,18 @@ async fn read_start(location: &Location, manifest: Option<&Manifest>) -> anyhow:
         start.position = position_of(&first.read);
         start.began_ms = first.read.began_ms;
         start.cluster = first.read.cluster;
-        return Ok((start, Evidence::FirstLogObject));
+        return Ok((start, StartSource::FirstLogObject));
     }
 
     if let Some(manifest) = manifest {
         start.cluster.clone_from(&manifest.cluster);
         start.began_ms = instant_ms(&manifest.began_at).unwrap_or(0);
-        return Ok((start, Evidence::Manifest));
+        return Ok((start, StartSource::Manifest));
     }
 
     // Only the directory name is left. A name without a time sorts after all others.
     start.began_ms = time_in_name(location).unwrap_or(u64::MAX);
-    Ok((start, Evidence::Name))
+    Ok((start, StartSource::Name))
 }
 
 fn time_in_name(location: &Location) -> Option<u64> {
@@ -201,9 +218,8 @@ pub async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Result<Histo
         let series = BackupSeries::inspect(root.child(&name)?, keys).await?;
 
         // Skip a single (non-continuous) backup whose directory happens to be named like a series.
-        let is_single = matches!(&series.manifest, Some(manifest) if manifest.details.ended_ms.is_none());
-        let has_content = series.names_its_cluster() || series.finished_ms.is_some() || series.length > 0;
-        if has_content && !is_single {
+        let has_content = series.names_its_cluster() || series.has_finished_snapshot() || series.length > 0;
+        if has_content && !series.is_single_backup() {
             all_series.push(series);
         }
     }
@@ -234,7 +250,7 @@ fn group_by_cluster(mut all_series: Vec<BackupSeries>) -> Histories {
 
         let history = histories.entry(owner.clone()).or_default();
         if let Some(previous) = history.last() {
-            series.estimate_start(previous);
+            series.fill_in_missing_log_position(previous);
         }
         history.push(series);
     }
@@ -246,7 +262,8 @@ fn group_by_cluster(mut all_series: Vec<BackupSeries>) -> Histories {
 fn put_latest_first(history: &mut [BackupSeries]) {
     history.sort_by_key(|BackupSeries { start, .. }| Reverse((start.epoch, start.position, start.began_ms)));
 
-    let Some(newest_finished) = history.iter().position(|series| series.finished_ms.is_some()) else {
+    // A restore needs a finished snapshot, so newer series without one do not compete below.
+    let Some(newest_finished) = history.iter().position(BackupSeries::has_finished_snapshot) else {
         return;
     };
     // If its last log file cannot be decoded, it is unknown how far this series extends.
@@ -257,47 +274,48 @@ fn put_latest_first(history: &mut [BackupSeries]) {
     // Prefer an older series (a snapshot and its log) if its log extends further than the newest one's. That happens if
     // a second `xcron backup follow` process started a series and stopped, while the first kept appending to its own.
     for older in newest_finished + 1..history.len() {
-        if history[older].manifest.is_some() && history[older].reach() > history[newest_finished].reach() {
+        if history[older].has_readable_snapshot() && history[older].log_extends_beyond(&history[newest_finished]) {
             // Move the older series in front, and keep the order of the others.
             history[newest_finished..=older].rotate_right(1);
         }
     }
 }
 
-/// Deletes a cluster's oldest series (each a full snapshot and its log) until `keep` remain. `own` identifies the
+/// Deletes a cluster's oldest series (each a full snapshot and its log) until `keep` remain. `current` identifies the
 /// cluster and the series that is being written, which is always among those kept. Series of other clusters are never
 /// deleted.
 pub(crate) async fn prune(
     root: &Location,
     keys: &[BackupKey],
-    own: &SeriesStart,
+    current: &SeriesStart,
     keep: NonZeroUsize,
 ) -> anyhow::Result<()> {
     let histories = survey(root, keys).await?;
-    let Some(history) = histories.get(&own.cluster) else {
+    let Some(history) = histories.get(&current.cluster) else {
         return Ok(());
     };
 
-    // The count starts with the series `own`. The others come latest first.
+    // The count starts with the current series. The others come latest first.
     let mut kept = 1;
     for series in history {
-        if series.start == *own || !series.is_managed() {
+        // A directory that a person has renamed is left alone.
+        if series.start == *current || !series.has_generated_name() {
             continue;
         }
 
-        let is_surplus = if series.manifest.is_some() {
+        let is_surplus = if series.has_readable_snapshot() {
             kept += 1;
             kept > keep.get()
-        } else if series.finished_ms.is_some() {
+        } else if series.has_finished_snapshot() {
             notify(&format!(
                 "warning: {} is kept, and not counted: its {MANIFEST} cannot be read",
                 series.location.text
             ));
             false
         } else {
-            // The base is unfinished. Delete it only if it is abandoned, and cannot be that of another cluster.
-            let is_own = series.names_its_cluster() || histories.len() == 1;
-            is_own && series.start.began_ms.abs_diff(own.began_ms) > ABANDONED_MS
+            // The snapshot is unfinished. Delete it only if it is abandoned, and cannot be that of another cluster.
+            let belongs_to_this_cluster = series.names_its_cluster() || histories.len() == 1;
+            belongs_to_this_cluster && series.start.began_ms.abs_diff(current.began_ms) > ABANDONED_MS
         };
 
         if is_surplus {

@@ -22,7 +22,7 @@ pub(super) struct OpenSeries {
     pub(super) start: SeriesStart,
     pub(super) release: u16,
     pub(super) length: u64,
-    pub(super) link: ChainLink,
+    pub(super) last_checksum: ChainLink,
 }
 
 impl OpenSeries {
@@ -35,8 +35,8 @@ impl OpenSeries {
         client: &Client,
         problems: &mut Problems,
     ) -> anyhow::Result<()> {
-        // Each log file includes the checksum of the one before it (`self.link`), so the files form a chain.
-        let (next_link, plaintext) = LogObject::encode(&self.link, batch);
+        // Each log file includes the checksum of the one before it, so the files form a chain.
+        let (checksum, plaintext) = LogObject::encode(&self.last_checksum, batch);
         let name = log_name(self.length + 1);
         let file = Bytes::from(self.location.encrypt(plaintext)?);
 
@@ -55,15 +55,15 @@ impl OpenSeries {
 
         problems.clear(Work::Write);
         self.length += 1;
-        self.link = next_link;
+        self.last_checksum = checksum;
         Ok(())
     }
 
     /// Whether the log file that was written last can be read back intact. Fails if a second `xcron backup follow`
     /// process has overwritten it, which is possible on stores without conditional writes.
-    pub(super) async fn has_last_object(&self) -> anyhow::Result<bool> {
+    pub(super) async fn is_last_log_file_intact(&self) -> anyhow::Result<bool> {
         match self.location.intact_log_object(self.length).await? {
-            Some(last) if last.checksum != self.link => Err(self.conflict()),
+            Some(last) if last.checksum != self.last_checksum => Err(self.conflict()),
             last => Ok(last.is_some()),
         }
     }
