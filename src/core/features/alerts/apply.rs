@@ -1,7 +1,5 @@
 //! Applies alert operations. This file raises events, and `apply/relay.rs` moves them towards a channel.
 
-use std::sync::Arc;
-
 use crate::apply::{Batch, View};
 use crate::features::alerts::conditions::{self, Finding};
 use crate::features::alerts::event;
@@ -20,21 +18,27 @@ use xcron_types::language::Language;
 
 mod incidents;
 mod relay;
+mod rules;
 mod shared;
 #[cfg(test)]
 mod tests;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies an alert operation. Returns [`Reply::Changed`] if the stored state no longer allows it.
+    /// Applies an alert operation from the Raft log.
+    ///
+    /// [`Reply::Changed`] means that the operation had no effect, because the stored state has changed since the leader
+    /// proposed it.
     pub(crate) fn alert(&mut self, op: &AlertOp) -> Result<Reply, V::Error> {
         let is_applied = match op {
             AlertOp::SetRules { rules, replaces } => self.set_rules(rules, *replaces)?,
-            AlertOp::Inspect(key, look) => self.raise_time_based(*key, look.at_ms, |rule, state, created_ms| {
-                rule.overdue(*key, state, *look, created_ms)
-            })?,
+            AlertOp::Inspect(key, check) => {
+                self.raise_time_based_alerts(*key, check.at_ms, |rule, state, created_ms| {
+                    rule.overdue(*key, state, *check, created_ms)
+                })?
+            }
             AlertOp::ReportOverdue(report) => self.report_overdue(report)?,
-            AlertOp::ResolveExpired(row, seen) => self.resolve_expired(row, *seen)?,
-            AlertOp::Shared(op) => self.relay_shared(op)?,
+            AlertOp::ResolveExpired(row, seen_count) => self.resolve_expired(row, *seen_count)?,
+            AlertOp::Shared(op) => self.apply_shared_outbox_or_incident_op(op)?,
             AlertOp::EditRules { base, changed, removed } => self.edit_rules(*base, changed, removed)?,
             AlertOp::Close {
                 mailbox,
@@ -50,12 +54,12 @@ impl<V: View> Batch<'_, V> {
                 mailbox,
                 message,
                 at_ms,
-            } => self.end_send(mailbox, *message, Ok(*at_ms))?,
+            } => self.record_send_result(mailbox, *message, Ok(*at_ms))?,
             AlertOp::NotSent {
                 mailbox,
                 message,
                 failure,
-            } => self.end_send(mailbox, *message, Err(failure))?,
+            } => self.record_send_result(mailbox, *message, Err(failure))?,
             AlertOp::Discard { row, version } => {
                 self.alert_rules()?.version == *version && self.remove_row(row.clone())?
             }
@@ -77,12 +81,9 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
-        // Replicas must raise identical events, so each of these two special cases applies only once all replicas
-        // support it.
-        let is_timer_retry = state.is_timer_redrive(outcome.fire) && self.keeps_ledgers()?;
+        let is_sdk_timer_retry = state.is_timer_redrive(outcome.fire) && self.all_replicas_know_sdk_timers()?;
         let rules = self.alert_rules()?;
-        let has_ended_task =
-            self.is_tracking()? && outcome.http_status() == Some(GONE) && outcome.reason == Reason::Gone;
+        let is_receiver_gone = self.alerts_on_gone_receiver(outcome)?;
 
         let met_conditions = |rule: &GroupRule, state: &TaskState, created_ms| {
             // A rule that no longer matches the task must still report the recovery from an earlier alert.
@@ -91,28 +92,35 @@ impl<V: View> Batch<'_, V> {
             } else {
                 Conditions::default()
             };
+            let earlier_alerts = state.alerted.by(rule.id);
 
-            // No further failures will follow to reach the rule's threshold, so alert on this one.
-            let is_last_failure =
-                (has_ended_task && state.is_recurring()) || matches!(outcome.reason, Reason::Missed | Reason::Restored);
-            if is_last_failure && alert_on.failed_after.is_some() {
+            if is_sdk_timer_retry && earlier_alerts.is_some() {
+                // An SDK retries its timer until it succeeds, so only the first failure is worth an alert.
+                alert_on.failed_after = None;
+            } else if alert_on.failed_after.is_some() && bypasses_failure_threshold(outcome, state, is_receiver_gone) {
                 alert_on.failed_after = Some(1);
             }
 
-            // An SDK retries its timer until it succeeds, so only the first failure is news.
-            let reported = state.alerted.by(rule.id);
-            if is_timer_retry && reported.is_some() {
-                alert_on.failed_after = None;
-            }
-
-            conditions::at_outcome(&alert_on, reported, state, outcome, created_ms)
+            conditions::at_outcome(&alert_on, earlier_alerts, state, outcome, created_ms)
         };
-        let raised = self.raise_events(key, outcome, None, met_conditions)?;
+        let raised = self.raise_events(key, outcome, Quote::ReceiverResponse, met_conditions)?;
 
         if let Some(state) = self.state_mut(key) {
             update_alert_marks(key, state, outcome, &rules, &raised);
         }
         Ok(())
+    }
+
+    /// Whether alerts may treat an SDK's transactional timers specially. Replicas must raise identical events, and
+    /// only the releases that keep ledgers recognise these timers.
+    fn all_replicas_know_sdk_timers(&mut self) -> Result<bool, V::Error> {
+        self.keeps_ledgers()
+    }
+
+    /// Whether the receiver has responded 410 Gone, and every replica alerts on that at once. Replicas must raise
+    /// identical events, and only the releases that track runs have this alert.
+    fn alerts_on_gone_receiver(&mut self, outcome: &Outcome) -> Result<bool, V::Error> {
+        Ok(self.is_tracking()? && outcome.http_status() == Some(GONE) && outcome.reason == Reason::Gone)
     }
 
     /// Raises a recovery event when a failed run turns out to have succeeded, for each rule that reported the failure.
@@ -123,6 +131,7 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
         reason: Reason,
     ) -> Result<(), V::Error> {
+        // The event shows the same run with a new reason and time. Events have no verdict, so that can stay.
         let success = Outcome {
             reason,
             at_ms,
@@ -130,7 +139,7 @@ impl<V: View> Batch<'_, V> {
         };
         let text = "This run has succeeded after all. Do not repeat it.";
 
-        self.raise_events(key, &success, Some(text), |rule, state, _| {
+        self.raise_events(key, &success, Quote::Text(text), |rule, state, _| {
             // A later success may have cleared `state.alerted`, the record of which rules alerted. So also notify the
             // rules that report every failure, because they must have reported this one.
             let reports_every_failure =
@@ -145,7 +154,7 @@ impl<V: View> Batch<'_, V> {
         {
             state
                 .alerted
-                .edit(|marks| marks.rules.retain(|_, lasting| !lasting.is_empty()));
+                .edit(|marks| marks.rules.retain(|_, time_based| !time_based.is_empty()));
         }
         Ok(())
     }
@@ -156,17 +165,17 @@ impl<V: View> Batch<'_, V> {
         let text =
             "The job went silent, and another receiver has taken it over. Check that its work was not done twice.";
 
-        self.raise_events(key, silent, Some(text), |rule, state, _| {
+        self.raise_events(key, silent, Quote::Text(text), |rule, state, _| {
             failure_finding(rule, key, state)
         })?;
         Ok(())
     }
 
-    /// Raises a failure event saying that `count` periods have waited too long for a parent task, for each matching
-    /// rule that reports failures.
+    /// Alerts that `count` periods have waited too long for a parent task. Such a wait counts as a failure, so each
+    /// rule that reports the task's failures gets one event, which quotes `text`.
     pub(crate) fn raise_overdue(&mut self, key: TaskKey, text: &str, count: u64, at_ms: u64) -> Result<(), V::Error> {
         let rules = self.alert_rules()?;
-        let matched = self.findings(key, &rules, |rule, state, _| failure_finding(rule, key, state))?;
+        let matched = self.evaluate_alert_rules(key, &rules, |rule, state, _| failure_finding(rule, key, state))?;
         let Some(TaskFindings { task, findings }) = matched else {
             return Ok(());
         };
@@ -174,10 +183,13 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
 
+        // All rules get the same event, which is about no single run.
+        let failure = Finding::at_once(EventKind::Failed);
+        let run = None;
         let event = AlertEvent {
             count,
             excerpt: text.to_owned(),
-            ..event::describe(Finding::at_once(EventKind::Failed), at_ms, &task, state, None)
+            ..event::describe(failure, at_ms, &task, state, run)
         };
 
         // Remember which rules alerted, so that they report the recovery later.
@@ -192,18 +204,18 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Queues an alert event about `outcome` for each met condition that `find` returns for a rule, and returns the
-    /// rule and kind of each event. The event quotes `text`, or else the receiver's response.
+    /// rule and kind of each event.
     ///
     /// `find` gets a rule, the task's state and the task's creation time.
     fn raise_events(
         &mut self,
         key: TaskKey,
         outcome: &Outcome,
-        text: Option<&str>,
+        quote: Quote<'_>,
         find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<Finding>,
     ) -> Result<Vec<(RuleId, EventKind)>, V::Error> {
         let rules = self.alert_rules()?;
-        let Some(TaskFindings { task, mut findings }) = self.findings(key, &rules, find)? else {
+        let Some(TaskFindings { task, mut findings }) = self.evaluate_alert_rules(key, &rules, find)? else {
             return Ok(Vec::new());
         };
 
@@ -212,7 +224,7 @@ impl<V: View> Batch<'_, V> {
             findings.retain(|(_, finding)| finding.kind != EventKind::Lost);
         }
 
-        let excerpt = self.event_excerpt(key, &task, outcome, text)?;
+        let excerpt = self.event_excerpt(key, &task, outcome, quote)?;
         let run = EventRun {
             id: outcome.run().id(key),
             fire: outcome.fire,
@@ -242,32 +254,32 @@ impl<V: View> Batch<'_, V> {
         Ok(raised.collect())
     }
 
-    /// The text of an event about `outcome`. Names the run's period or timer, and quotes `text` or else the receiver's
-    /// response.
+    /// Builds the text of an alert event about `outcome`: the quote, preceded by the run's period or, for a timer that
+    /// an SDK has created, by the application's key. For example: `Timer order-7. Out of stock`.
     fn event_excerpt(
         &mut self,
         key: TaskKey,
         task: &Task,
         outcome: &Outcome,
-        text: Option<&str>,
+        quote: Quote<'_>,
     ) -> Result<String, V::Error> {
         let detail = self.detail(key, outcome.fire, outcome.attempts)?;
-        let mut excerpt = match text {
-            Some(text) => text.to_owned(),
-            None => detail.as_ref().map(event::excerpt).unwrap_or_default(),
+        let mut excerpt = match quote {
+            Quote::Text(text) => text.to_owned(),
+            Quote::ReceiverResponse => detail.as_ref().map(event::excerpt).unwrap_or_default(),
         };
 
         if let Some(period) = outcome.fire.trigger.period() {
             excerpt = period_excerpt(&period.label(), outcome, &excerpt);
         } else if let Some(state) = self.state_mut(key)
             && let Some(timer) = state.timer_key(&task.definition)
-            && self.keeps_ledgers()?
+            && self.all_replicas_know_sdk_timers()?
         {
-            // Replicas must store the same text, and only the releases that keep ledgers name the timer.
             excerpt = format!("Timer {timer}. {excerpt}");
             excerpt.truncate(excerpt.trim_end().len());
         }
 
+        // If the period was marked as missed or in doubt without an attempt, say why.
         if let Some(state) = self.state_mut(key)
             && let Some(ledger) = &state.ledger
             && let Some(note) = ledger.review_note(outcome)
@@ -288,14 +300,14 @@ impl<V: View> Batch<'_, V> {
     ) -> Result<(), V::Error> {
         let mut unwarned_rules = RuleSet::clone(&*self.alert_rules()?);
 
-        // Replicas of different releases store the same text here: `CalendarOp::Warn` is logged only for a calendar
-        // with `valid_until`, whose warning has never changed.
+        // Replicas must store identical text. They do, because this alert is raised only for a calendar with
+        // `valid_until`, and every release words that warning alike.
         let (_, name) = parts_of(&copy.key);
         let warning = running_out_warning(name, &copy.calendar.days, at_ms, Language::English);
 
         for &key in tasks {
-            self.touch(key)?;
-            let matched = self.findings(key, &unwarned_rules, |rule, state, _| {
+            self.load_task_for_alerts(key)?;
+            let matched = self.evaluate_alert_rules(key, &unwarned_rules, |rule, state, _| {
                 finding_if(rule.matches(key, state), EventKind::CalendarExpires)
             })?;
             let Some(TaskFindings { task, findings }) = matched else {
@@ -315,62 +327,19 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Returns the alert rules as this Raft group stores them. They are decoded only once for each batch of log
-    /// entries.
-    fn alert_rules(&mut self) -> Result<Arc<RuleSet>, V::Error> {
-        if let Some(rules) = &self.alert_rules {
-            return Ok(rules.clone());
-        }
-        let rules = self.row(&RuleSet::row(self.view.home()))?.unwrap_or_default();
-        Ok(self.alert_rules.insert(Arc::new(rules)).clone())
-    }
-
-    /// Stores `rules` if they are newer than the group's copy, or if that copy has the version `replaces`. Returns
-    /// whether they were stored.
-    fn set_rules(&mut self, rules: &RuleSet, replaces: Option<u64>) -> Result<bool, V::Error> {
-        let version = self.alert_rules()?.version;
-        if rules.version <= version && replaces != Some(version) {
-            return Ok(false);
-        }
-
-        self.alert_rules = None;
-        self.put_row(RuleSet::row(self.view.home()), rules)?;
-        Ok(true)
-    }
-
-    /// Adds or replaces the `changed` rules in the group's copy, and deletes the `removed` ones. Returns false and
-    /// changes nothing unless the copy has `base_version` and `changed` is newer.
-    fn edit_rules(&mut self, base_version: u64, changed: &RuleSet, removed: &[RuleId]) -> Result<bool, V::Error> {
-        let stored = self.alert_rules()?;
-        if stored.version != base_version {
-            return Ok(false);
-        }
-
-        let mut edited = changed.clone();
-        for rule in &stored.rules {
-            let is_unchanged = changed.get(rule.id).is_none() && !removed.contains(&rule.id);
-            if is_unchanged {
-                edited.rules.push(rule.clone());
-            }
-        }
-        edited.rules.sort_by_key(|rule| rule.id);
-
-        self.set_rules(&edited, None)
-    }
-
-    /// Raises an event for each time-based condition, such as a late run, that `find` returns for a rule. Returns
-    /// whether there was any.
+    /// Raises an event for each time-based condition ([`Lasting`]), such as a late run, that `find` returns for a rule.
+    /// Returns whether there was any.
     ///
     /// `find` gets a rule, the task's state and the task's creation time, and returns each condition with its duration.
-    fn raise_time_based(
+    fn raise_time_based_alerts(
         &mut self,
         key: TaskKey,
         at_ms: u64,
         find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<(Lasting, u64)>,
     ) -> Result<bool, V::Error> {
-        self.touch(key)?;
+        self.load_task_for_alerts(key)?;
         let rules = self.alert_rules()?;
-        let Some(TaskFindings { task, findings }) = self.findings(key, &rules, find)? else {
+        let Some(TaskFindings { task, findings }) = self.evaluate_alert_rules(key, &rules, find)? else {
             return Ok(false);
         };
         let has_findings = !findings.is_empty();
@@ -378,7 +347,7 @@ impl<V: View> Batch<'_, V> {
         let mut events = Vec::new();
         for (rule, (condition, elapsed_ms)) in findings {
             let Some(state) = self.state_mut(key) else { break };
-            let run = condition.fire().map(|fire| open_run(key, state, fire));
+            let run = condition.fire().map(|fire| unfinished_run(key, state, fire));
             let finding = Finding::lasting(condition, elapsed_ms);
 
             events.push((rule, event::describe(finding, at_ms, &task, state, run)));
@@ -389,18 +358,28 @@ impl<V: View> Batch<'_, V> {
         Ok(has_findings)
     }
 
-    /// Calls `find` with each rule, the task's state and its creation time. Returns `None` if no rule finds anything.
-    fn findings<F>(
+    /// Reads the task's state into this batch, which [`Self::evaluate_alert_rules`] requires.
+    fn load_task_for_alerts(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        self.touch(key)?;
+        Ok(())
+    }
+
+    /// Collects the conditions that a task meets under each rule. `None` means that there is nothing to report.
+    ///
+    /// `find` gets a rule, the task's state and the task's creation time. Given the time 0, it must find everything
+    /// that it would with the real time, and may find more.
+    fn evaluate_alert_rules<F>(
         &self,
         key: TaskKey,
         rules: &RuleSet,
         find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
     ) -> Result<Option<TaskFindings<F>>, V::Error> {
-        let Some(state) = self.touched.get(&key).and_then(|touched| touched.after.as_ref()) else {
+        let current_state = self.touched.get(&key).and_then(|task| task.after.as_ref());
+        let Some(state) = current_state else {
             return Ok(None);
         };
 
-        // The creation time costs a read of the definition, so try with 0 first. That can only find too much.
+        // The creation time costs a read of the definition, so first rule out most tasks with the time 0.
         let Some(first_match) = rules.rules.iter().position(|rule| !find(rule, state, 0).is_empty()) else {
             return Ok(None);
         };
@@ -442,7 +421,21 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-fn open_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
+/// The source of the text that an event quotes.
+#[derive(Clone, Copy)]
+enum Quote<'t> {
+    ReceiverResponse,
+    Text(&'t str),
+}
+
+/// Whether a failure alerts even if the rule asks for several in a row, because further failures might never follow.
+fn bypasses_failure_threshold(outcome: &Outcome, state: &TaskState, is_receiver_gone: bool) -> bool {
+    let has_ended_schedule = is_receiver_gone && state.is_recurring();
+    let is_unattempted_period = matches!(outcome.reason, Reason::Missed | Reason::Restored);
+    has_ended_schedule || is_unattempted_period
+}
+
+fn unfinished_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
     let live = state.live.iter().find(|live| live.fire == fire);
     EventRun {
         id: state.run(fire).id(key),

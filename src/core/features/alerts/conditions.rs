@@ -55,8 +55,8 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
 
 /// Returns the conditions of an alert rule that a run's new outcome meets, in order.
 ///
-/// `reported` has the time-based conditions that the rule has already reported for the task. It is `None` unless the
-/// rule has alerted for the task and has yet to report the recovery.
+/// `reported` has the time-based conditions ([`Lasting`]), such as a late start, that the rule has already reported for
+/// the task. It is `Some` from the rule's first alert for the task until the recovery.
 pub fn at_outcome(
     when: &Conditions,
     reported: Option<&[Lasting]>,
@@ -90,6 +90,7 @@ pub fn at_outcome(
             )
         }
         Verdict::Skipped if when.skipped => (EventKind::Skipped, !is_requested(outcome)),
+        // A run is lost if it was dropped although no client asked for that, as after an outage.
         Verdict::Skipped | Verdict::Cancelled => (EventKind::Lost, when.lost && is_lost(state, outcome)),
     };
     if is_met {
@@ -125,16 +126,20 @@ pub struct Look {
     pub is_sending: bool,
 }
 
-/// The time-based conditions that the task meets and the rule has not reported yet, each with its duration in
-/// milliseconds.
+/// Checks a task against a rule's time limits (`when`): for starting a run, for finishing a job, and for going without
+/// a success.
+///
+/// Returns each exceeded limit as a [`Lasting`] condition with its duration in milliseconds, except those that the rule
+/// has already `reported`. `check` has the current time, and says whether a request is in flight.
 pub fn overdue(
     when: &Conditions,
     reported: &[Lasting],
     state: &TaskState,
-    look: Look,
+    check: Look,
     created_ms: u64,
 ) -> Vec<(Lasting, u64)> {
-    if state.life != Life::Pending {
+    let has_task_ended = state.life != Life::Pending;
+    if has_task_ended {
         return Vec::new();
     }
 
@@ -146,9 +151,9 @@ pub fn overdue(
     };
 
     // A run whose request is in flight has started, although the stored state does not show that.
-    if !look.is_sending {
+    if !check.is_sending {
         for fire in unstarted(state) {
-            if let Some(late_ms) = lateness_ms(state, fire, look.at_ms, created_ms) {
+            if let Some(late_ms) = lateness_ms(state, fire, check.at_ms, created_ms) {
                 add_if_breached(Lasting::Late(fire), late_ms);
             }
         }
@@ -163,13 +168,13 @@ pub fn overdue(
         }
     }
     for job in state.jobs.running() {
-        add_if_breached(Lasting::Running(job.fire), look.at_ms.saturating_sub(job.accepted_ms));
+        add_if_breached(Lasting::Running(job.fire), check.at_ms.saturating_sub(job.accepted_ms));
     }
 
     if let Some(limit_ms) = when.no_success_for_ms {
         let since_ms = no_success_since_ms(state).max(created_ms);
-        if is_success_overdue(state, since_ms, limit_ms, look.at_ms) {
-            add_if_breached(Lasting::NoSuccess, look.at_ms.saturating_sub(since_ms));
+        if is_success_overdue(state, since_ms, limit_ms, check.at_ms) {
+            add_if_breached(Lasting::NoSuccess, check.at_ms.saturating_sub(since_ms));
         }
     }
     breaches
@@ -252,7 +257,10 @@ fn runs(state: &TaskState) -> impl Iterator<Item = &Outcome> {
     outcomes.filter(|outcome| outcome.fire.trigger != Trigger::Result)
 }
 
-/// How late the run of `outcome` started, and how long its last attempt or job took, in milliseconds.
+/// Measures an ended run for the time-based alert conditions, in milliseconds: how late it started ([`Lasting::Late`]),
+/// and how long its last attempt or job took ([`Lasting::Running`]).
+///
+/// Time before the task's creation at `created_ms` does not count as lateness.
 fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterator<Item = (Lasting, u64)> + use<> {
     let fire = outcome.fire;
     let (first_start_ms, last_start_ms) = match (outcome.verdict, outcome.reason) {
@@ -313,6 +321,7 @@ fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u
         return false;
     }
 
+    // Backfills, requested retries and `on_result` calls run aside from the schedule, and do not count.
     let open_runs = state.live.iter().filter(|live| !live.fire.trigger.is_aside());
     let starts_ms = open_runs.map(|live| state.start_ms(live.fire));
     let next_start_ms = starts_ms.chain(state.next_start_ms()).min();

@@ -30,8 +30,13 @@ pub fn describe(finding: Finding, at_ms: u64, task: &Task, state: &TaskState, ru
         } else {
             0
         },
-        is_prominent: state.is_recurring() || task.definition.callback.completion().is_some(),
+        // A message about several events lists the prominent ones first.
+        is_prominent: state.is_recurring() || has_long_jobs(task),
     }
+}
+
+fn has_long_jobs(task: &Task) -> bool {
+    task.definition.callback.completion().is_some()
 }
 
 /// The text that an alert quotes from an attempt: the start of the response or error. For a job, the excerpt is its

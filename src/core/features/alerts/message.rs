@@ -112,10 +112,12 @@ type StoredEvent = (
 );
 
 impl From<AlertEvent> for StoredEvent {
+    /// Encodes an event. The stored tuple cannot gain fields, so three share one `u64`: the count
+    /// `consecutive_failures` in bits 0 to 31, the flag `is_prominent` in bit 32, and the count `open_failures` from
+    /// bit 33 on.
     fn from(event: AlertEvent) -> Self {
-        // The encoding is frozen, so two newer fields share the upper half of the failure count.
         let upper_half = u32::from(event.open_failures) << 1 | u32::from(event.is_prominent);
-        let failures = widened::join(event.consecutive_failures, upper_half);
+        let packed = widened::join(event.consecutive_failures, upper_half);
         (
             event.kind,
             event.at_ms,
@@ -124,7 +126,7 @@ impl From<AlertEvent> for StoredEvent {
             event.target,
             event.run,
             event.count,
-            failures,
+            packed,
             event.elapsed_ms,
             event.excerpt,
         )
@@ -132,9 +134,11 @@ impl From<AlertEvent> for StoredEvent {
 }
 
 impl From<StoredEvent> for AlertEvent {
-    fn from((kind, at_ms, task, timezone, target, run, count, failures, elapsed_ms, excerpt): StoredEvent) -> Self {
-        // The upper half of the stored count has `is_prominent` in its lowest bit, and `open_failures` above that.
-        let (consecutive_failures, upper_half) = widened::split(failures);
+    /// Decodes an event. The stored tuple cannot gain fields, so three share one `u64`: the count
+    /// `consecutive_failures` in bits 0 to 31, the flag `is_prominent` in bit 32, and the count `open_failures` from
+    /// bit 33 on.
+    fn from((kind, at_ms, task, timezone, target, run, count, packed, elapsed_ms, excerpt): StoredEvent) -> Self {
+        let (consecutive_failures, upper_half) = widened::split(packed);
         Self {
             kind,
             at_ms,
@@ -303,24 +307,28 @@ impl AlertMessage {
         self.events.is_empty() && self.notice().is_none()
     }
 
-    /// Makes this message a notice about incidents. The encoding of messages is frozen, so the text and the number of
-    /// open incidents are stored as a first sample without a task.
+    /// Makes this message a notice about incidents.
+    ///
+    /// The stored message cannot gain fields, so a dummy event in front of its example events (`samples`) carries the
+    /// text and the number of open incidents. [`Self::notice`] recognises the dummy by its empty `task`.
     pub fn set_notice(&mut self, text: String, open_incidents: u64) {
-        let sample = AlertEvent {
+        let dummy = AlertEvent {
+            task: String::new(),
+            excerpt: text,
+            count: open_incidents,
+            // Prominent events sort first.
+            is_prominent: true,
+            // The other fields are fillers.
             kind: EventKind::StillOverdue,
             at_ms: self.created_ms,
-            task: String::new(),
             timezone: None,
             target: String::new(),
             run: None,
-            count: open_incidents,
             consecutive_failures: 0,
             elapsed_ms: None,
-            excerpt: text,
             open_failures: 0,
-            is_prominent: true,
         };
-        self.events.samples.insert(0, sample);
+        self.events.samples.insert(0, dummy);
     }
 
     /// The text and the number of open incidents, if this message is a notice.

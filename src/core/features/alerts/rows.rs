@@ -12,7 +12,7 @@ use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::features::alerts::message::{AlertMessage, EventDigest};
 use crate::features::alerts::rules::{GroupRule, RuleSet, home_of};
 use crate::task::RuleId;
-use xcron_types::id::TaskKey;
+use xcron_types::id::{FireId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::{ALERT_MESSAGES_KEPT, ALERT_SAMPLES_KEPT};
 
@@ -156,6 +156,15 @@ impl Mailbox {
         let in_message = self.message.as_ref().map_or(0, |message| message.events.total().max(1));
         in_message.saturating_add(self.pending.total())
     }
+}
+
+/// Counts a new message of the mailbox that is stored in `row`, and returns its id, which has the format of a run's id.
+pub(super) fn allocate_message_id(mailbox: &mut Mailbox, row: &AuxKey, created_ms: u64) -> FireId {
+    mailbox.composed = mailbox.composed.wrapping_add(1);
+
+    // The id includes the time, because the counter alone would repeat after a restore.
+    let mailbox_hash = TaskKey::of(&row.order);
+    FireId::new(mailbox_hash, mailbox.composed, created_ms, None)
 }
 
 /// A message to one channel, shortened for the history of its rule.

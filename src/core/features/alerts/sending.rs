@@ -32,7 +32,7 @@ pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64
         // A failed message waits for its retry, unless the channel's settings have changed since.
         if let Some(failure) = &mailbox.failure
             && failure.settings == settings
-            && !has_passed(failure.retry_ms, ALERT_RETRY_AFTER_MS_MAX, now_ms)
+            && !is_retry_due(failure, now_ms)
         {
             if failure.is_throttled {
                 return None;
@@ -51,6 +51,10 @@ pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64
     }
 
     oldest.map(|(_, mailbox)| mailbox)
+}
+
+fn is_retry_due(failure: &SendFailure, now_ms: u64) -> bool {
+    has_passed(failure.retry_ms, ALERT_RETRY_AFTER_MS_MAX, now_ms)
 }
 
 /// Builds a message's failure record after another failed attempt, including the time of the next retry. `before` is
@@ -78,7 +82,7 @@ pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, n
 const ONCE_UNCONFIRMED: &str = " (an earlier attempt may have arrived)";
 /// Delay before resending a message that may have arrived. Such a message is repeated only once, so the delay must
 /// outlast a short outage.
-const LAST_REPEAT_MS: u64 = 60_000;
+const FINAL_RESEND_DELAY_MS: u64 = 60_000;
 const GIVEN_UP: &str = "given up after two attempts that may have arrived";
 const FOLDED: &str = "counted in the next message";
 
@@ -114,16 +118,17 @@ pub fn after_failure(
 
     // A failure under other settings of the channel says nothing about this attempt.
     let previous = match &mailbox.failure {
-        Some(previous) if previous.settings == failure.settings => Some(previous.kind()),
+        Some(previous) if previous.settings == failure.settings => Some(previous.kind_from_cause()),
         _ => None,
     };
-    let has_failed_before = previous.is_some_and(FailureKind::is_of_current_message);
+    // If the previous failure removed its message, this is the first failure of a new one.
+    let has_failed_before = previous.is_some_and(FailureKind::leaves_message_in_mailbox);
 
     // Webhook messages can be repeated without limit, because the receiver drops duplicates by id.
     let shows_duplicates = channel.kind != ChannelKind::Webhook;
     let was_unconfirmed =
         shows_duplicates && matches!(previous, Some(FailureKind::Unconfirmed | FailureKind::OnceUnconfirmed));
-    let is_unconfirmed = shows_duplicates && failure.kind() == FailureKind::Unconfirmed;
+    let is_unconfirmed = shows_duplicates && failure.kind_from_cause() == FailureKind::Unconfirmed;
 
     // A message that keeps failing must not block later events, so it is folded into the next message.
     let is_stuck = has_failed_before && (is_permanent || has_old_message(mailbox, now_ms));
@@ -139,7 +144,8 @@ pub fn after_failure(
     if was_unconfirmed {
         failure.cause += ONCE_UNCONFIRMED;
     } else if is_unconfirmed {
-        failure.retry_ms = failure.retry_ms.max(now_ms + LAST_REPEAT_MS);
+        // Another unconfirmed attempt would be the last, so wait long enough to outlast a short outage.
+        failure.retry_ms = failure.retry_ms.max(now_ms + FINAL_RESEND_DELAY_MS);
     }
     (failure, ending)
 }
@@ -165,14 +171,14 @@ enum FailureKind {
 }
 
 impl FailureKind {
-    fn is_of_current_message(self) -> bool {
+    fn leaves_message_in_mailbox(self) -> bool {
         !matches!(self, Self::Closed | Self::Folded)
     }
 }
 
 impl SendFailure {
     /// Decodes the failure's kind. The frozen row has no field for it, so every release stores it as a marker in `cause`.
-    fn kind(&self) -> FailureKind {
+    fn kind_from_cause(&self) -> FailureKind {
         if self.cause.starts_with(FOLDED) {
             FailureKind::Folded
         } else if self.cause.starts_with(GIVEN_UP) || self.cause.starts_with(PARTLY_SENT) {
@@ -205,7 +211,7 @@ pub fn is_failure_outdated(mailbox: &Mailbox, channel: &Channel, now_ms: u64) ->
 
 /// Whether the mailbox's last message was dropped in favour of the next one, so that nobody has read it.
 pub(super) fn was_folded(mailbox: &Mailbox) -> bool {
-    let kind = mailbox.failure.as_ref().map(SendFailure::kind);
+    let kind = mailbox.failure.as_ref().map(SendFailure::kind_from_cause);
     mailbox.message.is_none() && kind == Some(FailureKind::Folded)
 }
 

@@ -56,7 +56,7 @@ impl AuxRow for SharedOutbox {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventInbox {
     /// The number of the latest batch from each group, for detecting duplicates. Keyed by the group's first shard.
-    pub(crate) collected: BTreeMap<u16, BatchNumber>,
+    pub(crate) last_batch_by_group: BTreeMap<u16, BatchNumber>,
     pub events: Addressed,
 }
 

@@ -5,14 +5,14 @@ use std::mem::take;
 use crate::apply::{Batch, View};
 use crate::features::alerts::incidents::{IncidentLog, IncidentUpdate};
 use crate::features::alerts::message::AlertMessage;
-use crate::features::alerts::rows::{Mailbox, MailboxId};
-use xcron_types::id::{FireId, TaskKey};
+use crate::features::alerts::rows::{Mailbox, MailboxId, allocate_message_id};
 
 impl<V: View> Batch<'_, V> {
-    /// Moves a mailbox's pending events to its incident log, where the next review finds them.
+    /// Moves the pending events of a mailbox (one rule's queue for one channel) to its incident log, from which the
+    /// leader later groups them into incidents.
     ///
     /// Returns false if the mailbox does not exist, or if its rule no longer sends to its channel.
-    pub(super) fn take_events(&mut self, id: &MailboxId) -> Result<bool, V::Error> {
+    pub(super) fn move_events_to_incident_log(&mut self, id: &MailboxId) -> Result<bool, V::Error> {
         let rules = self.alert_rules()?;
         if id.rule_in(&rules).is_none() {
             return Ok(false);
@@ -22,8 +22,9 @@ impl<V: View> Batch<'_, V> {
         };
 
         let mut log: IncidentLog = self.row(&IncidentLog::row(id))?.unwrap_or_default();
-        log.version += 1;
         log.new_events.merge(take(&mut mailbox.pending));
+        // Invalidate any update that was computed without these events, because it would overwrite them.
+        log.version += 1;
 
         self.put_row(IncidentLog::row(id), &log)?;
         self.put_row(id.row(), &mailbox)?;
@@ -50,14 +51,13 @@ impl<V: View> Batch<'_, V> {
         let mut log = update.log.clone();
         log.version += 1;
         if let Some((text, open_incidents)) = &update.notice {
-            mailbox.composed = mailbox.composed.wrapping_add(1);
+            let message_id = allocate_message_id(&mut mailbox, &id.row(), log.last_notice_ms);
             let mut message = AlertMessage {
-                // The id includes the time, because the counter alone would repeat after a restore.
-                id: FireId::new(TaskKey::of(&id.row().order), mailbox.composed, log.noticed_ms, None),
+                id: message_id,
                 namespace: rule.namespace.clone(),
                 rule: rule.name.clone(),
-                created_ms: log.noticed_ms,
-                events: take(&mut log.untold_events),
+                created_ms: log.last_notice_ms,
+                events: take(&mut log.unreported_events),
             };
             message.set_notice(text.clone(), *open_incidents);
             mailbox.message = Some(message);

@@ -8,10 +8,11 @@ use crate::apply::{Batch, View};
 use crate::features::alerts::message::{AlertMessage, EventDigest};
 use crate::features::alerts::rows::{
     BatchNumber, Collected, EventBatch, KeptMessage, Mailbox, MailboxId, Outbox, OutboxId, SendFailure, SentMessages,
+    allocate_message_id,
 };
 use crate::features::alerts::rules::GroupRule;
 use crate::features::alerts::sending::{MessageEnd, is_digest_due};
-use xcron_types::id::{FireId, TaskKey};
+use xcron_types::id::FireId;
 
 impl<V: View> Batch<'_, V> {
     /// Turns an outbox's new events into a numbered batch. Returns false if an earlier batch is still unacknowledged.
@@ -48,20 +49,22 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         };
 
-        let mut collected: Collected = self.row(&Collected::row(rule))?.unwrap_or_default();
-        let previous = collected.0.insert(from.source.shard().0, batch.number);
+        // Each Raft group numbers its batches in rising order, and is identified by its first shard.
+        let Collected(mut last_batch_by_group) = self.row::<Collected>(&Collected::row(rule))?.unwrap_or_default();
+        let source_group = from.source.shard().0;
+        let previous = last_batch_by_group.insert(source_group, batch.number);
         let is_duplicate = previous.is_some_and(|previous| batch.number <= previous);
         if is_duplicate {
             return Ok(true);
         }
 
-        self.put_row(Collected::row(rule), &collected)?;
-        self.post_events(rule, &batch.events)?;
+        self.put_row(Collected::row(rule), &Collected(last_batch_by_group))?;
+        self.add_to_mailboxes(rule, &batch.events)?;
         Ok(true)
     }
 
     /// Adds `events` to the rule's mailbox for each of its channels, where they wait for the next message.
-    pub(super) fn post_events(&mut self, rule: &GroupRule, events: &EventDigest) -> Result<(), V::Error> {
+    pub(super) fn add_to_mailboxes(&mut self, rule: &GroupRule, events: &EventDigest) -> Result<(), V::Error> {
         for channel in &rule.channels {
             let id = MailboxId {
                 namespace: rule.namespace.clone(),
@@ -105,10 +108,9 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         }
 
-        mailbox.composed = mailbox.composed.wrapping_add(1);
+        let message_id = allocate_message_id(&mut mailbox, &row, at_ms);
         mailbox.message = Some(AlertMessage {
-            // The id includes the time, because the counter alone would repeat after a restore.
-            id: FireId::new(TaskKey::of(&row.order), mailbox.composed, at_ms, None),
+            id: message_id,
             namespace: rule.namespace.clone(),
             rule: rule.name.clone(),
             created_ms: at_ms,
@@ -121,7 +123,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Records an attempt to send a message: `result` is the time of sending, or the failure. Returns false if the
     /// mailbox no longer has this message.
-    pub(super) fn end_send(
+    pub(super) fn record_send_result(
         &mut self,
         id: &MailboxId,
         message: FireId,

@@ -17,14 +17,14 @@ impl<V: View> Batch<'_, V> {
         if events.is_empty() {
             return Ok(());
         }
-        if !self.shares_events(namespace)? {
+        if !self.uses_shared_outbox(namespace)? {
             for (rule, event) in events {
                 self.add_event(rule, event)?;
             }
             return Ok(());
         }
 
-        // Pair each distinct event with its audience: the rules that report it. Recoveries go last.
+        // Pair each distinct event with its audience: the rules that report it.
         let mut distinct = Vec::<(Vec<RuleId>, AlertEvent)>::new();
         for (rule, event) in events {
             match distinct.iter_mut().find(|(_, known)| *known == event) {
@@ -32,14 +32,16 @@ impl<V: View> Batch<'_, V> {
                 None => distinct.push((vec![rule], event)),
             }
         }
+        // One outcome can raise both an alert, such as "late", and the recovery, which must be read last.
         distinct.sort_by_key(|(_, event)| event.kind == EventKind::Recovered);
 
         let row = SharedOutbox::key(namespace, self.view.home());
         let mut outbox: SharedOutbox = self.row(&row)?.unwrap_or_default();
+        let next_batch = &mut outbox.open;
         for (audience, event) in distinct {
-            let has_room = outbox.open.0.len() < ALERT_AUDIENCES_MAX || outbox.open.has(&audience);
+            let has_room = audience_count(next_batch) < ALERT_AUDIENCES_MAX || next_batch.has(&audience);
             if has_room {
-                outbox.open.add(audience, event.into());
+                next_batch.add(audience, event.into());
             } else {
                 // Fall back to each rule's own outbox.
                 for rule in audience {
@@ -51,33 +53,40 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Whether every replica can read a shared outbox, and the namespace has several rules to share one.
-    fn shares_events(&mut self, namespace: &str) -> Result<bool, V::Error> {
+    fn uses_shared_outbox(&mut self, namespace: &str) -> Result<bool, V::Error> {
         Ok(self.is_tracking()? && self.alert_rules()?.of_namespace(namespace).nth(1).is_some())
     }
 
-    /// Applies `op`, and returns whether it took effect.
-    pub(super) fn relay_shared(&mut self, op: &SharedOp) -> Result<bool, V::Error> {
+    /// Applies one step in forwarding alert events, or a check that raises them. Returns whether it took effect.
+    ///
+    /// The rules of a namespace share one outbox in each Raft group. Its events are sealed into a batch, collected into
+    /// the namespace's inbox, acknowledged, and distributed to each rule's mailboxes, where they may become incidents.
+    pub(super) fn apply_shared_outbox_or_incident_op(&mut self, op: &SharedOp) -> Result<bool, V::Error> {
         match op {
-            SharedOp::Seal(row) => self.seal_shared(row),
+            SharedOp::Seal(row) => self.seal_shared_outbox(row),
             SharedOp::Collect {
                 namespace,
                 source,
                 number,
                 events,
-            } => self.collect_shared(namespace, source.shard().0, *number, events),
-            SharedOp::Acknowledge(row, number) => self.acknowledge_shared(row, *number),
+            } => self.collect_into_inbox(namespace, source.shard().0, *number, events),
+            SharedOp::Acknowledge(row, number) => self.acknowledge_shared_batch(row, *number),
             SharedOp::Distribute(namespace) => self.distribute_inbox(namespace),
-            SharedOp::TakeEvents(mailbox) => self.take_events(mailbox),
+            SharedOp::TakeEvents(mailbox) => self.move_events_to_incident_log(mailbox),
             SharedOp::UpdateIncidents(update) => self.update_incidents(update),
-            SharedOp::InspectCoarse { key, at_ms } => self.raise_time_based(*key, *at_ms, |rule, state, created_ms| {
-                rule.without_success(*key, state, *at_ms, created_ms)
-            }),
+            // The task is scheduled less often than its period requires, such as weekly for daily periods. Check how
+            // long it has had no success, without waiting for its next run.
+            SharedOp::InspectCoarse { key, at_ms } => {
+                self.raise_time_based_alerts(*key, *at_ms, |rule, state, created_ms| {
+                    rule.without_success(*key, state, *at_ms, created_ms)
+                })
+            }
         }
     }
 
     /// Turns a shared outbox's new events into a numbered batch. Returns false if there is no such outbox, or if an
     /// earlier batch is still unacknowledged.
-    fn seal_shared(&mut self, row: &AuxKey) -> Result<bool, V::Error> {
+    fn seal_shared_outbox(&mut self, row: &AuxKey) -> Result<bool, V::Error> {
         let Some(mut outbox) = self.row::<SharedOutbox>(row)? else {
             return Ok(false);
         };
@@ -91,7 +100,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Removes the forwarded batch `number` from a shared outbox. Returns false if the outbox does not hold that batch.
-    fn acknowledge_shared(&mut self, row: &AuxKey, number: BatchNumber) -> Result<bool, V::Error> {
+    fn acknowledge_shared_batch(&mut self, row: &AuxKey, number: BatchNumber) -> Result<bool, V::Error> {
         let mut outbox: SharedOutbox = self.row(row)?.unwrap_or_default();
         let acknowledged = outbox.sealed.take_if(|(sealed, _)| *sealed == number);
         if acknowledged.is_none() {
@@ -105,7 +114,7 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Moves all events of the namespace's inbox to the mailboxes of their rules.
+    /// Moves all events of the namespace's inbox to the mailboxes of their rules. Returns false if there is no inbox.
     fn distribute_inbox(&mut self, namespace: &str) -> Result<bool, V::Error> {
         let row = EventInbox::row(namespace);
         let Some(mut inbox) = self.row::<EventInbox>(&row)? else {
@@ -122,49 +131,57 @@ impl<V: View> Batch<'_, V> {
                 continue;
             }
 
-            // Restore the time order: a task's failure and its recovery may have been stored under different sets of
-            // rules.
+            // Put recurring tasks and long jobs (the prominent events) first, and then sort by time. The merge may have
+            // put a recovery before its failure, if the two were stored under different sets of rules.
             digest
                 .samples
                 .sort_by_key(|sample| (!sample.is_prominent, sample.at_ms));
-            self.post_events(rule, &digest)?;
+            self.add_to_mailboxes(rule, &digest)?;
         }
 
         self.put_row(row, &inbox)?;
         Ok(true)
     }
 
-    /// Adds a batch to the namespace's inbox, ignoring duplicates. Returns false if the inbox is full or this group
-    /// lacks one of the rules, in which case the batch must not be acknowledged.
-    fn collect_shared(
+    /// Adds a batch of alert events from one Raft group to the namespace's inbox, ignoring duplicates. The events are
+    /// grouped by *audience*, the set of rules that report them.
+    ///
+    /// Returns false if the inbox is full or this group lacks one of the rules, in which case the batch must not be
+    /// acknowledged.
+    fn collect_into_inbox(
         &mut self,
         namespace: &str,
-        source_shard: u16,
+        source_group: u16,
         number: BatchNumber,
-        events: &Addressed,
+        Addressed(events_by_audience): &Addressed,
     ) -> Result<bool, V::Error> {
         let rules = self.alert_rules()?;
         let row = EventInbox::row(namespace);
         let mut inbox: EventInbox = self.row(&row)?.unwrap_or_default();
 
         // Each group numbers its batches in rising order. `inbox` is a copy, so an early return stores nothing.
-        let previous = inbox.collected.insert(source_shard, number);
+        let previous = inbox.last_batch_by_group.insert(source_group, number);
         let is_duplicate = previous.is_some_and(|previous| number <= previous);
-        if events.0.is_empty() || is_duplicate {
+        if events_by_audience.is_empty() || is_duplicate {
             return Ok(true);
         }
 
-        for (rule_ids, digest) in &events.0 {
-            if rule_ids.iter().any(|rule| rules.get(*rule).is_none()) {
+        for (audience, digest) in events_by_audience {
+            if audience.iter().any(|rule| rules.get(*rule).is_none()) {
                 return Ok(false);
             }
-            inbox.events.add(rule_ids.clone(), digest.clone());
+            inbox.events.add(audience.clone(), digest.clone());
         }
-        if inbox.events.0.len() > ALERT_INBOX_AUDIENCES_MAX {
+        if audience_count(&inbox.events) > ALERT_INBOX_AUDIENCES_MAX {
             return Ok(false);
         }
 
         self.put_row(row, &inbox)?;
         Ok(true)
     }
+}
+
+/// The number of different sets of rules under which `events` are stored.
+fn audience_count(events: &Addressed) -> usize {
+    events.0.len()
 }

@@ -29,9 +29,9 @@ enum ReplyKind {
     Accepted,
     /// The service is busy or rate-limited. Retry later, after at least this many milliseconds if given.
     RetryLater(Option<u64>),
-    Refused,
+    PermanentError,
     /// The message was not posted, but a retry may succeed.
-    Failed,
+    RetryableError,
     /// The body is not in this service's reply format.
     Unrecognized,
 }
@@ -61,7 +61,7 @@ impl Channel {
                 Err(NotSent::unconfirmed(format!("not a reply of {}: {summary}", self.kind)))
             }
             (300..=399, _) => Err(NotSent::permanent(format!("HTTP {status}: redirects are not followed"))),
-            (200..=299, ReplyKind::Failed) | (408 | 425 | 429 | 500.., _) => Err(retry_later(None)),
+            (200..=299, ReplyKind::RetryableError) | (408 | 425 | 429 | 500.., _) => Err(retry_later(None)),
             _ => Err(NotSent::permanent(summary)),
         }
     }
@@ -124,7 +124,8 @@ fn classify_reply(kind: ChannelKind, body: &str) -> ReplyKind {
         ChannelKind::Slack if body.is_empty() || body == "ok" || json["ok"] == true || json["success"] == true => {
             return ReplyKind::Accepted;
         }
-        ChannelKind::Slack if json["ok"] == false || json["success"] == false => return ReplyKind::Failed,
+        // These servers have no common error codes, so the error may be temporary.
+        ChannelKind::Slack if json["ok"] == false || json["success"] == false => return ReplyKind::RetryableError,
         ChannelKind::Slack => return ReplyKind::Unrecognized,
         ChannelKind::Dingtalk | ChannelKind::Wecom => json["errcode"].as_i64(),
         ChannelKind::Feishu => json["code"].as_i64().or(json["StatusCode"].as_i64()),
@@ -147,6 +148,6 @@ fn classify_reply(kind: ChannelKind, body: &str) -> ReplyKind {
         }
         // Feishu also uses this code for malformed requests, so check the message text too.
         (ChannelKind::Feishu, Some(9_499)) if says_too_many() => ReplyKind::RetryLater(Some(MINUTE_MS)),
-        _ => ReplyKind::Refused,
+        _ => ReplyKind::PermanentError,
     }
 }

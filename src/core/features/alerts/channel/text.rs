@@ -9,7 +9,7 @@ use std::fmt::Write;
 use url::form_urlencoded::byte_serialize;
 
 use crate::features::alerts::channel::ChannelKind;
-use crate::features::alerts::message::{AlertEvent, AlertMessage, EventCount, EventKind};
+use crate::features::alerts::message::{AlertEvent, AlertMessage, EventCount, EventKind, EventRun};
 use crate::features::overdue::item::{RETRY_MANY, command};
 use crate::reason::Reason;
 use xcron_schedule::local_time;
@@ -29,7 +29,7 @@ const NAME_BYTES: usize = 300;
 const NOTICE_LINE_BYTES: usize = 600;
 /// Number of summary lines, such as "3 failed at example.com", that are kept for as long as possible when an alert is
 /// shortened.
-const FIRST_COUNTS: usize = 5;
+const TOP_COUNT_LINES: usize = 5;
 
 /// An alert message rendered as human-readable text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,17 +57,23 @@ pub fn text_bytes_max(kind: ChannelKind) -> usize {
 pub(super) fn link(origin: &str, namespace: &str, event: &AlertEvent) -> String {
     let [task, namespace] = [&event.task, namespace].map(|text| byte_serialize(text.as_bytes()).collect::<String>());
 
+    // `reason` says why a run ended, except in an overdue event, whose run is unfinished.
     let ended_run = event.run.filter(|run| run.reason.is_some() && !event.kind.is_overdue());
     let run = match ended_run {
         // The event may cover several periods, so link to the task's page, which lists them.
         Some(run) if run.attempts == 0 && run.fire.trigger.period().is_some() => String::new(),
         // The API shows no id for a skipped run, so identify the run by its due time.
-        Some(run) if run.attempts == 0 && run.reason != Some(Reason::Updated) => format!("/runs/{}", run.fire.due_ms),
+        Some(run) if was_skipped(run) => format!("/runs/{}", run.fire.due_ms),
         Some(run) => format!("/runs/{}", run.id),
         None => String::new(),
     };
 
     format!("{origin}/tasks/{task}{run}?namespace={namespace}")
+}
+
+/// Whether an ended run was skipped. A run that an edit of its task has ended was cancelled instead.
+fn was_skipped(run: EventRun) -> bool {
+    run.attempts == 0 && run.reason != Some(Reason::Updated)
 }
 
 /// Renders the message in as much detail as the channel's size limit allows. `dashboard` is the origin for links.
@@ -101,36 +107,41 @@ pub fn render(message: &AlertMessage, kind: ChannelKind, dashboard: Option<&str>
 #[derive(Clone, Copy, Default)]
 struct Layout {
     /// Maximum number of events that are shown in full.
-    samples: usize,
+    detailed_events: usize,
     /// Maximum number of lines such as "3 failed at example.com".
-    counts: usize,
+    count_lines: usize,
     excerpt_bytes: usize,
 }
 
 impl Layout {
-    /// Ever shorter layouts. The first event and the largest counts are the most useful, so they are dropped last.
+    /// Lists ever shorter layouts, to try until the message fits its channel.
+    ///
+    /// Excerpts are shortened first. Then all detailed events but one are dropped, and then the count lines, such as "3
+    /// failed at example.com". The last layout has neither.
     fn longest_first(message: &AlertMessage) -> impl Iterator<Item = Self> {
         let full = Self {
-            samples: message.events.samples.len(),
-            counts: message.events.counts.len(),
+            detailed_events: message.events.samples.len(),
+            count_lines: message.events.counts.len(),
             excerpt_bytes: EXCERPT_BYTES,
         };
-        let fewer_samples = (1..=full.samples)
+        let fewer_events = (1..=full.detailed_events)
             .rev()
-            .map(move |samples| Self::short(samples, full.counts));
-        let fewer_counts = (FIRST_COUNTS..full.counts).rev().map(|counts| Self::short(1, counts));
-        let minimal = [Self::short(1, 1), Self::default()];
+            .map(move |detailed_events| Self::with_short_excerpts(detailed_events, full.count_lines));
+        let fewer_count_lines = (TOP_COUNT_LINES..full.count_lines)
+            .rev()
+            .map(|count_lines| Self::with_short_excerpts(1, count_lines));
+        let minimal = [Self::with_short_excerpts(1, 1), Self::default()];
 
         std::iter::once(full)
-            .chain(fewer_samples)
-            .chain(fewer_counts)
+            .chain(fewer_events)
+            .chain(fewer_count_lines)
             .chain(minimal)
     }
 
-    fn short(samples: usize, counts: usize) -> Self {
+    fn with_short_excerpts(detailed_events: usize, count_lines: usize) -> Self {
         Self {
-            samples,
-            counts,
+            detailed_events,
+            count_lines,
             excerpt_bytes: SHORT_EXCERPT_BYTES,
         }
     }
@@ -187,10 +198,12 @@ impl MessageWriter<'_> {
         headline(event, &self.quoted(&event.task, NAME_BYTES))
     }
 
-    /// Renders the text of a notice about incidents. Its first line is the title. If the text is too long, the
-    /// paragraphs before the last one are dropped from the end, because the last one has the totals and the repair.
+    /// Renders a notice about incidents within the channel's size limit.
+    ///
+    /// `notice` has a title line, paragraphs about the incidents, and a summary paragraph. If it is too long, incidents
+    /// are dropped from the end. The summary stays, because it has the totals and the commands to run.
     fn notice(mut self, notice: &str) -> Rendered {
-        // A caller who may not read responses gets an empty text.
+        // The text has been blanked if the reader may not see receivers' responses. Show a generic title then.
         let notice = if notice.is_empty() { "xcron: incidents" } else { notice };
         let (title, body) = notice.split_once('\n').unwrap_or((notice, ""));
         let title = self.quoted(title, NAME_BYTES);
@@ -250,7 +263,7 @@ impl MessageWriter<'_> {
 
         if self.only_event().is_none() {
             self.digest(layout);
-        } else if layout.samples > 0 {
+        } else if layout.detailed_events > 0 {
             self.event(&message.events.samples[0], layout.excerpt_bytes);
         }
         self.suggest_bulk_retry();
@@ -265,10 +278,10 @@ impl MessageWriter<'_> {
         let first = local_time(digest.first_ms, None);
         let last = local_time(digest.last_ms, None);
         self.line(format_args!("From {first} to {last}"));
-        self.counts(layout.counts);
+        self.counts(layout.count_lines);
 
         let mut not_shown = digest.total();
-        for event in digest.samples.iter().take(layout.samples) {
+        for event in digest.samples.iter().take(layout.detailed_events) {
             self.line(format_args!("\n{}", self.headline(event)));
             self.event(event, layout.excerpt_bytes);
             not_shown = not_shown.saturating_sub(event.count);

@@ -16,7 +16,7 @@ use xcron_types::text::{counted, thousands};
 
 /// The number of incidents that get a paragraph. The others are only named.
 const DETAILED_MAX: usize = 8;
-const PROBLEMS_SHOWN: usize = 4;
+const FINDINGS_SHOWN_MAX: usize = 4;
 const LINE_CHARS_MAX: usize = 400;
 const RESPONSE_LINES_MAX: usize = 6;
 
@@ -25,9 +25,10 @@ const RESPONSE_LINES_MAX: usize = 6;
 pub(super) enum EntryState {
     New,
     Worse,
-    Open,
+    /// The incident is still open, and has no news.
+    Unchanged,
     /// Something has happened, and has left nothing to do.
-    Passed,
+    Transient,
     Cleared,
 }
 
@@ -42,7 +43,7 @@ pub struct NoticeEntry {
     pub(super) observation: Observation,
     pub(super) response: String,
     /// Whether the subject has unfinished work that the rule does not match, as after the rule was narrowed.
-    pub(super) has_unmatched_work: bool,
+    pub(super) has_work_outside_rule: bool,
 }
 
 impl NoticeEntry {
@@ -58,22 +59,22 @@ impl NoticeEntry {
     }
 
     fn is_open(&self) -> bool {
-        matches!(self.state, EntryState::New | EntryState::Worse | EntryState::Open)
+        matches!(self.state, EntryState::New | EntryState::Worse | EntryState::Unchanged)
     }
 
     /// Whether the incident has ended for this rule, although work is still unfinished.
-    fn is_abandoned(&self) -> bool {
-        self.state == EntryState::Cleared && self.has_unmatched_work
+    fn is_no_longer_followed(&self) -> bool {
+        self.state == EntryState::Cleared && self.has_work_outside_rule
     }
 
     /// Sorts tasks with periods first, then other recurring tasks, and cleared incidents last.
-    fn rank(&self) -> (bool, u8) {
+    fn importance_rank(&self) -> (bool, u8) {
         let rank = match self.subject {
             Subject::Task(_) if self.observation.has_periods() => 0,
             Subject::Task(_) => 1,
-            Subject::Finding(_) if self.observation.is_critical() => 2,
+            Subject::HealthProblem(_) if self.observation.is_critical() => 2,
             Subject::Target(_) => 3,
-            Subject::Finding(_) | Subject::Others => 4,
+            Subject::HealthProblem(_) | Subject::Others => 4,
         };
         (self.state == EntryState::Cleared, rank)
     }
@@ -102,7 +103,7 @@ impl NoticeEntry {
     /// Says in one line what the incident is about.
     fn headline(&self) -> String {
         let label = &self.label;
-        if self.is_abandoned() {
+        if self.is_no_longer_followed() {
             return format!("no longer followed: {label}");
         }
         if self.state == EntryState::Cleared {
@@ -111,7 +112,7 @@ impl NoticeEntry {
 
         // Without a finding in the health report, only the rule's events describe the incident.
         if self.observation.findings.is_empty() {
-            return if self.state == EntryState::Open && !self.observation.is_lasting() {
+            return if self.state == EntryState::Unchanged && !self.observation.is_ongoing() {
                 format!("probably over: {label}")
             } else if self.last_event.is_empty() {
                 label.clone()
@@ -122,7 +123,7 @@ impl NoticeEntry {
 
         let failed = self.count(FindingKind::OpenFailures);
         match self.subject {
-            Subject::Finding(_) => self.observation.label.clone(),
+            Subject::HealthProblem(_) => self.observation.label.clone(),
             Subject::Task(_) if failed > 0 => format!("{label} failed"),
             Subject::Task(_) => format!("{label} is overdue"),
             Subject::Target(_) | Subject::Others => format!("{label}: {}", totals(self.overdue_count(), failed)),
@@ -174,10 +175,10 @@ impl NoticeEntry {
         match self.state {
             EntryState::New => format!("New: {}", self.headline()),
             EntryState::Worse => format!("Worse, open for {age}: {}", self.headline()),
-            EntryState::Open if self.observation.is_lasting() => format!("Open for {age}: {}", self.headline()),
-            EntryState::Open => format!("Not confirmed as over yet: {}", self.label),
-            EntryState::Passed => format!("Happened: {}", self.headline()),
-            EntryState::Cleared if self.has_unmatched_work => format!(
+            EntryState::Unchanged if self.observation.is_ongoing() => format!("Open for {age}: {}", self.headline()),
+            EntryState::Unchanged => format!("Not confirmed as over yet: {}", self.label),
+            EntryState::Transient => format!("Happened: {}", self.headline()),
+            EntryState::Cleared if self.has_work_outside_rule => format!(
                 "No longer followed: {}. Work is still unfinished, but this rule does not match its tasks",
                 self.label
             ),
@@ -197,33 +198,39 @@ impl NoticeEntry {
         }
     }
 
-    /// Picks up to `PROBLEMS_SHOWN` findings for the incident's paragraph. Of findings about runs, it takes the first
-    /// of each cause, because each cause needs another command. Of other findings, it takes the first with each
-    /// message.
+    /// Picks the health report's findings for the incident's paragraph, without repetitions.
     fn shown_findings(&self) -> Vec<&HealthFinding> {
-        let mut shown: Vec<&HealthFinding> = Vec::new();
+        let mut shown = Vec::new();
         for finding in &self.observation.findings {
-            let is_repeat = match self.subject {
-                Subject::Finding(_) => shown.iter().any(|known| known.message == finding.message),
-                _ => shown
-                    .iter()
-                    .any(|known| known.cause == finding.cause || finding.task.is_none()),
-            };
-
-            if !is_repeat && shown.len() < PROBLEMS_SHOWN {
+            if !self.is_redundant(finding, &shown) && shown.len() < FINDINGS_SHOWN_MAX {
                 shown.push(finding);
             }
         }
         shown
     }
 
-    /// The lines about one finding: its message unless the headline has it, its target, and the commands that repair it.
+    /// Whether `finding` adds too little to those that are already `shown`.
+    fn is_redundant(&self, finding: &HealthFinding, shown: &[&HealthFinding]) -> bool {
+        if matches!(self.subject, Subject::HealthProblem(_)) {
+            return shown.iter().any(|other| other.message == finding.message);
+        }
+
+        // A finding without a task only sums up the runs of further tasks, so it is shown only as the first.
+        if finding.task.is_none() {
+            return !shown.is_empty();
+        }
+        // Each cause needs another command, so show one example of each.
+        shown.iter().any(|other| other.cause == finding.cause)
+    }
+
+    /// Describes one finding of the health report in a notice: its message, its target, and the commands that fix it.
     fn finding_lines(&self, finding: &HealthFinding, namespace: &str) -> Vec<String> {
         let mut lines = Vec::new();
         let message = one_line(&finding.message, LINE_CHARS_MAX);
+        let repeats_headline = message.trim_end_matches('.') == self.observation.label;
         match &finding.namespace {
             Some(other) if other != namespace => lines.push(format!("Namespace {other}: {message}")),
-            _ if message.trim_end_matches('.') == self.observation.label => {}
+            _ if repeats_headline => {}
             _ => lines.push(message),
         }
 
@@ -232,7 +239,8 @@ impl NoticeEntry {
             lines.push(format!("Target: {host}"));
         }
 
-        // Channels break up URLs, so that no service fetches them. The shell removes these empty quotes.
+        // To prevent link previews, rendering for a chat inserts a space into `://`, which would break the command.
+        // `:''//` is left alone, and a shell reads it as `://`.
         if let Some(command) = &finding.command {
             let pasteable = command.replace("://", ":''//");
             lines.push(format!("Run: {}", one_line(&pasteable, LINE_CHARS_MAX)));
@@ -242,10 +250,9 @@ impl NoticeEntry {
             && let Some(task) = &finding.task
             && let Some(run) = &finding.fire_id
         {
-            lines.push(format!(
-                "If the work is not done: {} {run}",
-                command(namespace, "task retry", task, "")
-            ));
+            let flags = "";
+            let retry = command(namespace, "task retry", task, flags);
+            lines.push(format!("If the work is not done: {retry} {run}"));
         }
         lines
     }
@@ -263,13 +270,16 @@ pub struct Notice {
 }
 
 impl Notice {
+    /// Creates a notice with the most important incidents first. Among equals, those with news precede the unchanged.
+    ///
+    /// `events` counts the events of each kind since the previous notice.
     pub(super) fn new(
         mut entries: Vec<NoticeEntry>,
         observations: Observations,
         events: BTreeMap<EventKind, u64>,
         now_ms: u64,
     ) -> Self {
-        entries.sort_by_key(|entry| (entry.rank(), entry.state == EntryState::Open));
+        entries.sort_by_key(|entry| (entry.importance_rank(), entry.state == EntryState::Unchanged));
         Self {
             entries,
             namespace: observations.namespace,
@@ -308,18 +318,13 @@ impl Notice {
         // Cleared incidents sort last, so if the first one is cleared, all are.
         let first = match self.entries.first() {
             Some(entry) if entry.state != EntryState::Cleared => entry,
-            _ => {
-                return match self.entries.iter().find(|entry| entry.is_abandoned()) {
-                    Some(abandoned) => abandoned.headline(),
-                    None => "all clear".to_owned(),
-                };
-            }
+            _ => return self.title_without_open_incidents(),
         };
 
         // If the first incident is unchanged, also name one that has changed.
         let mut parts = vec![first.headline()];
-        if first.state == EntryState::Open
-            && let Some(news) = self.entries.iter().find(|entry| entry.state != EntryState::Open)
+        if first.state == EntryState::Unchanged
+            && let Some(news) = self.entries.iter().find(|entry| entry.state != EntryState::Unchanged)
         {
             parts.push(news.headline());
         }
@@ -329,6 +334,14 @@ impl Notice {
             parts.push(format!("and {unnamed} more"));
         }
         parts.join("; ")
+    }
+
+    /// Says "all clear", unless an incident has ended only because the rule no longer matches its tasks.
+    fn title_without_open_incidents(&self) -> String {
+        match self.entries.iter().find(|entry| entry.is_no_longer_followed()) {
+            Some(entry) => entry.headline(),
+            None => "all clear".to_owned(),
+        }
     }
 
     /// The last paragraph: the totals of all incidents, and the commands that repair several at once.
@@ -374,10 +387,7 @@ impl Notice {
     /// runs, or if no single command selects the rule's tasks.
     fn bulk_retry_advice(&self) -> Option<String> {
         let findings = self.entries.iter().flat_map(|entry| &entry.observation.findings);
-        let retryable: Vec<&HealthFinding> = findings
-            .filter(|finding| matches!(finding.kind, FindingKind::Overdue | FindingKind::OpenFailures))
-            .filter(|finding| finding.reason.is_some() && finding.cause.as_deref() != Some("in_doubt"))
-            .collect();
+        let retryable: Vec<&HealthFinding> = findings.filter(|finding| can_retry_help(finding)).collect();
         if retryable.iter().map(|finding| finding.count).sum::<u64>() < 2 {
             return None;
         }
@@ -390,6 +400,14 @@ impl Notice {
         }
         Some(format!("To retry all of it now: {command}"))
     }
+}
+
+/// Whether a finding is about runs whose last attempt has failed, and that are not in doubt.
+fn can_retry_help(finding: &HealthFinding) -> bool {
+    let is_about_runs = matches!(finding.kind, FindingKind::Overdue | FindingKind::OpenFailures);
+    let has_failure_reason = finding.reason.is_some();
+    let is_in_doubt = finding.cause.as_deref() == Some("in_doubt");
+    is_about_runs && has_failure_reason && !is_in_doubt
 }
 
 fn totals(overdue: u64, failed: u64) -> String {

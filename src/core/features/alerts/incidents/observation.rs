@@ -9,7 +9,7 @@ use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind};
 use crate::features::alerts::rows::MailboxId;
 use crate::features::alerts::rule::Rule;
 use crate::features::overdue::item::command;
-use crate::task::{RuleId, TaskView, Trigger, Verdict};
+use crate::task::{RuleId, TaskState, TaskView, Trigger, Verdict};
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
@@ -18,8 +18,8 @@ use xcron_types::json::Timestamp;
 const CRITICAL_WAIT_MS: u64 = 60_000;
 /// How long any other finding must last. Restarting a node, or redeploying a task, takes minutes.
 const WARNING_WAIT_MS: u64 = 10 * 60_000;
-/// The weight of a critical finding, which exceeds that of any number of warnings.
-const CRITICAL_WEIGHT: u64 = 1 << 20;
+/// The severity of a critical finding, which exceeds that of any number of warnings.
+const CRITICAL_SEVERITY: u64 = 1 << 20;
 /// A task that has failed this recently has recovered only after two successes in a row.
 const RECENT_FAILURE_MS: u64 = 3 * 3_600_000;
 const LABEL_CHARS_MAX: usize = 160;
@@ -57,39 +57,67 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    fn is_own(&self, finding: &HealthFinding) -> bool {
+    fn is_in_rule_namespace(&self, finding: &HealthFinding) -> bool {
         finding.namespace.as_ref() == Some(&self.mailbox.namespace)
     }
 
     /// Whether a finding shows that `task` is a one-shot.
     fn shows_one_shot(&self, task: &str) -> bool {
-        self.findings
-            .iter()
-            .any(|finding| self.is_own(finding) && finding.task.as_deref() == Some(task) && !finding.recurring)
+        self.findings.iter().any(|finding| {
+            self.is_in_rule_namespace(finding) && finding.task.as_deref() == Some(task) && !finding.recurring
+        })
     }
 
-    fn matches_tasks_of(&self, finding: &HealthFinding) -> bool {
-        self.is_own(finding) && finding.alert_rules.iter().any(|name| name == self.rule_name)
+    fn rule_matches_tasks_of(&self, finding: &HealthFinding) -> bool {
+        self.is_in_rule_namespace(finding) && finding.alert_rules.iter().any(|name| name == self.rule_name)
     }
 
-    /// Whether the rule reports a finding that is not about runs.
-    fn reports_problem(&self, finding: &HealthFinding) -> bool {
-        let covers_cluster = self.rule.covers_cluster(&self.mailbox.namespace);
+    /// Whether an open failure in the health report is enough for an incident.
+    ///
+    /// The report does not count consecutive failures, so a rule that asks for several relies on its events instead.
+    /// So does every rule while callbacks are on hold in the whole cluster, when no failure can be retried.
+    fn alerts_on_any_open_failure(&self) -> bool {
+        self.rule.when.failed_after == Some(1) && !self.directory.holds_firing()
+    }
+
+    /// The subject of an event. Each recurring task is a subject of its own, and one-shots share their target's.
+    fn subject_of(&self, event: &AlertEvent) -> Subject {
+        // `is_prominent` marks recurring tasks and one-shots with long jobs. Only the health report tells them apart.
+        let is_recurring = event.is_prominent && !self.shows_one_shot(&event.task);
+        if is_recurring {
+            Subject::Task(event.task.clone())
+        } else {
+            Subject::Target(event.target.clone())
+        }
+    }
+
+    /// Whether the rule alerts on a finding of the health report that is not about runs. Such a finding concerns the
+    /// cluster, a namespace or one task.
+    fn rule_reports_problem(&self, finding: &HealthFinding) -> bool {
+        if !finding.needs_attention() {
+            return false;
+        }
         if finding.kind == FindingKind::Channel {
-            // A team cannot hear that its own channel is broken, so the operator does.
-            let is_this_channel = self.is_own(finding) && finding.name.as_ref() == Some(&self.mailbox.channel);
-            return !is_this_channel && (covers_cluster || (self.is_own(finding) && self.speaks_for_namespace()));
+            return self.rule_reports_broken_channel(finding);
         }
 
         match (&finding.namespace, &finding.task) {
-            (None, _) => covers_cluster || self.speaks_for_namespace(),
-            (Some(_), None) => self.is_own(finding) && self.speaks_for_namespace(),
-            (Some(_), Some(_)) => self.matches_tasks_of(finding) && reports_undone_work(self.rule),
+            (None, _) => self.rule.covers_cluster(&self.mailbox.namespace) || self.rule_reports_general_problems(),
+            (Some(_), None) => self.is_in_rule_namespace(finding) && self.rule_reports_general_problems(),
+            (Some(_), Some(_)) => self.rule_matches_tasks_of(finding) && reports_undone_work(self.rule),
         }
     }
 
+    /// A broken channel cannot report itself, so the namespace's other channels and those of the operator do.
+    fn rule_reports_broken_channel(&self, finding: &HealthFinding) -> bool {
+        let covers_cluster = self.rule.covers_cluster(&self.mailbox.namespace);
+        let is_in_namespace = self.is_in_rule_namespace(finding);
+        let is_this_channel = is_in_namespace && finding.name.as_ref() == Some(&self.mailbox.channel);
+        !is_this_channel && (covers_cluster || (is_in_namespace && self.rule_reports_general_problems()))
+    }
+
     /// Whether the rule reports the problems that concern no single task. Narrow rules do so only if no rule is wide.
-    fn speaks_for_namespace(&self) -> bool {
+    fn rule_reports_general_problems(&self) -> bool {
         let mut rules = self.directory.rules_of(&self.mailbox.namespace);
         reports_undone_work(self.rule)
             && (self.rule.matches_all() || !rules.any(|(_, rule)| rule.matches_all() && reports_undone_work(rule)))
@@ -119,17 +147,17 @@ fn reports_undone_work(rule: &Rule) -> bool {
 pub(super) struct Observation {
     pub(super) label: String,
     /// Whether `label` is from the task's definition, and so replaces the stored one.
-    pub(super) has_name: bool,
+    pub(super) label_has_task_name: bool,
     /// Whether the observation meets the rule's conditions. Otherwise it only keeps an open incident from ending.
-    pub(super) is_trouble: bool,
+    pub(super) opens_incident: bool,
     pub(super) findings: Vec<HealthFinding>,
     /// The latest of the rule's new events.
     pub(super) event: Option<AlertEvent>,
     /// A new event in words, if no sample of it is known.
     described_event: Option<String>,
-    pub(super) signals: BTreeSet<String>,
+    pub(super) causes: BTreeSet<String>,
     /// Whether an affected task sets `overdue_after`.
-    pub(super) has_deadline: bool,
+    pub(super) affects_task_with_deadline: bool,
     /// Whether the task has not recovered yet, although the health report has nothing about it.
     is_unrecovered: bool,
     /// Facts about the task that help to explain its trouble.
@@ -140,7 +168,7 @@ pub(super) struct Observation {
 
 impl Observation {
     /// Whether something is left to do, as opposed to an event that has passed.
-    pub(super) fn is_lasting(&self) -> bool {
+    pub(super) fn is_ongoing(&self) -> bool {
         !self.findings.is_empty() || self.is_unrecovered
     }
 
@@ -153,7 +181,7 @@ impl Observation {
     }
 
     /// Fills in the addresses of absent nodes that gossip has forgotten since they were `known`.
-    pub(super) fn recall_addresses(&mut self, known: &BTreeMap<String, String>) {
+    pub(super) fn fill_in_missing_node_addresses(&mut self, known: &BTreeMap<String, String>) {
         for (node, address) in &mut self.absent_nodes {
             if let Some(known) = known.get(node)
                 && address.is_empty()
@@ -169,7 +197,7 @@ impl Observation {
             .any(|finding| finding.severity == FindingSeverity::Critical)
     }
 
-    pub(super) fn wait_ms(&self) -> u64 {
+    pub(super) fn debounce_ms(&self) -> u64 {
         let mut findings = self.findings.iter();
         if findings.any(|finding| finding.kind == FindingKind::NoAlertRule) {
             // The work has already waited until it was overdue.
@@ -182,13 +210,13 @@ impl Observation {
     }
 
     /// How bad the trouble is: the number of unfinished runs, or of findings.
-    pub(super) fn weight(&self) -> u64 {
-        let weigh = |finding: &HealthFinding| match finding.kind {
+    pub(super) fn severity(&self) -> u64 {
+        let severity_of = |finding: &HealthFinding| match finding.kind {
             FindingKind::Overdue | FindingKind::OpenFailures => finding.count,
-            _ if finding.severity == FindingSeverity::Critical => CRITICAL_WEIGHT,
+            _ if finding.severity == FindingSeverity::Critical => CRITICAL_SEVERITY,
             _ => 1,
         };
-        self.findings.iter().map(weigh).sum()
+        self.findings.iter().map(severity_of).sum()
     }
 
     pub(super) fn last_event(&self) -> Option<String> {
@@ -196,15 +224,19 @@ impl Observation {
             return self.described_event.clone();
         };
 
-        let name = if self.has_name { &self.label } else { &event.task };
+        let name = if self.label_has_task_name {
+            &self.label
+        } else {
+            &event.task
+        };
         let reason = event.run.and_then(|run| run.reason);
         let reason = reason.map(|reason| format!(" ({})", reason.with_cause()));
         Some(headline(event, name) + &reason.unwrap_or_default())
     }
 
-    fn add_signals_of(&mut self, finding: &HealthFinding) {
-        self.signals.extend(finding.reason.clone().or(finding.cause.clone()));
-        self.has_deadline |= finding.has_deadline;
+    fn add_cause_and_deadline_of(&mut self, finding: &HealthFinding) {
+        self.causes.extend(finding.reason.clone().or(finding.cause.clone()));
+        self.affects_task_with_deadline |= finding.has_deadline;
     }
 }
 
@@ -213,35 +245,38 @@ impl Observation {
 pub struct Observations {
     by_subject: BTreeMap<Subject, Observation>,
     /// The subjects with unfinished work that the rule does not match.
-    pub(super) unmatched: BTreeSet<Subject>,
+    pub(super) subjects_with_work_outside_rule: BTreeSet<Subject>,
     /// Whether everything could be read, so that an absent trouble is known to be gone.
-    pub(super) is_complete: bool,
-    pub(super) late_seen_ms: u64,
+    pub(super) is_report_complete: bool,
+    pub(super) late_runs_seen_until_ms: u64,
     pub(super) namespace: String,
     pub(super) retry_command: Option<String>,
 }
 
 impl Observations {
-    /// Groups the health report's findings and the rule's new `events` by incident. Runs that finished late up to
-    /// `late_seen_ms` are left out, because an earlier review has seen them.
-    pub(super) fn new(evidence: &Evidence<'_>, events: &EventDigest, late_seen_ms: u64) -> Self {
+    /// Groups the health report's findings and one alert rule's new `events` by *subject*: the task, target or health
+    /// problem that an incident is about. `evidence` has the report and the rule.
+    ///
+    /// Runs that finished late up to `late_runs_seen_until_ms` are left out, because they have been handled already.
+    pub(super) fn new(evidence: &Evidence<'_>, events: &EventDigest, late_runs_seen_until_ms: u64) -> Self {
         let findings = evidence.findings;
         let mut observations = Self {
             by_subject: BTreeMap::new(),
-            unmatched: BTreeSet::new(),
-            is_complete: findings.iter().all(|finding| finding.kind != FindingKind::Unknown),
-            late_seen_ms,
+            subjects_with_work_outside_rule: BTreeSet::new(),
+            is_report_complete: findings.iter().all(|finding| finding.kind != FindingKind::Unknown),
+            late_runs_seen_until_ms,
             namespace: evidence.mailbox.namespace.clone(),
             retry_command: evidence.retry_command(),
         };
 
         for finding in findings {
             match finding.kind {
-                FindingKind::Overdue | FindingKind::OpenFailures => observations.add_work(evidence, finding),
-                FindingKind::FinishedLate => observations.add_late_work(evidence, finding, late_seen_ms),
-                FindingKind::NoAlertRule => observations.add_uncovered_work(evidence, finding),
-                _ if finding.needs_attention() && evidence.reports_problem(finding) => {
-                    observations.add_problem(evidence, finding);
+                FindingKind::Overdue | FindingKind::OpenFailures => observations.add_unfinished_runs(evidence, finding),
+                FindingKind::FinishedLate => observations.add_late_runs(evidence, finding, late_runs_seen_until_ms),
+                FindingKind::NoAlertRule => observations.add_runs_without_rule(evidence, finding),
+                // The other findings are not about runs, but about a node or a calendar, for example.
+                _ if evidence.rule_reports_problem(finding) => {
+                    observations.add_health_problem(evidence, finding);
                 }
                 _ => {}
             }
@@ -269,38 +304,33 @@ impl Observations {
         let definition = &task.definition;
         if !definition.name.is_empty() {
             observation.label = format!("{} ({})", one_line(&definition.name, LABEL_CHARS_MAX), task.id.id());
-            observation.has_name = true;
+            observation.label_has_task_name = true;
         }
         if let Some(end_ms) = definition.bounds.end_ms.filter(|end_ms| *end_ms <= now_ms) {
             observation.remark = Some(format!("Its schedule ended at {} (end_at).", rfc3339_ms(end_ms)));
         }
 
-        // A task that fails every other run has not recovered, so look at its last two runs.
-        let runs = state.outcomes.iter().rev();
-        let mut last_runs = runs
-            .filter(|run| run.attempts > 0 && run.fire.trigger != Trigger::Result)
-            .take(2);
-        let may_alternate = state.is_recurring()
-            && definition.period.is_none()
-            && last_runs.any(|run| run.verdict == Verdict::Failed && now_ms < run.at_ms + RECENT_FAILURE_MS);
-        let has_time_based_alert = state.alerted.by(rule).is_some_and(|marks| !marks.is_empty());
-        observation.is_unrecovered = may_alternate || has_time_based_alert || state.open_failures() > 0;
+        // A task that fails every other run has not recovered. With `period`, each failed period stays an open failure,
+        // so the recent runs need no check.
+        let may_be_flapping = state.is_recurring() && definition.period.is_none() && has_recent_failure(state, now_ms);
+        let time_based_alerts = state.alerted.by(rule).unwrap_or_default();
+        observation.is_unrecovered = may_be_flapping || !time_based_alerts.is_empty() || state.open_failures() > 0;
     }
 
     /// Records that a task could not be read.
     pub fn add_unread_task(&mut self) {
-        self.is_complete = false;
+        self.is_report_complete = false;
     }
 
     /// Makes [`Self::tasks`] include the task of an open incident, even if nothing else mentions it.
     pub(super) fn expect(&mut self, subject: &Subject) {
-        self.entry(subject.clone());
+        self.get_or_create(subject.clone());
     }
 
     /// The observation of a subject, if it shows anything.
     pub(super) fn of(&self, subject: &Subject) -> Option<&Observation> {
         let observation = self.by_subject.get(subject);
-        observation.filter(|observation| observation.is_trouble || observation.is_lasting())
+        observation.filter(|observation| observation.opens_incident || observation.is_ongoing())
     }
 
     pub(super) fn remove(&mut self, subject: &Subject) -> Observation {
@@ -313,7 +343,7 @@ impl Observations {
         let mut troubles: Vec<_> = self
             .by_subject
             .iter()
-            .filter(|(_, observation)| observation.is_trouble)
+            .filter(|(_, observation)| observation.opens_incident)
             .collect();
         troubles
             .sort_by_key(|(subject, observation)| matches!(subject, Subject::Task(_)) && !observation.has_periods());
@@ -323,24 +353,26 @@ impl Observations {
     /// Merges a subject's observation into that of [`Subject::Others`], and returns that subject.
     pub(super) fn move_to_others(&mut self, subject: &Subject) -> Subject {
         let moved = self.remove(subject);
-        let others = self.entry(Subject::Others);
-        others.is_trouble = true;
+        let others = self.get_or_create(Subject::Others);
+        others.opens_incident = true;
         others.described_event = moved.last_event().or(others.described_event.take());
         others.findings.extend(moved.findings);
-        others.signals.extend(moved.signals);
-        others.has_deadline |= moved.has_deadline;
+        others.causes.extend(moved.causes);
+        others.affects_task_with_deadline |= moved.affects_task_with_deadline;
         Subject::Others
     }
 
-    /// The subject's observation, which is created with a default label if there is none yet.
-    fn entry(&mut self, subject: Subject) -> &mut Observation {
+    /// Returns the facts collected so far about `subject`, the task, target or problem that an incident is about. A new
+    /// entry has only a label, by which messages name the subject.
+    fn get_or_create(&mut self, subject: Subject) -> &mut Observation {
         let label = match &subject {
             Subject::Task(id) => id.clone(),
             Subject::Target(origin) => {
                 let host = origin.split_once("://").map_or(origin.as_str(), |(_, host)| host);
                 format!("runs at {host}")
             }
-            Subject::Finding(_) => String::new(),
+            // `add_health_problem` takes the label from the text of the first finding.
+            Subject::HealthProblem(_) => String::new(),
             Subject::Others => "further tasks".to_owned(),
         };
 
@@ -351,61 +383,60 @@ impl Observations {
     }
 
     /// Adds a finding about overdue or failed runs to its incident, if the rule matches their tasks.
-    fn add_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
-        if !evidence.matches_tasks_of(finding) {
+    fn add_unfinished_runs(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
+        if !evidence.rule_matches_tasks_of(finding) {
             // Remember the namespace's unmatched work, so that its incident is not announced as resolved.
-            if evidence.is_own(finding) {
-                self.unmatched.insert(Subject::of_work(finding));
+            if evidence.is_in_rule_namespace(finding) {
+                self.subjects_with_work_outside_rule.insert(Subject::of_runs(finding));
             }
             return;
         }
 
-        // Only a trouble opens an incident. Any other finding merely keeps an existing one open.
+        // A finding that opens no incident still keeps an existing one open.
         let when = evidence.rule.when;
-        let is_trouble = match finding.kind {
+        let opens_incident = match finding.kind {
             FindingKind::Overdue if !when.reports_overdue() => return,
             FindingKind::Overdue => true,
-            // With a higher threshold, only the rule's events know which failures count.
-            _ => when.failed_after == Some(1) && !evidence.directory.holds_firing(),
+            _ => evidence.alerts_on_any_open_failure(),
         };
 
-        let observation = self.entry(Subject::of_work(finding));
-        observation.is_trouble |= is_trouble;
-        observation.add_signals_of(finding);
+        let observation = self.get_or_create(Subject::of_runs(finding));
+        observation.opens_incident |= opens_incident;
+        observation.add_cause_and_deadline_of(finding);
         observation.findings.push(finding.clone());
     }
 
     /// Adds a finding about runs that finished late, if it is newer than both `seen_until_ms` and the rule, and the
     /// rule reports their tasks' overdue work.
-    fn add_late_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, seen_until_ms: u64) {
+    fn add_late_runs(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, seen_until_ms: u64) {
         let finished_ms = finding.since.map_or(0, Timestamp::as_millis);
         let is_new = finished_ms > seen_until_ms.max(evidence.rule.created_ms);
-        if !is_new || !evidence.matches_tasks_of(finding) || !evidence.rule.when.reports_overdue() {
+        if !is_new || !evidence.rule_matches_tasks_of(finding) || !evidence.rule.when.reports_overdue() {
             return;
         }
-        self.late_seen_ms = self.late_seen_ms.max(finished_ms);
+        self.late_runs_seen_until_ms = self.late_runs_seen_until_ms.max(finished_ms);
 
-        let observation = self.entry(Subject::of_work(finding));
-        observation.is_trouble = true;
-        observation.add_signals_of(finding);
+        let observation = self.get_or_create(Subject::of_runs(finding));
+        observation.opens_incident = true;
+        observation.add_cause_and_deadline_of(finding);
         observation.described_event = Some(one_line(&finding.message, EVENT_CHARS_MAX));
     }
 
     /// Tells the operator of overdue work that no rule of its own namespace reports.
-    fn add_uncovered_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
+    fn add_runs_without_rule(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
         let rule = evidence.rule;
         let is_operators = rule.covers_cluster(&evidence.mailbox.namespace) && rule.when.reports_overdue();
         if is_operators && finding.cause.as_deref() == Some("overdue") {
             // The named task changes as work finishes, but the incident must stay one.
             let mut finding = finding.clone();
             finding.task = None;
-            self.add_problem(evidence, &finding);
+            self.add_health_problem(evidence, &finding);
         }
     }
 
     /// Adds a finding that is not about single runs. The first sentence of the first such finding labels the incident.
-    fn add_problem(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
-        let observation = self.entry(Subject::of_problem(finding));
+    fn add_health_problem(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
+        let observation = self.get_or_create(Subject::of_problem(finding));
         if observation.findings.is_empty() {
             let sentence = finding.message.split(". ").next().unwrap_or_default();
             observation.label = one_line(sentence.trim_end_matches('.'), LABEL_CHARS_MAX);
@@ -414,25 +445,27 @@ impl Observations {
             observation.absent_nodes = evidence.absent_nodes.iter().cloned().collect();
         }
 
-        observation.is_trouble = true;
+        observation.opens_incident = true;
         observation.findings.push(finding.clone());
     }
 
-    /// Assigns the rule's new events to the incidents of their tasks or targets.
+    /// Adds each of the rule's new events that can open an incident to the observation (the collected facts) of its
+    /// task or target.
     fn add_events(&mut self, evidence: &Evidence<'_>, events: &EventDigest) {
         // An expiring calendar that the health report mentions is an incident already.
-        let has_calendar_warning = evidence.findings.iter().any(|finding| {
-            finding.kind == FindingKind::Calendar && finding.needs_attention() && evidence.reports_problem(finding)
-        });
-        let is_trouble = |kind| match kind {
+        let has_calendar_warning = evidence
+            .findings
+            .iter()
+            .any(|finding| finding.kind == FindingKind::Calendar && evidence.rule_reports_problem(finding));
+        let opens_incident = |kind| match kind {
             EventKind::Recovered | EventKind::StillOverdue => false,
             EventKind::CalendarExpires => !has_calendar_warning,
             _ => true,
         };
 
         for event in &events.samples {
-            if is_trouble(event.kind) {
-                self.add_sample(evidence, event);
+            if opens_incident(event.kind) {
+                self.add_detailed_event(evidence, event);
             }
         }
 
@@ -442,35 +475,38 @@ impl Observations {
                 .samples
                 .iter()
                 .any(|event| event.kind == count.kind && event.target == count.target);
-            if has_sample || !is_trouble(count.kind) {
+            if has_sample || !opens_incident(count.kind) {
                 continue;
             }
 
-            let observation = self.entry(Subject::Target(count.target.clone()));
-            observation.is_trouble = true;
+            let observation = self.get_or_create(Subject::Target(count.target.clone()));
+            observation.opens_incident = true;
             observation.described_event = Some(format!("{}: {} {}", observation.label, count.count, word(count.kind)));
         }
     }
 
-    /// Adds an event to its incident. A recurring task has an incident of its own, and one-shots share their target's.
-    fn add_sample(&mut self, evidence: &Evidence<'_>, event: &AlertEvent) {
-        // `is_prominent` is also set for one-shots with long jobs, which only the health report tells apart.
-        let subject = if event.is_prominent && !evidence.shows_one_shot(&event.task) {
-            Subject::Task(event.task.clone())
-        } else {
-            Subject::Target(event.target.clone())
-        };
-
-        let observation = self.entry(subject);
-        observation.is_trouble = true;
+    /// Records `event` as the latest of its task or target, together with its cause.
+    fn add_detailed_event(&mut self, evidence: &Evidence<'_>, event: &AlertEvent) {
+        let observation = self.get_or_create(evidence.subject_of(event));
+        observation.opens_incident = true;
         observation.event = Some(event.clone());
 
+        // Without a reason such as `http_502`, the kind is the cause. For overdue work, the health report has it.
         if let Some(reason) = event.run.and_then(|run| run.reason) {
-            observation.signals.insert(reason.name().into_owned());
+            observation.causes.insert(reason.name().into_owned());
         } else if event.kind != EventKind::Overdue {
-            observation.signals.insert(event.kind.name().to_owned());
+            observation.causes.insert(event.kind.name().to_owned());
         }
     }
+}
+
+/// Whether one of the task's last two attempted runs has failed recently. Calls to `on_result` do not count as runs.
+fn has_recent_failure(state: &TaskState, now_ms: u64) -> bool {
+    let newest_first = state.outcomes.iter().rev();
+    newest_first
+        .filter(|run| run.attempts > 0 && run.fire.trigger != Trigger::Result)
+        .take(2)
+        .any(|run| run.verdict == Verdict::Failed && now_ms < run.at_ms + RECENT_FAILURE_MS)
 }
 
 /// Shortens a text, and keeps it from beginning a line of its own in a notice.

@@ -12,14 +12,14 @@ pub(super) enum Subject {
     /// The one-shots whose callbacks have this scheme, host and port.
     Target(String),
     /// Findings of the health report that are not about runs, by a key that leaves out their changing texts.
-    Finding(String),
+    HealthProblem(String),
     /// Everything for which the log has no room.
     Others,
 }
 
 impl Subject {
     /// The subject of a finding about runs.
-    pub(super) fn of_work(finding: &HealthFinding) -> Self {
+    pub(super) fn of_runs(finding: &HealthFinding) -> Self {
         match (&finding.task, &finding.target) {
             (Some(task), _) if finding.recurring => Self::Task(task.clone()),
             (_, Some(target)) => Self::Target(target.clone()),
@@ -31,6 +31,6 @@ impl Subject {
     pub(super) fn of_problem(finding: &HealthFinding) -> Self {
         let detail = finding.cause.as_deref().or(finding.name.as_deref());
         let parts = [finding.namespace.as_deref(), finding.task.as_deref(), detail].map(Option::unwrap_or_default);
-        Self::Finding(format!("{}/{}", finding.kind, parts.join("/")))
+        Self::HealthProblem(format!("{}/{}", finding.kind, parts.join("/")))
     }
 }

@@ -524,10 +524,10 @@ fn an_update_that_is_proposed_twice_queues_one_notice() {
 fn the_bytes_of_an_update_are_frozen() {
     let mut incident = Incident::new(Subject::Target("t".to_owned()), 1);
     incident.settle_ms = 2;
-    incident.stage = Stage::Told;
-    incident.news_due_ms = Some(3);
-    incident.told_weight = 4;
-    incident.signals.insert("s".to_owned());
+    incident.stage = Stage::ReportedOngoing;
+    incident.notice_due_ms = Some(3);
+    incident.reported_severity = 4;
+    incident.causes.insert("s".to_owned());
     let update = IncidentUpdate {
         mailbox: MailboxId {
             namespace: "n".to_owned(),
@@ -536,8 +536,8 @@ fn the_bytes_of_an_update_are_frozen() {
         },
         log: IncidentLog {
             version: 5,
-            noticed_ms: 6,
-            late_seen_ms: 7,
+            last_notice_ms: 6,
+            late_runs_seen_until_ms: 7,
             incidents: vec![incident],
             ..IncidentLog::default()
         },
@@ -566,7 +566,7 @@ proptest! {
             chat.pass(minutes, &findings);
 
             prop_assert!(chat.log.incidents.len() <= INCIDENTS_MAX + 1);
-            let told = chat.log.incidents.iter().filter(|incident| incident.stage == Stage::Told);
+            let told = chat.log.incidents.iter().filter(|incident| incident.stage == Stage::ReportedOngoing);
             prop_assert!(minutes <= 16 || told.count() >= tasks.min(INCIDENTS_MAX));
         }
 
