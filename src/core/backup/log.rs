@@ -90,6 +90,8 @@ impl LogObject {
         (checksum, [&checksum[..], &rest].concat())
     }
 
+    /// Verifies and decodes one file of a continuous backup, which has three parts: the SHA-256 checksum of the rest,
+    /// the checksum of the previous file, and the compressed log entries of all groups (a [`LogRead`]).
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let damaged = || RecordError::Damaged {
             what: WHAT,

@@ -17,6 +17,9 @@ use xcron_types::json::{Fault, Invalid, RawJson, malformed, must_be};
 use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, BODY_BYTES_MAX, HEADERS_MAX};
 use xcron_types::v1::{self as api, StatusPattern};
 
+/// The stored `timeout_ms` of a callback that leaves its timeout to the node's settings.
+const USE_NODE_TIMEOUT: u64 = 0;
+
 /// Like [`from_spec`], for the type of earlier releases.
 pub fn read(given: xcron_types::task::Callback) -> Result<Callback, Invalid> {
     from_spec(json::convert(given).map_err(|error| malformed(format!("`callback` {error}")))?)
@@ -47,12 +50,13 @@ pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
     } = given;
 
     let method = Method::from(method.unwrap_or_default());
-    let (form, body) = read_body(method, body, body_text, body_base64)?;
+    let (body_format, body) = read_body(method, body, body_text, body_base64)?;
     check_body_size(body.len())?;
     check_content_type(content_type.as_deref())?;
     let headers = self::headers(headers)?;
 
-    let handling = Handling {
+    // Few tasks set these options, so they are boxed to keep a callback small.
+    let rare_options = Handling {
         capture: capture.map(Into::into),
         success_if: success_if
             .map(|given| handling::success_if(given, method))
@@ -67,13 +71,14 @@ pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
         secret_headers: self::secret_headers(secret_headers, &headers)?,
         headers,
         body,
-        form,
+        form: body_format,
         content_type,
-        timeout_ms: duration_within("callback.timeout", timeout, 1..=ATTEMPT_TIMEOUT_MS_MAX)?.unwrap_or(0),
+        timeout_ms: duration_within("callback.timeout", timeout, 1..=ATTEMPT_TIMEOUT_MS_MAX)?
+            .unwrap_or(USE_NODE_TIMEOUT),
         success: success.as_deref().map_or(Ok(Success::default()), self::success)?,
         on_result: on_result.map(self::on_result).transpose()?,
         sign_with,
-        handling: handling.boxed(),
+        handling: rare_options.boxed(),
     };
 
     if let Some(name) = &callback.sign_with {
@@ -218,10 +223,11 @@ pub fn check_url(url: &str) -> Result<(), Invalid> {
     url::check(url).map_err(|error| Invalid::new(Fault::BadUrl, format!("`callback.url` {error}")))
 }
 
-/// Replaces each `***` with the secret stored in the `old` callback.
+/// Ensures that no hidden value (`***`, as responses show a secret) is stored: each is replaced with the secret from
+/// the `old` callback, or else the callback is refused.
 ///
 /// The URL's scheme, host and port must be unchanged, so that a client cannot send a secret that it may not read to
-/// another host. Fails if there is no such stored value, or if the callback becomes too large.
+/// another host. Also fails if the callback becomes too large.
 pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
     let missing_secret_error = |field: &str, name: &str, hint: &str| {
         malformed(format!(
@@ -242,6 +248,7 @@ pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<
         // An empty URL has no secrets, so without a match every `***` is refused.
         let old_url = matching.map_or("", |(_, old_url)| old_url);
 
+        // The client may have meant literal asterisks, so the error suggests their percent-encoded form, `ASTERISKS`.
         let restored = secret::restored(url, old_url);
         *url = restored
             .map_err(|name| missing_secret_error(field, &name, &format!(". Write {ASTERISKS} for three asterisks")))?;

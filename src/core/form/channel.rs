@@ -130,11 +130,18 @@ fn refuse_fields_of_other_kinds(given: &ChannelDefinition) -> Result<(), Invalid
 
 /// Checks the URL, and returns its scheme, host and port.
 fn target_of(kind: ChannelKind, url: &str) -> Result<String, Invalid> {
-    if kind != ChannelKind::Email {
-        let no_login_hint = "";
-        return Ok(parse_http_url(url, no_login_hint)?.origin().ascii_serialization());
+    if kind == ChannelKind::Email {
+        return smtp_target_of(url);
     }
 
+    let hint_if_url_has_login = "";
+    Ok(parse_http_url(url, hint_if_url_has_login)?
+        .origin()
+        .ascii_serialization())
+}
+
+/// Checks a mail server's URL, and normalises it: `smtp://Mail.example` gives `smtp://mail.example:587`.
+fn smtp_target_of(url: &str) -> Result<String, Invalid> {
     let not_smtp = || bad_url("must be smtp://host:port or smtps://host:port, without a path");
     let (scheme, rest) = url.split_once("://").ok_or_else(not_smtp)?;
     let default_port = match scheme {
@@ -144,7 +151,8 @@ fn target_of(kind: ChannelKind, url: &str) -> Result<String, Invalid> {
     };
 
     // Parse the address as an HTTP URL, because the URL parser does not normalise the host for `smtp`.
-    let server = parse_http_url(&format!("http://{rest}"), ": use `username` and `password`")?;
+    let hint_if_url_has_login = ": use `username` and `password`";
+    let server = parse_http_url(&format!("http://{rest}"), hint_if_url_has_login)?;
     if server.path() != "/" || server.query().is_some() || server.fragment().is_some() {
         return Err(not_smtp());
     }

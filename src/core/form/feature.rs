@@ -7,8 +7,8 @@ use xcron_types::json::parse;
 use xcron_types::periods::PeriodFields;
 use xcron_types::v1::{CallbackPatch, RetryPreset, TaskPatch};
 
-/// The newest feature that `patch` uses. The fields of a malformed patch are ignored, because a leader of any release
-/// rejects what it cannot store.
+/// Finds the newest feature that a JSON merge patch of a task uses, which determines the oldest release that can apply
+/// it. The fields of a malformed patch are ignored, because a leader of any release rejects what it cannot store.
 pub(crate) fn of_patch(patch: &str) -> Feature {
     let TaskPatch {
         schedule,
@@ -16,9 +16,12 @@ pub(crate) fn of_patch(patch: &str) -> Feature {
         owner,
         ..
     } = parse(patch.as_bytes()).unwrap_or_default();
+
+    // The schedule is parsed only to learn its features, so the real time is not needed.
+    let now_ms = 0;
     let schedule = schedule
         .value()
-        .and_then(|given| schedule::from_spec(given.clone(), 0).ok());
+        .and_then(|given| schedule::from_spec(given.clone(), now_ms).ok());
     let fields = json::fields(patch.as_bytes());
 
     Feature::newest([
@@ -27,9 +30,10 @@ pub(crate) fn of_patch(patch: &str) -> Feature {
         Feature::Owners.used_if(!owner.is_keep()),
         Feature::Periods.used_if(PeriodFields::NAMES.iter().any(|name| fields.contains_key(*name))),
         Feature::Overdue.used_if(fields.contains_key("overdue_after")),
+        // Persistent retries are part of the feature for recovering from outages.
         Feature::Recovery.used_if(names_persistent_retry(patch)),
         Feature::FixedDelay.used_if(json::value_at(patch, "schedule.fixed_delay").is_some()),
-        Feature::SecretMarks.used_if(has_hidden_url(patch)),
+        Feature::SecretMarks.used_if(has_secret_mark_in_url(patch)),
     ])
 }
 
@@ -62,7 +66,7 @@ fn of_callback(patch: &CallbackPatch) -> Feature {
 
 /// Whether a URL in the patch has `***` for a secret. Checked even in a malformed patch, because release 0.1.0 would
 /// overwrite the secret with the asterisks.
-fn has_hidden_url(patch: &str) -> bool {
+fn has_secret_mark_in_url(patch: &str) -> bool {
     let values = ["callback.url", "callback.on_result.url"].map(|path| json::value_at(patch, path));
     let mut urls = values
         .into_iter()

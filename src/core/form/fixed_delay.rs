@@ -29,7 +29,8 @@ pub(super) fn check_periods(given: &api::TaskSpec) -> Result<(), Invalid> {
     refuse_any(&[("period", given.period.is_some()), ("needs", given.needs.is_some())])
 }
 
-/// Checks the policies of a task with a fixed delay.
+/// Refuses the misfire, overlap and retry policies that make no sense with a fixed delay, where each run is due some
+/// time after the previous one has ended.
 pub(super) fn check_policies(definition: &Definition) -> Result<(), Invalid> {
     if definition.misfire != Misfire::default() {
         return Err(refusal(
@@ -37,7 +38,8 @@ pub(super) fn check_policies(definition: &Definition) -> Result<(), Invalid> {
             "after an outage, the one run that is due starts late",
         ));
     }
-    if definition.overlap != Overlap::QueueOne {
+    let default_overlap = Overlap::QueueOne;
+    if definition.overlap != default_overlap {
         return Err(refusal("overlap", "its runs never overlap"));
     }
     if definition.retry.is_some_and(|policy| policy.is_persistent()) {
@@ -50,7 +52,7 @@ pub(super) fn check_policies(definition: &Definition) -> Result<(), Invalid> {
 }
 
 /// Whether a definition that omits `schedule.fixed_delay` could have come from a task that has the field.
-pub(super) fn may_be_dropped(definition: &Definition) -> bool {
+pub(super) fn is_possible_for(definition: &Definition) -> bool {
     matches!(definition.schedule, Schedule::Every { anchor_ms: None, .. })
 }
 

@@ -18,11 +18,11 @@ pub fn is_written_back(body: &str) -> bool {
     value_at(body, "delivery").is_some()
 }
 
-/// Lists the fields that keep their stored values when a request replaces a task, because an older client may have
-/// omitted them only for not knowing them.
+/// Lists the fields that keep their stored values when a request replaces a task.
 ///
-/// `given` is the result of parsing `body` alone. `client_knows` tells whether the client has a field, in which case
-/// omitting it is deliberate.
+/// An old client that reads a task and writes it back drops the fields of later releases ([`LATER_FIELDS`]). So an
+/// omitted field is kept, unless `client_knows` it, or the rest of `body` shows that it is unwanted. `given` is the
+/// result of parsing `body` alone.
 pub fn fields_to_keep(
     body: &str,
     given: &Result<Definition, DefinitionError>,
@@ -37,20 +37,29 @@ pub fn fields_to_keep(
 
     let mut fields = Vec::new();
     for &path in LATER_FIELDS.iter().filter(|path| !client_knows(path)) {
-        let may_be_unintended = match path {
+        let is_still_wanted = match path {
             "period" => allows_period,
+            // `needs` requires `period`.
             "needs" => fields.contains(&"period"),
-            "retry.persistent" => !retry::counts_attempts(body),
-            "schedule.fixed_delay" => given.as_ref().is_ok_and(fixed_delay::may_be_dropped),
-            // A body that was written from scratch removes the field, as in release 0.4.0. This also spares most
-            // writes of timers a read.
-            _ => is_written_back(body),
+            _ => may_still_want(path, body, given.as_ref().ok()),
         };
-        if may_be_unintended && is_omitted(body, path) {
+        if is_still_wanted && is_omitted(body, path) {
             fields.push(path);
         }
     }
     fields
+}
+
+/// Whether the author of `body` may still want the stored field at `path`. `parsed` is the body, if it is valid.
+fn may_still_want(path: &str, body: &str, parsed: Option<&Definition>) -> bool {
+    match path {
+        // Persistent retries cannot be combined with a limit on attempts.
+        "retry.persistent" => !retry::sets_max_attempts(body),
+        "schedule.fixed_delay" => parsed.is_some_and(fixed_delay::is_possible_for),
+        // Only an edited response keeps the field. A body written from scratch removes it, as in release 0.4.0, so
+        // most writes of one-shots need not read the stored task.
+        _ => is_written_back(body),
+    }
 }
 
 /// Whether the body lacks a field, but has the object that would hold it.
@@ -75,8 +84,10 @@ pub fn excludes_period(definition: &Definition) -> bool {
         || (callback.is_template() && uses_last_success(callback))
 }
 
-/// Parses the definition in `body`, after copying into it the `fields` that the `stored` definition has. If any were
-/// copied, also returns a note that tells the client so.
+/// Parses the `body` of a request that replaces a task, keeping the `stored` values of `fields`, which an old client
+/// has omitted because it does not know them (see [`fields_to_keep`]).
+///
+/// Returns the new definition and, if any value was kept, a note that tells the client so.
 pub fn keeping(
     fields: &[&str],
     body: &str,
@@ -84,9 +95,7 @@ pub fn keeping(
     namespace: &str,
     now_ms: u64,
 ) -> Result<(Definition, Option<String>), Invalid> {
-    let stored_json = show::public_spec(stored, |url| url.into())
-        .and_then(|spec| serde_json::to_string(&spec))
-        .map_err(|error| malformed(format!("the stored body is corrupt: {error}")))?;
+    let stored_json = to_api_json(stored)?;
 
     let mut merged = body.to_owned();
     let mut kept = Vec::new();
@@ -101,21 +110,28 @@ pub fn keeping(
         }
     }
 
-    let result = read::whole(merged.as_bytes(), namespace, now_ms);
+    let parsed = read::whole(merged.as_bytes(), namespace, now_ms);
     if kept.is_empty() {
-        return Ok((result?, None));
+        return Ok((parsed?, None));
     }
 
-    match result {
-        Ok(definition) => Ok((definition, Some(note(&kept)))),
+    match parsed {
+        Ok(definition) => Ok((definition, Some(kept_fields_note(&kept)))),
         Err(mut invalid) => {
-            invalid.message = format!("{}. {}", invalid.message, note(&kept));
+            invalid.message = format!("{}. {}", invalid.message, kept_fields_note(&kept));
             Err(invalid)
         }
     }
 }
 
-fn note(kept: &[&str]) -> String {
+/// The definition in the API's JSON format. Secret headers are hidden, and URLs are left as they are.
+fn to_api_json(stored: &Definition) -> Result<String, Invalid> {
+    show::public_spec(stored, |url| url.into())
+        .and_then(|spec| serde_json::to_string(&spec))
+        .map_err(|error| malformed(format!("the stored body is corrupt: {error}")))
+}
+
+fn kept_fields_note(kept: &[&str]) -> String {
     let fields = kept.join("` and `");
     // Removing `period` also removes `needs`.
     let nulls: Vec<&str> = kept.iter().copied().filter(|field| *field != "needs").collect();
@@ -123,7 +139,11 @@ fn note(kept: &[&str]) -> String {
     format!("The task keeps its `{fields}`, which the request omits. To remove `{fields}`, set `{nulls}` to null.")
 }
 
-/// Like [`keeping`], for `period` and `needs` only. A public function of release 0.4.0.
+/// Parses the `body` of a request that replaces a task, keeping the `stored` task's `period`, and also its `needs`
+/// unless the body has that field. Returns the new definition, and a note that tells the client what was kept.
+///
+/// The caller must have checked that `stored` has `period`, and that `body` omits it. Exists for programs written
+/// against release 0.4.0; new code uses [`keeping`].
 #[doc(hidden)]
 pub fn keeping_period(
     body: &[u8],
@@ -131,15 +151,21 @@ pub fn keeping_period(
     namespace: &str,
     now_ms: u64,
 ) -> Result<(Definition, String), Invalid> {
+    const BYTE_ORDER_MARK: char = '\u{feff}';
+
+    // Refuse anything but a JSON object.
     xcron_types::json::JsonMembers::parse(body)?;
     let body = String::from_utf8_lossy(body);
-    let body = body.trim_start_matches('\u{feff}');
+    let body = body.trim_start_matches(BYTE_ORDER_MARK);
 
     let fields: &[&str] = if is_omitted(body, "needs") {
         &["period", "needs"]
     } else {
         &["period"]
     };
-    let (definition, kept) = keeping(fields, body, stored, namespace, now_ms)?;
-    Ok((definition, kept.unwrap_or_else(|| note(&["period"]))))
+    let (definition, note) = keeping(fields, body, stored, namespace, now_ms)?;
+
+    // Release 0.4.0 returns this note even if `stored` has no `period` after all.
+    let note = note.unwrap_or_else(|| kept_fields_note(&["period"]));
+    Ok((definition, note))
 }

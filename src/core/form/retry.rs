@@ -75,14 +75,13 @@ fn persistent(given: &Retry) -> Result<RetryPolicy, Invalid> {
         ));
     }
 
-    check_attempts_last(&policy)?;
+    check_attempts_reach_max_age(&policy)?;
     Ok(policy)
 }
 
 /// Refuses a policy whose attempts would run out before its `max_age`.
-fn check_attempts_last(policy: &RetryPolicy) -> Result<(), Invalid> {
-    // Jitter shortens a delay by half of its share on average.
-    let needed_ms = policy.age_max_ms * 200 / (200 - u64::from(policy.jitter_percent));
+fn check_attempts_reach_max_age(policy: &RetryPolicy) -> Result<(), Invalid> {
+    let needed_ms = total_delay_to_reach_max_age_ms(policy);
     let mut elapsed_ms = 0;
     let mut delay_ms = policy.first_delay_ms;
 
@@ -110,11 +109,15 @@ fn check_attempts_last(policy: &RetryPolicy) -> Result<(), Invalid> {
         duration(delay_ms),
         duration(policy.age_max_ms)
     );
-    Err(contradiction(
-        field,
-        &problem,
-        r#""factor":2,"max_delay":"1m","max_age":"3d""#,
-    ))
+    let valid_example = r#""factor":2,"max_delay":"1m","max_age":"3d""#;
+    Err(contradiction(field, &problem, valid_example))
+}
+
+/// The sum of delays, before jitter, that lasts until `max_age` on average.
+///
+/// A jitter of 20% shortens each delay by 0 to 20%, so by 10% on average. The sum must then be `max_age / 0.9`.
+fn total_delay_to_reach_max_age_ms(policy: &RetryPolicy) -> u64 {
+    policy.age_max_ms * 200 / (200 - u64::from(policy.jitter_percent))
 }
 
 /// `example` has the members of a valid policy, besides `persistent`.
@@ -145,12 +148,12 @@ fn jitter_percent(jitter: &str) -> Result<u8, Invalid> {
 pub(super) fn is_switched(stored: &RetryPolicy, patch: &str) -> bool {
     match value_at(patch, "retry.persistent") {
         Some(value) => (value == "true") != stored.is_persistent(),
-        None => stored.is_persistent() && counts_attempts(patch),
+        None => stored.is_persistent() && sets_max_attempts(patch),
     }
 }
 
 /// Whether a task or its patch sets `retry.max_attempts`.
-pub(super) fn counts_attempts(task: &str) -> bool {
+pub(super) fn sets_max_attempts(task: &str) -> bool {
     value_at(task, "retry.max_attempts").is_some_and(|value| value != "null")
 }
 

@@ -30,13 +30,14 @@ pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invali
     }
     let tasks = tasks.map(|ids| names("match.tasks", ids, RULE_TASKS_MAX));
 
+    // The API has `cluster` and `incidents` in `when`, but they are not conditions on tasks, and are stored apart.
     let mut conditions = given.when.unwrap_or_default();
     let options = [
         (RuleOption::Cluster, conditions.cluster.take()),
         (RuleOption::Incidents, conditions.incidents.take()),
     ];
 
-    // A rule that names no condition reports failed and lost runs.
+    // By default, a rule reports failed and lost runs. An explicitly empty `when` is refused by `read_conditions`.
     let has_only_options = conditions == AlertConditions::default() && options.iter().any(|(_, value)| value.is_some());
     if given.when.is_none() || has_only_options {
         conditions.failed = Some(WhenFailed::default());
