@@ -10,19 +10,21 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::calendar::{Calendar, CalendarVersion, Day, MOVE_DAYS_MAX};
+use crate::calendar::{Calendar, CalendarVersion, Day, MOVE_DAYS_MAX, first_of_month};
 use crate::error::{CronError, Field};
 use crate::field::Parsed;
 use crate::line::Fields;
 use crate::pattern::Pattern;
 use crate::times::DAY;
-use crate::zone::LAST_SECOND;
+use crate::zone::{LAST_SECOND, Stretch};
 use crate::{Cron, Excluded, LocalClock, Missed, Mixed, Series, steps};
 use xcron_types::calendars::RunChangeKind;
 
 /// How many days to search beyond the calendar's last listed date. Every combination of date and weekday recurs within
 /// this span.
 const SEARCH_DAYS: i64 = 41 * 366;
+/// The most days without a run that are skipped as one interval.
+const LOOKAHEAD_DAYS: i64 = MOVE_DAYS_MAX;
 /// The cost of examining one time interval, in steps (the units of the budget that limits a due-time search).
 /// `DAY_STEPS` is the cost of one day under one calendar version.
 const INTERVAL_STEPS: u64 = 40;
@@ -41,7 +43,7 @@ pub enum DayChoice {
 
 impl DayChoice {
     /// The business day on which a run that is scheduled for `date` is due. `None` if the calendar has no such day.
-    fn day(self, date: Day, calendar: CalendarVersion<'_>) -> Option<Day> {
+    fn business_day_for(self, date: Day, calendar: CalendarVersion<'_>) -> Option<Day> {
         match self {
             Self::Same => calendar.has(date).then_some(date),
             Self::Next => calendar.nearest(date, 1),
@@ -64,8 +66,7 @@ impl DayChoice {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Business {
-    /// Each cron expression, paired with a copy that has the same times of day but matches every date.
-    lines: Vec<(Cron, Cron)>,
+    expressions: Vec<Expression>,
     excluded: Vec<Excluded>,
     choice: DayChoice,
     pub calendar: Arc<Calendar>,
@@ -73,36 +74,53 @@ pub struct Business {
     pub created_ms: u64,
 }
 
+/// One cron expression of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Expression {
+    cron: Cron,
+    /// A copy of `cron` that matches every date, because the calendar can move a run to a date that `cron` lacks.
+    times_of_day: Cron,
+}
+
 /// The effect of a calendar change on one date's runs: the date, the kind of change, and the first run's due time
 /// before and after the change.
 pub type DateChange = (Day, RunChangeKind, Option<u64>, Option<u64>);
 
 /// One cron expression with the sequence of calendar versions that can affect its runs around a given day.
-struct Chain<'b> {
+struct CalendarHistory<'b> {
     business: &'b Business,
-    line: &'b Cron,
+    cron: &'b Cron,
     /// The index of the oldest relevant calendar version.
-    first: usize,
+    oldest_version: usize,
     /// For each relevant calendar version except the current one, the local day and second of the day at which that
     /// version was replaced.
-    ends: Vec<(Day, i64)>,
+    edits: Vec<(Day, i64)>,
 }
 
 impl Business {
-    /// Restricts the cron expressions of `mixed` to business days. Intervals and one-off times are dropped, because
-    /// they do not select dates.
-    pub fn new(mixed: Mixed, choice: DayChoice, calendar: Arc<Calendar>, created_ms: u64) -> Result<Self, CronError> {
-        let mut lines = Vec::new();
-        for series in mixed.series {
-            if let Series::Cron(line) = series {
-                let daily = line.daily()?;
-                lines.push((line, daily));
+    /// Restricts a schedule to the business days of `calendar`. `choice` selects the business day for each run, such as
+    /// the next one after a holiday.
+    ///
+    /// Of the schedule's parts, only cron expressions and exclusions are kept. Intervals and one-off times are dropped,
+    /// because they do not select dates.
+    pub fn new(
+        schedule: Mixed,
+        choice: DayChoice,
+        calendar: Arc<Calendar>,
+        created_ms: u64,
+    ) -> Result<Self, CronError> {
+        let mut expressions = Vec::new();
+        for series in schedule.series {
+            if let Series::Cron(cron) = series {
+                // A run that moves to another date keeps its time of day.
+                let times_of_day = cron.on_every_date()?;
+                expressions.push(Expression { cron, times_of_day });
             }
         }
 
         Ok(Self {
-            lines,
-            excluded: mixed.excluded,
+            expressions,
+            excluded: schedule.excluded,
             choice,
             calendar,
             created_ms,
@@ -119,14 +137,14 @@ impl Business {
     }
 
     pub(super) fn first_line(&self) -> Option<&Cron> {
-        self.lines.first().map(|(line, _)| line)
+        self.expressions.first().map(|expression| &expression.cron)
     }
 
     /// The first due time after `after_ms` and before `end_ms`. `None` if there is none, or if the search has used up
     /// its work budget (see `steps.rs`).
     pub(super) fn next_between(&self, after_ms: u64, end_ms: u64) -> Option<u64> {
         let last_day = Day::at(after_ms).0.max(self.calendar.days.last_listed()) + SEARCH_DAYS;
-        let mut intervals = self.intervals(after_ms, end_ms.min(in_ms(last_day * DAY)));
+        let mut intervals = self.plain_schedules(after_ms, end_ms.min(in_ms(last_day * DAY)));
         intervals.find_map(|(schedule, after_ms, end_ms)| schedule.next_between(after_ms, end_ms))
     }
 
@@ -137,7 +155,8 @@ impl Business {
             skipped: 0,
         };
 
-        for (schedule, after_ms, end_ms) in self.intervals(due_ms, now_ms.saturating_add(1)) {
+        // The calendar lets different cron expressions run on different days, so count each interval separately.
+        for (schedule, after_ms, end_ms) in self.plain_schedules(due_ms, now_ms.saturating_add(1)) {
             let missed = schedule.missed(after_ms, end_ms - 1);
             if missed.skipped > 0 {
                 total.latest_ms = missed.latest_ms;
@@ -148,10 +167,12 @@ impl Business {
         total
     }
 
-    /// Splits the time between `after_ms` and `end_ms` into intervals, within each of which the calendar lets the same
-    /// cron expressions run. Yields those expressions with each interval's exclusive start and end, skipping intervals
-    /// that have none.
-    fn intervals(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = (Mixed, u64, u64)> {
+    /// Translates this schedule into plain ones, which need no calendar, for the time between `after_ms` and `end_ms`.
+    ///
+    /// Yields each plain schedule (cron expressions in `series`, and exclusions) with the exclusive start and end of
+    /// the interval in which it applies. Skips intervals in which nothing may run, such as holidays, and ends early if
+    /// the search has used up its work budget.
+    fn plain_schedules(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = (Mixed, u64, u64)> {
         let mut next_start = (after_ms / 1_000).cast_signed() + 1;
 
         let intervals = std::iter::from_fn(move || {
@@ -159,9 +180,9 @@ impl Business {
             if start > LAST_SECOND || in_ms(start) >= end_ms {
                 return None;
             }
-            steps::spend(INTERVAL_STEPS)?;
+            steps::try_charge_search_budget(INTERVAL_STEPS)?;
 
-            let (schedule, end) = self.schedule_at(start);
+            let (schedule, end) = self.plain_schedule_at(start);
             next_start = end;
             Some((schedule, in_ms(start) - 1, in_ms(end).min(end_ms)))
         });
@@ -169,16 +190,17 @@ impl Business {
         intervals.filter(|(schedule, ..)| !schedule.series.is_empty())
     }
 
-    /// Returns the cron expressions that the calendar lets run at the Unix second `start`, and a later second before
-    /// which that set does not change.
-    fn schedule_at(&self, start: i64) -> (Mixed, i64) {
+    /// Builds a schedule without a calendar that has the same due times as this one from the Unix second `start` on:
+    /// the times of day of each cron expression that the calendar lets run then, and the exclusions. Also returns the
+    /// second at which that schedule stops being valid.
+    fn plain_schedule_at(&self, start: i64) -> (Mixed, i64) {
         let mut series = Vec::new();
         let mut end = LAST_SECOND + 1;
 
-        for (line, daily) in &self.lines {
-            let (is_due, until) = self.is_allowed_until(line, daily, start);
-            if is_due {
-                series.push(Series::Cron(daily.clone()));
+        for expression in &self.expressions {
+            let (is_allowed, until) = self.is_allowed_until(expression, start);
+            if is_allowed {
+                series.push(Series::Cron(expression.times_of_day.clone()));
             }
             end = end.min(until);
         }
@@ -191,61 +213,50 @@ impl Business {
         (Mixed { series, excluded }, end)
     }
 
-    /// Returns whether the calendar lets the cron expression `line` run at `unix_second`, and a later second before
-    /// which that result does not change. `daily` has the same times of day as `line`, but matches every date.
-    fn is_allowed_until(&self, line: &Cron, daily: &Cron, unix_second: i64) -> (bool, i64) {
-        // The span of time in which the zone keeps its current UTC offset.
-        let offset_span = line.zone.stretch(unix_second);
-        let (day, second_of_day) = local(unix_second + offset_span.offset);
-        let previous_day = Day(day.0 - 1);
-        let versions = self.chain(line, previous_day);
+    /// Returns whether the calendar lets a cron expression run at `unix_second`, and a later second before which that
+    /// result does not change.
+    fn is_allowed_until(&self, expression: &Expression, unix_second: i64) -> (bool, i64) {
+        let Expression { cron, times_of_day } = expression;
 
-        // If the clocks jump forward to midnight, the skipped times belong to the previous day, so check whether runs
-        // are due on that day.
-        if second_of_day == 0
-            && daily.is_due_for_gap(&offset_span, unix_second)
-            && !daily.pattern.matches(unix_second + offset_span.offset)
-        {
-            return (versions.is_due(previous_day, DAY - 1), unix_second + 1);
+        // The span of time in which the zone keeps its current UTC offset.
+        let offset_span = cron.zone.stretch(unix_second);
+        let (day, second_of_day) = day_and_second(unix_second + offset_span.offset);
+        let previous_day = Day(day.0 - 1);
+        let history = self.calendar_history(cron, previous_day);
+
+        // If the clocks jump from 23:00 to midnight, a run for 23:30 is due at midnight, but belongs to the day before.
+        if second_of_day == 0 && times_of_day.is_due_only_for_skipped_time(&offset_span, unix_second) {
+            return (history.is_due(previous_day, DAY - 1), unix_second + 1);
         }
 
-        let is_due = versions.is_due(day, second_of_day);
-
-        // The result can change at midnight, and at any time of day at which the calendar was edited.
-        let edit_times = versions.ends.iter().map(|(_, last_second)| last_second + 1);
-        let seconds_from_midnight = match edit_times.filter(|time| *time > second_of_day).min() {
-            Some(next_edit_time) => next_edit_time,
-            None if is_due || !versions.ends.is_empty() => DAY,
-            None => {
-                // There is no run today and no edit to consider, so skip ahead to the next day with a run.
-                let days_to_next_run = (1..MOVE_DAYS_MAX).find(|ahead| versions.is_due(Day(day.0 + ahead), 0));
-                DAY * days_to_next_run.unwrap_or(MOVE_DAYS_MAX)
-            }
-        };
-
-        let until = unix_second + seconds_from_midnight - second_of_day;
+        let is_due = history.is_due(day, second_of_day);
+        let midnight = unix_second - second_of_day;
+        let until = midnight + history.next_possible_change(day, second_of_day, is_due);
         (is_due, until.min(offset_span.end))
     }
 
-    /// Selects the calendar versions that can affect the runs of `line` from the day `from` on.
-    fn chain<'b>(&'b self, line: &'b Cron, from: Day) -> Chain<'b> {
-        // Skip the versions that ended before the schedule was created, or that affect only earlier days.
-        let earlier = &self.calendar.earlier;
-        let first = earlier
+    /// Selects the calendar versions that can affect the runs of `cron` from the day `from` on.
+    fn calendar_history<'b>(&'b self, cron: &'b Cron, from: Day) -> CalendarHistory<'b> {
+        let earlier_versions = &self.calendar.earlier;
+        let oldest_version = earlier_versions
             .iter()
-            .position(|version| version.until_ms > self.created_ms && version.last_day >= from.0)
-            .unwrap_or(earlier.len());
+            .position(|version| {
+                let was_replaced_after_task_creation = version.until_ms > self.created_ms;
+                let last_affected_day = Day(version.last_day);
+                was_replaced_after_task_creation && last_affected_day >= from
+            })
+            .unwrap_or(earlier_versions.len());
 
-        let ends = earlier[first..]
+        let edits = earlier_versions[oldest_version..]
             .iter()
-            .map(|version| line.local(version.until_ms))
+            .map(|version| cron.local_day_and_second(version.until_ms))
             .collect();
 
-        Chain {
+        CalendarHistory {
             business: self,
-            line,
-            first,
-            ends,
+            cron,
+            oldest_version,
+            edits,
         }
     }
 
@@ -258,13 +269,16 @@ impl Business {
     /// Returns the current due time of the run that some version of the calendar scheduled at `due_ms`. If there are
     /// several such runs, returns the latest time. `None` if calendar changes have removed all of them.
     pub fn moved_to_ms(&self, due_ms: u64) -> Option<u64> {
-        let moved = |(line, _): &(Cron, Cron)| {
-            let (day, second) = line.local(due_ms);
-            let chain = self.chain(line, day);
-            let latest = chain.dates(day).filter_map(|date| chain.day(date, second)).max()?;
-            Some(LocalClock::of(line).instant_ms(in_ms(latest.0 * DAY + second)))
+        let moved = |Expression { cron, .. }: &Expression| {
+            let (day, second) = cron.local_day_and_second(due_ms);
+            let history = self.calendar_history(cron, day);
+            let latest = history
+                .candidate_dates(day)
+                .filter_map(|date| history.due_day(date, second))
+                .max()?;
+            Some(LocalClock::of(cron).instant_ms(in_ms(latest.0 * DAY + second)))
         };
-        self.lines.iter().filter_map(moved).max()
+        self.expressions.iter().filter_map(moved).max()
     }
 
     /// The original date of the run due at `due_ms`, before the calendar moved it; the latest, if there are several.
@@ -275,10 +289,12 @@ impl Business {
         }
 
         let mut latest = None;
-        for (line, _) in &self.lines {
-            let (day, second) = line.local(due_ms);
-            let chain = self.chain(line, day);
-            let original_dates = chain.dates(day).filter(|date| chain.day(*date, second) == Some(day));
+        for Expression { cron, .. } in &self.expressions {
+            let (day, second) = cron.local_day_and_second(due_ms);
+            let history = self.calendar_history(cron, day);
+            let original_dates = history
+                .candidate_dates(day)
+                .filter(|date| history.due_day(*date, second) == Some(day));
             latest = latest.max(original_dates.max());
         }
 
@@ -288,12 +304,12 @@ impl Business {
     /// If a cron expression matches `at_ms`, returns that local date and the day on which the calendar makes the run
     /// due. The day is `None` if the calendar allows no day for the run, so that it does not happen.
     pub fn fate(&self, at_ms: u64) -> Option<(Day, Option<Day>)> {
-        let (line, _) = self
-            .lines
+        let Expression { cron, .. } = self
+            .expressions
             .iter()
-            .find(|(line, _)| line.next_after(at_ms.saturating_sub(1)) == Some(at_ms))?;
-        let (date, second) = line.local(at_ms);
-        Some((date, self.chain(line, date).day(date, second)))
+            .find(|Expression { cron, .. }| cron.next_after(at_ms.saturating_sub(1)) == Some(at_ms))?;
+        let (date, second) = cron.local_day_and_second(at_ms);
+        Some((date, self.calendar_history(cron, date).due_day(date, second)))
     }
 
     /// Lists how the runs of `dates` change under the schedule `new`, considering only due times after `after_ms` and
@@ -305,41 +321,41 @@ impl Business {
         (after_ms, end_ms): (u64, u64),
     ) -> impl Iterator<Item = DateChange> {
         dates.iter().flat_map(move |date| {
-            self.lines
+            self.expressions
                 .iter()
-                .filter_map(move |(line, daily)| self.change_of(new, *date, line, daily, after_ms, end_ms))
+                .filter_map(move |expression| self.change_of(new, *date, expression, after_ms, end_ms))
         })
     }
 
-    /// Describes how the run that the cron expression `line` has on `date` changes under the schedule `new`. `None` if
-    /// there is no such run, or if it is unaffected.
+    /// Describes how the runs that `expression` originally has on `date` change under `new`, the same schedule with an
+    /// edited calendar. Only due times between `after_ms` and `end_ms` count.
     ///
-    /// `daily` is `line` without its restrictions on dates. Only due times between `after_ms` and `end_ms` count.
+    /// `None` if there is no such run, if it is unaffected, or if the search has used up its work budget.
     fn change_of(
         &self,
         new: &Self,
         date: Day,
-        line: &Cron,
-        daily: &Cron,
+        expression: &Expression,
         after_ms: u64,
         end_ms: u64,
     ) -> Option<DateChange> {
-        steps::spend(DAY_STEPS)?;
+        steps::try_charge_search_budget(DAY_STEPS)?;
 
-        // A run on the nth business day of a month is identified by the first of that month.
-        let identifies_run = !matches!(self.choice, DayChoice::Nth(_)) || date.month().0 == date.0;
-        let last_second = line.pattern.times().last_before(DAY)?;
-        if !identifies_run || !line.pattern.has_day(date.0) {
+        let Expression { cron, times_of_day } = expression;
+        let last_run_second = cron.pattern.times().last_before(DAY)?;
+        if !self.is_original_date(cron, date) {
             return None;
         }
 
-        let first_due_on = |day| self.first_due_on(daily, day, after_ms, end_ms);
-        let old_due_ms = self.chain(line, date).day(date, last_second).and_then(first_due_on);
-        let new_due_ms = new.chain(line, date).day(date, last_second).and_then(first_due_on);
+        // An edit moves only runs that are still ahead, so follow the date's last run, which stays movable longest.
+        let due_day_in = |schedule: &Self| schedule.calendar_history(cron, date).due_day(date, last_run_second);
+        let first_due_on = |day| self.first_due_on(times_of_day, day, after_ms, end_ms);
+        let old_due_ms = due_day_in(self).and_then(first_due_on);
+        let new_due_ms = due_day_in(new).and_then(first_due_on);
 
         // These are the days that each calendar's newest version would choose if a run could move into the past.
-        let old_day = self.choice.day(date, self.calendar.as_of(u64::MAX));
-        let new_day = self.choice.day(date, new.calendar.as_of(u64::MAX));
+        let old_day = self.choice.business_day_for(date, self.calendar.as_of(u64::MAX));
+        let new_day = self.choice.business_day_for(date, new.calendar.as_of(u64::MAX));
 
         let kind = match (old_due_ms, new_due_ms) {
             (None, None) => return None,
@@ -353,36 +369,49 @@ impl Business {
         Some((date, kind, old_due_ms, new_due_ms))
     }
 
-    /// The first due time of `daily` on the local `day` that is after `after_ms`, before `end_ms` and not excluded.
-    fn first_due_on(&self, daily: &Cron, day: Day, after_ms: u64, end_ms: u64) -> Option<u64> {
-        let clock = LocalClock::of(daily);
+    /// Whether `cron` has runs on `date` before the calendar moves them. A run on the nth business day of a month has
+    /// the first of that month as its original date.
+    fn is_original_date(&self, cron: &Cron, date: Day) -> bool {
+        if matches!(self.choice, DayChoice::Nth(_)) && date != first_of_month(date) {
+            return false;
+        }
+        cron.pattern.has_day(date.0)
+    }
+
+    /// The first due time of `cron` on the local `day` that is after `after_ms`, before `end_ms` and not excluded.
+    fn first_due_on(&self, cron: &Cron, day: Day, after_ms: u64, end_ms: u64) -> Option<u64> {
+        let clock = LocalClock::of(cron);
         let day_start_ms = clock.instant_ms(in_ms(day.0 * DAY));
         let day_end_ms = clock.instant_ms(in_ms((day.0 + 1) * DAY));
 
         let schedule = Mixed {
-            series: vec![Series::Cron(daily.clone())],
+            series: vec![Series::Cron(cron.clone())],
             excluded: self.excluded.clone(),
         };
         schedule.next_between(day_start_ms.saturating_sub(1).max(after_ms), day_end_ms.min(end_ms))
     }
 }
 
-impl Chain<'_> {
+impl CalendarHistory<'_> {
     fn versions(&self) -> impl Iterator<Item = CalendarVersion<'_>> {
-        (self.first..=self.first + self.ends.len()).map(|index| self.business.calendar.version_at(index))
+        (self.oldest_version..=self.oldest_version + self.edits.len())
+            .map(|index| self.business.calendar.version_at(index))
     }
 
     /// The day on which the run with this original date and time of day is due, after all calendar changes. `None` if
     /// the calendar allows no day for the run, so that it does not happen.
-    fn day(&self, date: Day, second: i64) -> Option<Day> {
-        steps::count(DAY_STEPS * (1 + self.ends.len() as u64));
+    fn due_day(&self, date: Day, second: i64) -> Option<Day> {
+        let version_count = 1 + self.edits.len() as u64;
+        steps::charge_search_budget(DAY_STEPS * version_count);
 
-        let mut days = self.versions().map(|version| self.business.choice.day(date, version));
-        let mut due = days.next()?;
+        let choice = self.business.choice;
+        let mut day_by_version = self.versions().map(|version| choice.business_day_for(date, version));
+        let mut due = day_by_version.next()?;
 
-        // A calendar change neither moves a run that has happened, nor moves one into the past.
-        for (end, new) in self.ends.iter().zip(days) {
-            let has_passed = |day: Day| (day, second) <= *end;
+        // Start from the oldest version, and replay the edit that created each later one. An edit neither moves a run
+        // that has happened, nor moves one into the past.
+        for (&(edit_day, edit_second), new) in self.edits.iter().zip(day_by_version) {
+            let has_passed = |day: Day| (day, second) <= (edit_day, edit_second);
             if !due.is_some_and(has_passed) && !new.is_some_and(has_passed) {
                 due = new;
             }
@@ -394,17 +423,18 @@ impl Chain<'_> {
     /// The original dates of the runs that some calendar version may schedule on `day`.
     ///
     /// For example, if runs move to the next business day, a Monday gets those of Monday, Sunday and Saturday.
-    fn dates(&self, day: Day) -> impl Iterator<Item = Day> {
+    fn candidate_dates(&self, day: Day) -> impl Iterator<Item = Day> {
         // Search against the direction in which runs move.
         let (first, direction) = match self.business.choice {
             DayChoice::Same => (day, 0),
             DayChoice::Next => (day, -1),
             DayChoice::Previous => (day, 1),
-            DayChoice::Nth(_) => (Day(day.month().0), 0),
+            // A run on the nth business day of a month has the first of that month as its original date.
+            DayChoice::Nth(_) => (first_of_month(day), 0),
         };
 
         let candidates = successors(Some(first), move |date| {
-            steps::count(DAY_STEPS);
+            steps::charge_search_budget(DAY_STEPS);
             let next = Day(date.0 + direction);
             if direction == 0 || (next.0 - day.0).abs() > MOVE_DAYS_MAX {
                 return None;
@@ -417,21 +447,42 @@ impl Chain<'_> {
             Some(next)
         });
 
-        candidates.filter(|date| self.line.pattern.has_day(date.0))
+        candidates.filter(|date| self.cron.pattern.has_day(date.0))
+    }
+
+    /// Finds the next time at which the calendar may start or stop allowing runs, in seconds from the start of `day`.
+    /// `is_due` says whether it allows them at `second_of_day`.
+    fn next_possible_change(&self, day: Day, second_of_day: i64, is_due: bool) -> i64 {
+        // A calendar edit at noon can move that day's afternoon runs, but not its morning runs. Moved runs keep their
+        // times of day, so noon can be a boundary on other days too.
+        let edit_times = self.edits.iter().map(|(_, last_second)| last_second + 1);
+        if let Some(next_edit_time) = edit_times.filter(|time| *time > second_of_day).min() {
+            return next_edit_time;
+        }
+        if is_due || !self.edits.is_empty() {
+            return DAY;
+        }
+
+        // There is no run today and no edit to consider, so skip ahead to the next day with a run.
+        let days_to_next_run = (1..LOOKAHEAD_DAYS).find(|ahead| self.is_due(Day(day.0 + ahead), 0));
+        DAY * days_to_next_run.unwrap_or(LOOKAHEAD_DAYS)
     }
 
     fn is_due(&self, day: Day, second: i64) -> bool {
-        steps::count(DAY_STEPS);
+        steps::charge_search_budget(DAY_STEPS);
         self.versions().any(|version| version.has(day))
-            && self.dates(day).any(|date| self.day(date, second) == Some(day))
+            && self
+                .candidate_dates(day)
+                .any(|date| self.due_day(date, second) == Some(day))
     }
 }
 
 impl Cron {
     /// A copy of this expression that keeps the times of day but matches every date.
-    fn daily(&self) -> Result<Self, CronError> {
+    fn on_every_date(&self) -> Result<Self, CronError> {
         let wildcard = |field: Field| Parsed {
             bits: field.full(),
+            // No special sign, such as `L` for the last day.
             sign: None,
             starred: true,
         };
@@ -441,21 +492,27 @@ impl Cron {
             day_of_week: wildcard(Field::DayOfWeek),
             ..self.fields
         };
+        let year_restriction = None;
 
         Ok(Self {
-            pattern: Pattern::new(&fields, None)?,
+            pattern: Pattern::new(&fields, year_restriction)?,
             zone: self.zone.clone(),
             fields,
         })
     }
 
-    fn local(&self, at_ms: u64) -> (Day, i64) {
+    /// Whether the expression is due at `unix_second` only because the clocks have just jumped over one of its times.
+    fn is_due_only_for_skipped_time(&self, offset_span: &Stretch, unix_second: i64) -> bool {
+        self.is_due_for_gap(offset_span, unix_second) && !self.pattern.matches(unix_second + offset_span.offset)
+    }
+
+    fn local_day_and_second(&self, at_ms: u64) -> (Day, i64) {
         let at = (at_ms / 1_000).cast_signed();
-        local(at + self.zone.offset(at))
+        day_and_second(at + self.zone.offset(at))
     }
 }
 
-fn local(second: i64) -> (Day, i64) {
+fn day_and_second(second: i64) -> (Day, i64) {
     (Day(second.div_euclid(DAY)), second.rem_euclid(DAY))
 }
 

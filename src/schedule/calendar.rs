@@ -26,6 +26,9 @@ const KEPT_DAYS: i64 = 2 * RECENT_DAYS;
 /// largest difference between time zones.
 const NEAR_DAYS: i64 = 33;
 
+/// The [`Earlier::last_day`] of a version that affects no run: a day in 1970.
+const AFFECTS_NO_RUN: i64 = 0;
+
 /// A date, as the number of days since 1970-01-01.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Day(pub i64);
@@ -59,6 +62,11 @@ impl Day {
         let first = self.0 + 1 - i64::from(date.day());
         (first, first + i64::from(date.days_in_month()))
     }
+}
+
+pub(super) fn first_of_month(day: Day) -> Day {
+    let (first, _) = day.month();
+    Day(first)
 }
 
 impl fmt::Display for Day {
@@ -130,6 +138,8 @@ impl BusinessDays {
     pub fn affected_by(&self, new: &Self, today: Day) -> BTreeSet<Day> {
         let end = self.last_listed().max(new.last_listed()).max(today.0) + MOVE_DAYS_MAX;
         let mut affected = BTreeSet::new();
+
+        // A stretch is a series of days within which runs can move. If one of its days changes, all are affected.
         let mut stretch = Vec::new();
         let mut stretch_differs = false;
 
@@ -141,7 +151,7 @@ impl BusinessDays {
             if was_business_day != is_business_day {
                 stretch_differs = true;
                 // A run on the nth business day of a month is identified by the first of that month.
-                affected.insert(Day(day.month().0));
+                affected.insert(first_of_month(day));
             }
 
             // No run moves across a day that is a business day in both versions, so such a day ends the stretch.
@@ -200,7 +210,7 @@ impl Calendar {
     /// Fails if changing the calendar to `days` would evict an earlier version that is still needed.
     pub fn check_room(&self, days: &BusinessDays, at_ms: u64) -> Result<(), TooManyVersions> {
         let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(at_ms)).count();
-        let is_full = recent >= CALENDAR_VERSIONS_MAX && self.version_to_keep(days, at_ms).is_some();
+        let is_full = recent >= CALENDAR_VERSIONS_MAX && self.snapshot_before_edit(days, at_ms).is_some();
         if is_full { Err(TooManyVersions) } else { Ok(()) }
     }
 
@@ -211,7 +221,7 @@ impl Calendar {
 
         let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(since_ms));
         let mut earlier: Vec<Earlier> = recent.cloned().collect();
-        earlier.extend(self.version_to_keep(&days, since_ms));
+        earlier.extend(self.snapshot_before_edit(&days, since_ms));
 
         // Keep more versions than `CALENDAR_VERSIONS_MAX`. That limit is checked on the directory (the Raft group that
         // stores cluster settings). Other groups apply the same changes to their copies at different times, and so may
@@ -227,9 +237,9 @@ impl Calendar {
         }
     }
 
-    /// The part of the current version to keep when `new` replaces it at `until_ms`. `None` if the two differ only on
-    /// dates far from that time.
-    fn version_to_keep(&self, new: &BusinessDays, until_ms: u64) -> Option<Earlier> {
+    /// Saves the calendar's business days around `until_ms`, when an edit replaces them with `new`, so that earlier
+    /// runs keep their due times and dates. `None` if the edit changes only dates far from that time.
+    fn snapshot_before_edit(&self, new: &BusinessDays, until_ms: u64) -> Option<Earlier> {
         let today = Day::at(until_ms).0;
         let differs = |day: i64| self.days.has(Day(day)) != new.has(Day(day));
 
@@ -240,17 +250,22 @@ impl Calendar {
 
         // Keep the version even if no run moves, because a date placeholder in a callback can add or subtract business
         // days, and so reach dates further away than a run is moved.
-        if !moves_runs && !(today - RECENT_DAYS..=today + RECENT_DAYS).any(differs) {
+        let mut placeholder_range = today - RECENT_DAYS..=today + RECENT_DAYS;
+        if !moves_runs && !placeholder_range.any(differs) {
             return None;
         }
 
-        let kept_days = today - KEPT_DAYS..=today + KEPT_DAYS;
         Some(Earlier {
             until_ms,
-            // Day 0 is in 1970, so such a version affects no run.
-            last_day: if moves_runs { last_day } else { 0 },
-            days: kept_days.step_by(8).map(|first| self.eight_days(first)).collect(),
+            last_day: if moves_runs { last_day } else { AFFECTS_NO_RUN },
+            days: self.business_day_bitmap_around(today),
         })
+    }
+
+    /// One bit for each day within [`KEPT_DAYS`] of `today`, which is set for a business day.
+    fn business_day_bitmap_around(&self, today: i64) -> Vec<u8> {
+        let kept_days = today - KEPT_DAYS..=today + KEPT_DAYS;
+        kept_days.step_by(8).map(|first| self.eight_days(first)).collect()
     }
 
     /// The nearest day, at least `NEAR_DAYS` after (1) or before (-1) `today`, that is a business day both now and in
@@ -316,24 +331,27 @@ impl CalendarVersion<'_> {
             .find(|day| self.has(*day))
     }
 
-    /// The date `count` business days after `day`, or before it if `count` is negative. Where no business day follows
-    /// within a year, calendar days are counted instead.
+    /// The date `count` business days after `day`, or before it if `count` is negative.
+    ///
+    /// To bound the search, at most `MOVE_DAYS_MAX` (366) consecutive days off are skipped. In a gap of 370 days off,
+    /// for example, the first 4 count as if they were business days.
     pub fn shifted(self, day: Day, count: i64) -> Day {
         let direction = count.signum();
         let mut day = day.0;
-        let mut steps_left = count.abs();
+        let mut days_left = count.abs();
 
-        while steps_left > 0 {
-            let days_off = self.count_days_off(day + direction, direction, MOVE_DAYS_MAX + steps_left);
+        while days_left > 0 {
+            let search_limit = MOVE_DAYS_MAX + days_left;
+            let days_off = self.consecutive_days_off(day + direction, direction, search_limit);
 
-            // Days that are more than a year from the next business day each count as one step.
-            let counted_days = (days_off - MOVE_DAYS_MAX).max(0);
-            if counted_days >= steps_left {
-                return Day(day + direction * steps_left);
+            let excess_days = (days_off - MOVE_DAYS_MAX).max(0);
+            if excess_days >= days_left {
+                return Day(day + direction * days_left);
             }
 
+            // Jump to the business day after the gap, which counts too.
             day += direction * (days_off + 1);
-            steps_left -= counted_days + 1;
+            days_left -= excess_days + 1;
         }
 
         Day(day)
@@ -341,7 +359,7 @@ impl CalendarVersion<'_> {
 
     /// Counts consecutive non-business days from `from`, forwards (1) or backwards (-1). Examines 64 days at a time,
     /// and may stop once the count reaches `enough`.
-    fn count_days_off(self, from: i64, direction: i64, enough: i64) -> i64 {
+    fn consecutive_days_off(self, from: i64, direction: i64, enough: i64) -> i64 {
         if self.has(Day(from)) {
             return 0;
         }

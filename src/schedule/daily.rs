@@ -66,7 +66,7 @@ impl Mixed {
                 Excluded::Span { from_ms, end_ms } => dues.remove(seconds_of(*from_ms, *end_ms, midnight)),
             }
         }
-        steps::count(work as u64 * WORK_STEPS);
+        steps::charge_search_budget(work as u64 * WORK_STEPS);
         (dues, work)
     }
 }

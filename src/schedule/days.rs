@@ -9,11 +9,9 @@ use crate::line::DayRule;
 use crate::times::DAY;
 use crate::{Cron, steps};
 
-/// Multiplying a week's seven bits by this number repeats them for five weeks.
-const WEEKS: Bits = 0x1020_4081;
 /// The cost of a month whose days must be tested one by one, in steps (the units of the budget that limits a due-time
 /// search).
-const SIGN_STEPS: u64 = 150;
+const MONTH_SCAN_STEPS: u64 = 150;
 
 pub(super) struct Month {
     first_day: i64,
@@ -22,7 +20,8 @@ pub(super) struct Month {
     number: i8,
 }
 
-/// The months that overlap `day..=last_day`, up to the end of the year 9999.
+/// The months that overlap `day..=last_day`, up to the end of the year 9999. Days are counted from 1970-01-01, and each
+/// has [`DAY`] seconds.
 pub(super) fn months(mut day: i64, last_day: i64) -> Vec<Month> {
     let mut months = Vec::new();
 
@@ -73,7 +72,7 @@ impl Cron {
 
         // A sign such as `L` (last) has no fixed mask, so test each day.
         if dates.sign.is_some() || weekdays.sign.is_some() {
-            steps::count(SIGN_STEPS);
+            steps::charge_search_budget(MONTH_SCAN_STEPS);
             let matching = (0..month.days).filter(|day| self.pattern.has_day(month.first_day + day));
             return matching.fold(0, |days, day| days | 1 << day);
         }
@@ -81,7 +80,7 @@ impl Cron {
         // Rotate the week so that it starts on the first of the month, and repeat it. 1970-01-01 was a Thursday.
         let first_weekday = (month.first_day + 4).rem_euclid(7);
         let week = (weekdays.bits >> first_weekday | weekdays.bits << (7 - first_weekday)) & 0x7f;
-        let by_weekday = week * WEEKS;
+        let by_weekday = repeat_for_five_weeks(week);
         let by_date = dates.bits >> 1;
 
         let days = match self.fields.day_rule() {
@@ -91,4 +90,10 @@ impl Cron {
         let whole_month = (1 << month.days) - 1;
         days & whole_month
     }
+}
+
+/// Repeats a week's seven bits five times, which covers any month.
+fn repeat_for_five_weeks(week: Bits) -> Bits {
+    const EVERY_SEVENTH_BIT: Bits = 0x1020_4081;
+    week * EVERY_SEVENTH_BIT
 }

@@ -11,6 +11,9 @@ use xcron_types::limits::{CRON_MS_MAX, INTERVAL_MS_MIN};
 use xcron_types::task::Dialect;
 use xcron_types::text::plain;
 
+/// The longest interval of `rate(...)` and `@every`: about 80 years.
+const INTERVAL_MS_MAX: u64 = CRON_MS_MAX / 100;
+
 const OTHERS: [(Dialect, &str); 3] = [
     (Dialect::Quartz, "Quartz"),
     (Dialect::Spring, "Spring"),
@@ -69,7 +72,7 @@ pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) ->
         notes.push(note.with(item).into());
     }
 
-    if let Some(item) = long_step(text, dialect) {
+    if let Some(item) = item_with_oversized_step(text, dialect) {
         let note = language.t("The step in {} is longer than its field, so only the first value matches. For a fixed interval, use `every`.");
         notes.push(note.with(item).into());
     }
@@ -141,8 +144,9 @@ fn spring_warning(expression: &str, fields: &[&str], language: Language) -> Opti
     Some(warning.into())
 }
 
-/// The first item of a valid expression whose step is longer than its field.
-fn long_step(expression: &str, dialect: Dialect) -> Option<&str> {
+/// Finds the first item of a valid cron expression whose step exceeds the number of values in its field, such as `*/90`
+/// for the 60 minutes.
+fn item_with_oversized_step(expression: &str, dialect: Dialect) -> Option<&str> {
     use Field::{DayOfMonth, DayOfWeek, Hour, Minute, Month, Second};
 
     // The wrapper `cron(...)` always means the AWS dialect.
@@ -174,8 +178,9 @@ pub fn is_classic(expression: &str) -> bool {
 }
 
 impl Series {
-    /// Parses a task's `cron` field: a cron expression, `rate(...)`, `@every` or `at(...)`. An interval counts from
-    /// `created_ms`.
+    /// Parses a task's `cron` field: a cron expression, `rate(...)`, `@every` or `at(...)`.
+    ///
+    /// An interval counts from `created_ms`. `seed` picks the task's value from a random range, such as `0~30`.
     pub fn parse(
         expression: &str,
         timezone: &str,
@@ -183,6 +188,7 @@ impl Series {
         seed: Seed,
         created_ms: u64,
     ) -> Result<Self, CronError> {
+        // Accept the full-width characters and Unicode spaces that input methods insert.
         let text = plain(expression);
         let (own_zone, text) = split_timezone(text.trim_ascii());
         let zone = own_zone.unwrap_or(timezone);
@@ -193,7 +199,7 @@ impl Series {
 
         if let Some(interval) = argument_of("rate", text).or(text.strip_prefix("@every ")) {
             let interval_ms = read_duration(interval.trim()).map_err(invalid)?;
-            if !(INTERVAL_MS_MIN..=CRON_MS_MAX / 100).contains(&interval_ms) || !interval_ms.is_multiple_of(1_000) {
+            if !(INTERVAL_MS_MIN..=INTERVAL_MS_MAX).contains(&interval_ms) || !interval_ms.is_multiple_of(1_000) {
                 return Err(invalid("must be whole seconds, from 1 second to 80 years"));
             }
 

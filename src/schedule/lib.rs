@@ -96,7 +96,7 @@ impl Cron {
     }
 
     fn of_line(line: &Line, timezone: &str) -> Result<Self, CronError> {
-        steps::count(READ_STEPS);
+        steps::charge_search_budget(READ_STEPS);
         Ok(Self {
             pattern: Pattern::new(&line.fields, line.years.clone())?,
             zone: Zone::named(line.timezone.as_deref().unwrap_or(timezone))?,
@@ -108,9 +108,9 @@ impl Cron {
     /// year 9999.
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
         let after = i64::try_from(after_ms / 1_000).ok()?;
-        steps::count(NEXT_STEPS);
+        steps::charge_search_budget(NEXT_STEPS);
         let next = self.first_from(after + 1)?;
-        steps::count(next.abs_diff(after) / SECONDS_PER_STEP);
+        steps::charge_search_budget(next.abs_diff(after) / SECONDS_PER_STEP);
         debug_assert!(next > after, "the next due time is after the given instant");
         u64::try_from(next).ok()?.checked_mul(1_000)
     }

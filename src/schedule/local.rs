@@ -82,8 +82,9 @@ impl LocalClock {
         calendar: Option<CalendarVersion<'_>>,
         format: Option<&str>,
     ) -> Result<String, String> {
+        // Shifting by business days searches the calendar, and the caller may limit such work with `steps::within`.
         if calendar.is_some() {
-            steps::spend(1).ok_or("the budget for searches is used up")?;
+            steps::try_charge_search_budget(1).ok_or("the budget for searches is used up")?;
         }
 
         let mut at = self.zoned(at_ms);
@@ -108,10 +109,7 @@ impl LocalClock {
             (Shift::BusinessDays(count), Some(calendar)) => {
                 let day = Day::of(at.date());
                 let days = calendar.shifted(day, count).0 - day.0;
-
-                // Count this work against the budget in `steps`, at one step per four days. Add a year to the days,
-                // because the calendar may have looked that far beyond its result.
-                steps::count((days.abs() + MOVE_DAYS_MAX).unsigned_abs() / 4);
+                steps::charge_search_budget(calendar_search_cost(days));
                 Span::new().try_days(days)?
             }
         };
@@ -123,4 +121,13 @@ impl LocalClock {
         let instant = Timestamp::from_millisecond(at_ms.cast_signed()).unwrap_or(Timestamp::MAX);
         instant.to_zoned(self.0.0.clone())
     }
+}
+
+/// The cost in steps of finding a business day that is `distance_days` away.
+fn calendar_search_cost(distance_days: i64) -> u64 {
+    const DAYS_PER_STEP: u64 = 4;
+
+    // The search may have looked up to `MOVE_DAYS_MAX` days beyond its result.
+    let days_examined = distance_days.abs() + MOVE_DAYS_MAX;
+    days_examined.unsigned_abs() / DAYS_PER_STEP
 }

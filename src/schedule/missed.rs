@@ -33,7 +33,9 @@ impl Cron {
         while from <= last {
             let stretch = self.zone.stretch(from);
             let end = stretch.end.min(last + 1);
-            if steps::spend(STRETCH_STEPS + ((end - from) / DAY).unsigned_abs() * DAY_STEPS).is_none() {
+            if steps::try_charge_search_budget(STRETCH_STEPS + ((end - from) / DAY).unsigned_abs() * DAY_STEPS)
+                .is_none()
+            {
                 break;
             }
             let start = self.start_of_first_pass(from);

@@ -46,7 +46,7 @@ impl Mixed {
             }
             let (found, end) = self.window(next, i64::MAX).find(Wanted::First);
             // A search that was cut short may have missed an earlier one.
-            steps::spend(0)?;
+            steps::try_charge_search_budget(0)?;
             match found {
                 Some(found) => return Some(in_ms(found.first)).filter(|found_ms| *found_ms < end_ms),
                 None => after_ms = in_ms(end) - 1,
@@ -70,7 +70,7 @@ impl Mixed {
 
     /// The first instant of a series after `after_ms`, excluded or not. `None` also if the budget of steps is used up.
     pub(super) fn next_of_series(&self, after_ms: u64) -> Option<u64> {
-        steps::spend((self.series.len() + self.excluded.len()) as u64 * PART_STEPS)?;
+        steps::try_charge_search_budget((self.series.len() + self.excluded.len()) as u64 * PART_STEPS)?;
         self.series
             .iter()
             .filter_map(|series| series.next_after(after_ms))

@@ -15,22 +15,25 @@ use crate::times::{DAY, HOUR, MINUTE};
 pub(super) const WINDOW_DAYS: i64 = 63;
 
 const LEVELS: usize = 4;
-const SECONDS: usize = LEVELS - 1;
-/// The length in seconds of one unit at each level of the search: day, hour, minute and second. `UNITS` is the number
-/// of units per level, and `ALL` is their bit mask.
-const LENGTH: [i64; LEVELS] = [DAY, HOUR, MINUTE, 1];
-const UNITS: [i64; LEVELS] = [WINDOW_DAYS, 24, 60, 60];
-const ALL: [Bits; LEVELS] = [below(UNITS[0]), below(UNITS[1]), below(UNITS[2]), below(UNITS[3])];
+const SECONDS_LEVEL: usize = LEVELS - 1;
+/// The length of one unit at each level of the search: day, hour, minute and second.
+const SECONDS_PER_UNIT: [i64; LEVELS] = [DAY, HOUR, MINUTE, 1];
+const UNIT_COUNT: [i64; LEVELS] = [WINDOW_DAYS, 24, 60, 60];
+const ALL_UNITS: [Bits; LEVELS] = [
+    lowest_bits(UNIT_COUNT[0]),
+    lowest_bits(UNIT_COUNT[1]),
+    lowest_bits(UNIT_COUNT[2]),
+    lowest_bits(UNIT_COUNT[3]),
+];
 
 /// A set of instants, in whole seconds, that a schedule makes due or excludes.
 #[derive(Clone, Copy)]
 enum Shape {
-    /// Every combination of the days, hours, minutes and seconds in `bits`. `whole_from` is an index into `bits`, after
-    /// which all masks are full. So at that level and finer ones, the shape contains every second of each selected day,
-    /// hour or minute.
+    /// Every combination of the days, hours, minutes and seconds in `bits`. All masks after the index
+    /// `finest_restricted_level` are full.
     Fields {
         bits: [Bits; LEVELS],
-        whole_from: usize,
+        finest_restricted_level: usize,
     },
     /// The seconds `phase + n * interval`. The pattern repeats after `periods[level]` days, hours, minutes or seconds,
     /// depending on the level.
@@ -46,38 +49,49 @@ enum Shape {
 }
 
 impl Shape {
-    /// Returns two bit masks over the units of `level` (days, hours, minutes or seconds), counted from the second
-    /// `start`: the units that contain any second of this shape, and those known to be covered completely.
-    fn units(&self, level: usize, start: i64) -> (Bits, Bits) {
-        let unit_seconds = LENGTH[level];
+    /// Views this set of seconds at a coarser `level`: in units of days (0), hours, minutes or seconds (3), counted
+    /// from the second `start`.
+    ///
+    /// Returns two masks with one bit for each unit: the units that contain any second of the set, and those known to
+    /// lie completely within it. For example, the span from 01:30 to 03:00 touches hours 1 and 2, and covers hour 2.
+    fn touched_and_covered_units(&self, level: usize, start: i64) -> (Bits, Bits) {
+        let unit_seconds = SECONDS_PER_UNIT[level];
 
         match *self {
-            Self::Fields { bits, whole_from } => {
-                let covered = if level >= whole_from { bits[level] } else { 0 };
+            Self::Fields {
+                bits,
+                finest_restricted_level,
+            } => {
+                // A selected hour, for example, is covered only if all minutes and seconds are selected too.
+                let covered = if level >= finest_restricted_level {
+                    bits[level]
+                } else {
+                    0
+                };
                 (bits[level], covered)
             }
             // An interval no longer than a unit is due in every unit.
-            Self::Every { interval, .. } if interval <= unit_seconds => (ALL[level], 0),
+            Self::Every { interval, .. } if interval <= unit_seconds => (ALL_UNITS[level], 0),
             Self::Every { interval, phase, .. } => {
                 let mut due_offset = (phase - start).rem_euclid(interval);
-                if level == SECONDS {
-                    return (repeated(due_offset, interval) & ALL[level], 0);
+                if level == SECONDS_LEVEL {
+                    return (repeated(due_offset, interval) & ALL_UNITS[level], 0);
                 }
 
                 let mut touched = 0;
-                while due_offset < unit_seconds * UNITS[level] {
+                while due_offset < unit_seconds * UNIT_COUNT[level] {
                     touched |= 1 << (due_offset / unit_seconds);
                     due_offset += interval;
                 }
                 (touched, 0)
             }
             Self::Span { from, end } => {
-                let total_seconds = unit_seconds * UNITS[level];
+                let total_seconds = unit_seconds * UNIT_COUNT[level];
                 let from = (from - start).clamp(0, total_seconds);
                 let end = (end - start).clamp(0, total_seconds);
 
-                let units_ended_by = |second: i64| below(second / unit_seconds);
-                let units_begun_before = |second: i64| below((second + unit_seconds - 1) / unit_seconds);
+                let units_ended_by = |second: i64| lowest_bits(second / unit_seconds);
+                let units_begun_before = |second: i64| lowest_bits((second + unit_seconds - 1) / unit_seconds);
 
                 let touched = units_begun_before(end) & !units_ended_by(from);
                 let covered = units_ended_by(end) & !units_begun_before(from);
@@ -88,7 +102,7 @@ impl Shape {
 
     /// A bit mask of the units of `level` (days, hours, minutes or seconds), from `unit` on, in which this shape has
     /// the same seconds as in `unit`. The shape must have a second in `unit`.
-    fn alike(&self, level: usize, unit: i64) -> Bits {
+    fn units_with_same_seconds(&self, level: usize, unit: i64) -> Bits {
         match self {
             Self::Fields { bits, .. } => bits[level],
             Self::Every { periods, .. } => repeated(unit, periods[level]),
@@ -106,7 +120,7 @@ pub(super) enum Role {
 
 /// Summarises a non-empty set of due seconds.
 #[derive(Clone, Copy)]
-pub(super) struct DueSeconds {
+pub(super) struct DueSummary {
     pub(super) count: u64,
     pub(super) first: i64,
     pub(super) last: i64,
@@ -114,7 +128,7 @@ pub(super) struct DueSeconds {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// Stop at the first due time. Only [`DueSeconds::first`] is valid in the result.
+    /// Stop at the first due time. Only [`DueSummary::first`] is valid in the result.
     First,
     All,
 }
@@ -135,7 +149,7 @@ impl Shapes {
     }
 
     pub(super) fn add_every(&mut self, interval: i64, phase: i64) {
-        let periods = LENGTH.map(|length| interval / common_divisor(interval, length));
+        let periods = SECONDS_PER_UNIT.map(|length| interval / common_divisor(interval, length));
         let every = Shape::Every {
             interval,
             phase,
@@ -147,49 +161,67 @@ impl Shapes {
     /// Adds the seconds that match the days, hours, minutes and seconds in `bits`, on a clock that is `ahead` seconds
     /// (less than a day) ahead of the window's.
     pub(super) fn add_fields(&mut self, role: Role, bits: [Bits; LEVELS], ahead: i64) {
-        self.add_shifted(role, bits, SECONDS, ahead);
+        self.add_shifted(role, bits, SECONDS_LEVEL, ahead);
     }
 
-    /// Adds the times in `bits` after converting them from a clock that is `ahead` of the search window's clock. The
-    /// shift is applied to the seconds, then the minutes, hours and days, as in long addition. Values with and without
-    /// a carry become separate shapes (sets of seconds).
+    /// Adds the times of a cron expression as due or excluded (`role`), after moving them earlier by `ahead`, to
+    /// convert them to the time zone of the search.
     ///
-    /// `ahead` is counted in units of `level`, where level 0 is days and level 3 is seconds.
+    /// `bits` has a mask for each level: the days from the start of the search (level 0), hours, minutes and seconds
+    /// (level 3). `ahead` is in units of `level`, and is never negative.
+    ///
+    /// Each call shifts one level, as in long subtraction. For example, 09:10 and 09:40 minus 30 minutes are 08:40,
+    /// which borrows an hour, and 09:10, which does not. Their hours now differ, so they are added separately.
     fn add_shifted(&mut self, role: Role, mut bits: [Bits; LEVELS], level: usize, ahead: i64) {
-        // Only whole days remain to be shifted, and they have no carry.
+        // Only whole days remain to be shifted, and they have nothing to borrow from.
         if level == 0 || ahead == 0 {
-            bits[0] = (bits[0] >> ahead) & ALL[0];
-            let whole_from = (1..LEVELS).rfind(|level| bits[*level] != ALL[*level]).unwrap_or(0);
-            if !bits.contains(&0) {
-                self.0.push((Shape::Fields { bits, whole_from }, role));
-            }
+            bits[0] = (bits[0] >> ahead) & ALL_UNITS[0];
+            self.add_unshifted(role, bits);
             return;
         }
 
-        let shift_here = ahead % UNITS[level];
-        let shift_above = ahead / UNITS[level];
-        let without_carry = bits[level] >> shift_here;
-        let with_carry = (bits[level] << (UNITS[level] - shift_here)) & ALL[level];
+        let shift_here = ahead % UNIT_COUNT[level];
+        let shift_above = ahead / UNIT_COUNT[level];
+        let without_borrow = bits[level] >> shift_here;
+        let with_borrow = (bits[level] << (UNIT_COUNT[level] - shift_here)) & ALL_UNITS[level];
 
-        for (units, carry) in [(without_carry, 0), (with_carry, 1)] {
+        for (units, borrow) in [(without_borrow, 0), (with_borrow, 1)] {
             if units != 0 {
                 bits[level] = units;
-                self.add_shifted(role, bits, level - 1, shift_above + carry);
+                self.add_shifted(role, bits, level - 1, shift_above + borrow);
             }
         }
     }
 
+    /// Adds every combination of the days, hours, minutes and seconds in `bits`, if there is any.
+    fn add_unshifted(&mut self, role: Role, bits: [Bits; LEVELS]) {
+        if bits.contains(&0) {
+            return;
+        }
+
+        // The masks go from days to seconds. Above the last mask that has a gap, a unit is never selected as a whole.
+        let is_restricted = |level: &usize| bits[*level] != ALL_UNITS[*level];
+        let finest_restricted_level = (1..LEVELS).rfind(is_restricted).unwrap_or(0);
+        let shape = Shape::Fields {
+            bits,
+            finest_restricted_level,
+        };
+        self.0.push((shape, role));
+    }
+
     /// Finds the due seconds. `None` if nothing is due, or if the budget of search steps is used up.
-    pub(super) fn find(&self, wanted: Wanted) -> Option<DueSeconds> {
+    pub(super) fn find(&self, wanted: Wanted) -> Option<DueSummary> {
         let mut stack = (0..self.0.len()).map(|place| (place, 0)).collect();
         self.search(&mut stack, 0, 0, 0, wanted)
     }
 
-    /// Recursively searches the units of `level` (days, hours, minutes or seconds) for due times, beginning at the
-    /// second `start`. `stack[frame_start..]` lists the shapes (sets of due or excluded seconds) that overlap those
-    /// units.
+    /// Counts the due seconds, and finds the first and the last, by descending from days to hours, minutes and seconds.
     ///
-    /// The result counts seconds from `start`. `None` if nothing is found within the budget of search steps.
+    /// One call searches the units of one `level`, such as the hours of the day that begins at the second `start`.
+    /// Masks have one bit for each unit. `stack[frame_start..]` lists the shapes (sets of due or excluded seconds) that
+    /// overlap those units.
+    ///
+    /// The result counts seconds from `start`. `None` if nothing is found within the search's work budget.
     fn search(
         &self,
         stack: &mut Vec<ActiveShape>,
@@ -197,32 +229,19 @@ impl Shapes {
         level: usize,
         start: i64,
         wanted: Wanted,
-    ) -> Option<DueSeconds> {
+    ) -> Option<DueSummary> {
         let frame_end = stack.len();
         let shape_count = (frame_end - frame_start) as u64;
-        steps::spend(shape_count)?;
+        steps::try_charge_search_budget(shape_count)?;
 
-        // A unit is a candidate if a due shape touches it, and no exclusion covers all of it.
-        let mut due = 0;
-        let mut excluded = 0;
-        for (shape_index, touched_units) in &mut stack[frame_start..] {
-            let (shape, role) = &self.0[*shape_index];
-            let (touched, covered) = shape.units(level, start);
-            *touched_units = touched;
-            match role {
-                Role::Due => due |= touched,
-                Role::Excluded => excluded |= covered,
-            }
+        let mut candidates = self.mark_candidate_units(&mut stack[frame_start..], level, start);
+        if level == SECONDS_LEVEL {
+            return DueSummary::of_seconds(candidates);
         }
 
-        let mut candidates: Bits = due & !excluded;
-        if level == SECONDS {
-            return DueSeconds::of(candidates, 1, DueSeconds::ONE);
-        }
-
-        let mut total: Option<DueSeconds> = None;
+        let mut total: Option<DueSummary> = None;
         while candidates != 0 && (total.is_none() || wanted == Wanted::All) {
-            steps::spend(shape_count)?;
+            steps::try_charge_search_budget(shape_count)?;
 
             // Push the shapes that touch the earliest candidate, and find the candidates that look the same inside.
             let unit = i64::from(candidates.trailing_zeros());
@@ -230,7 +249,8 @@ impl Shapes {
             for position in frame_start..frame_end {
                 let (shape_index, touched) = stack[position];
                 if touched >> unit & 1 == 1 {
-                    alike &= self.0[shape_index].0.alike(level, unit);
+                    let (shape, _) = &self.0[shape_index];
+                    alike &= shape.units_with_same_seconds(level, unit);
                     stack.push((shape_index, 0));
                 } else {
                     alike &= !touched;
@@ -238,9 +258,10 @@ impl Shapes {
             }
 
             // One search of this unit gives the result for all units that are alike.
-            if let Some(in_unit) = self.search(stack, frame_end, level + 1, start + unit * LENGTH[level], wanted) {
-                let in_alike = DueSeconds::of(alike, LENGTH[level], in_unit)?;
-                total = Some(total.map_or(in_alike, |total| total.and(in_alike)));
+            let unit_start = start + unit * SECONDS_PER_UNIT[level];
+            if let Some(in_unit) = self.search(stack, frame_end, level + 1, unit_start, wanted) {
+                let in_alike = DueSummary::repeated_in_units(alike, SECONDS_PER_UNIT[level], in_unit)?;
+                total = Some(total.map_or(in_alike, |total| total.merged_with(in_alike)));
             }
 
             stack.truncate(frame_end);
@@ -249,18 +270,41 @@ impl Shapes {
 
         total
     }
+
+    /// Returns a mask of the units (days, hours, minutes or seconds, from the second `start` on) that may contain a due
+    /// time: a due shape touches them, and no exclusion covers them completely. Also records in `active` which units
+    /// each shape touches.
+    fn mark_candidate_units(&self, active: &mut [ActiveShape], level: usize, start: i64) -> Bits {
+        let mut due = 0;
+        let mut excluded = 0;
+        for (shape_index, touched_units) in active {
+            let (shape, role) = &self.0[*shape_index];
+            let (touched, covered) = shape.touched_and_covered_units(level, start);
+            *touched_units = touched;
+            match role {
+                Role::Due => due |= touched,
+                Role::Excluded => excluded |= covered,
+            }
+        }
+
+        due & !excluded
+    }
 }
 
-impl DueSeconds {
-    const ONE: Self = Self {
-        count: 1,
-        first: 0,
-        last: 0,
-    };
+impl DueSummary {
+    /// Summarises a mask with one bit for each due second. `None` if it is empty.
+    fn of_seconds(seconds: Bits) -> Option<Self> {
+        let one_second = Self {
+            count: 1,
+            first: 0,
+            last: 0,
+        };
+        Self::repeated_in_units(seconds, 1, one_second)
+    }
 
     /// Summarises the due times in `units`, given that every unit is `length` seconds long and contains the due times
     /// `each`. `None` if `units` is empty.
-    fn of(units: Bits, length: i64, each: Self) -> Option<Self> {
+    fn repeated_in_units(units: Bits, length: i64, each: Self) -> Option<Self> {
         Some(Self {
             last: i64::from(units.checked_ilog2()?) * length + each.last,
             first: i64::from(units.trailing_zeros()) * length + each.first,
@@ -268,7 +312,7 @@ impl DueSeconds {
         })
     }
 
-    fn and(self, other: Self) -> Self {
+    fn merged_with(self, other: Self) -> Self {
         Self {
             count: self.count + other.count,
             first: self.first.min(other.first),
@@ -278,7 +322,7 @@ impl DueSeconds {
 }
 
 /// A mask of the lowest `end` bits. `end` must be at most 63.
-const fn below(end: i64) -> Bits {
+const fn lowest_bits(end: i64) -> Bits {
     (1 << end) - 1
 }
 

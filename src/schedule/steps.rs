@@ -43,15 +43,15 @@ fn spent() -> u64 {
 }
 
 /// Charges `steps` to the budget without checking it, for short work that is done in any case.
-pub(super) fn count(steps: u64) {
+pub(super) fn charge_search_budget(steps: u64) {
     SPENT.set(spent().saturating_add(steps));
 }
 
 /// Charges `steps` to the budget before the work is done. `None` means that the budget is used up, and the search must
 /// end.
 #[must_use]
-pub(super) fn spend(steps: u64) -> Option<()> {
-    count(steps);
+pub(super) fn try_charge_search_budget(steps: u64) -> Option<()> {
+    charge_search_budget(steps);
     (spent() <= END.get()).then_some(())
 }
 
@@ -70,20 +70,23 @@ mod tests {
 
     #[test]
     fn a_budget_is_met_to_the_step() {
-        let results = [10, 11, 100].map(|steps| within(10, || spend(steps)));
+        let results = [10, 11, 100].map(|steps| within(10, || try_charge_search_budget(steps)));
         assert_eq!(results, [Some(Some(())), None, None]);
     }
 
     #[test]
     fn inner_budgets_count_towards_the_outer_one() {
-        assert_eq!(within(10, || within(100, || spend(11))), None);
-        assert_eq!(within(10, || within(5, || spend(6))), Some(None));
-        assert_eq!(within(10, || [6, 6].map(|steps| within(8, || spend(steps)))), None);
+        assert_eq!(within(10, || within(100, || try_charge_search_budget(11))), None);
+        assert_eq!(within(10, || within(5, || try_charge_search_budget(6))), Some(None));
+        assert_eq!(
+            within(10, || [6, 6].map(|steps| within(8, || try_charge_search_budget(steps)))),
+            None
+        );
     }
 
     #[test]
     fn a_panic_leaves_no_budget_behind() {
         assert!(std::panic::catch_unwind(|| within(0, || panic!("expected in this test"))).is_err());
-        assert_eq!(spend(1), Some(()));
+        assert_eq!(try_charge_search_budget(1), Some(()));
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::days::{Month, months};
 use crate::series::Series;
-use crate::shape::{DueSeconds, Role, Shapes, WINDOW_DAYS, Wanted};
+use crate::shape::{DueSummary, Role, Shapes, WINDOW_DAYS, Wanted};
 use crate::times::DAY;
 use crate::zone::{LAST_SECOND, Stretch};
 use crate::{Cron, OFFSETS_APART_MAX, steps};
@@ -25,12 +25,15 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Creates a window from `from` to at most `end`. Its days are aligned to the time zone of the cron expression
-    /// `line`, so that expressions in that zone need no shifting.
-    pub(super) fn new(from: i64, end: i64, line: Option<&Cron>) -> Self {
-        steps::count(WINDOW_STEPS);
+    /// Prepares a search for due times from the Unix second `from` until `end`, or for `WINDOW_DAYS` days if that is
+    /// shorter. The caller then adds the sets of due and excluded seconds (`shapes`).
+    ///
+    /// Days begin at midnight in the time zone of `cron`, or else in UTC, so that expressions in that zone need no
+    /// shifting.
+    pub(super) fn new(from: i64, end: i64, cron: Option<&Cron>) -> Self {
+        steps::charge_search_budget(WINDOW_STEPS);
 
-        let offset = line.map_or(0, |line| line.zone.offset(from));
+        let offset = cron.map_or(0, |cron| cron.zone.offset(from));
         let day = (from + offset).div_euclid(DAY);
         let origin = day * DAY - offset;
 
@@ -49,7 +52,7 @@ impl Window {
     pub(super) fn add(&mut self, series: &Series) {
         let origin = self.origin;
         match series {
-            Series::Cron(cron) => self.add_dues(cron),
+            Series::Cron(cron) => self.add_due_times(cron),
             Series::Every { interval_ms, anchor_ms } => {
                 let interval = second(*interval_ms).max(1);
                 self.shapes.add_every(interval, second(*anchor_ms) - origin);
@@ -59,8 +62,8 @@ impl Window {
     }
 
     pub(super) fn exclude_line(&mut self, cron: &Cron) {
-        let stretch = self.stretch_of(cron);
-        self.add_line(Role::Excluded, cron, stretch);
+        let offset_span = self.end_at_next_clock_change(cron);
+        self.add_matching_seconds(Role::Excluded, cron, offset_span);
     }
 
     pub(super) fn exclude_span(&mut self, from_ms: u64, end_ms: u64) {
@@ -68,14 +71,14 @@ impl Window {
     }
 
     /// Searches the window. Returns the due times found, and the first second after the window.
-    pub(super) fn find(mut self, wanted: Wanted) -> (Option<DueSeconds>, i64) {
+    pub(super) fn find(mut self, wanted: Wanted) -> (Option<DueSummary>, i64) {
         // Shapes cover whole days, counted from the origin, so exclude the seconds outside the window.
         let origin = self.origin;
         self.shapes.add_span(Role::Excluded, 0, self.from - origin);
         self.shapes
             .add_span(Role::Excluded, self.end - origin, WINDOW_DAYS * DAY);
 
-        let due = self.shapes.find(wanted).map(|relative| DueSeconds {
+        let due = self.shapes.find(wanted).map(|relative| DueSummary {
             first: origin + relative.first,
             last: origin + relative.last,
             ..relative
@@ -83,37 +86,37 @@ impl Window {
         (due, self.end)
     }
 
-    /// Adds the due times of a cron expression, allowing for a clock change at the start of the window.
-    fn add_dues(&mut self, cron: &Cron) {
+    /// Adds the due times that a cron expression has in the searched time range, `self.from..self.end`. The range is
+    /// cut at the next clock change, so only a change at or before its start needs care.
+    fn add_due_times(&mut self, cron: &Cron) {
         let from = self.from;
-        let stretch = self.stretch_of(cron);
+        let offset_span = self.end_at_next_clock_change(cron);
 
         // A time that the clocks have skipped is due as soon as they have jumped.
-        if cron.is_due_for_gap(&stretch, from) {
+        if cron.is_due_for_gap(&offset_span, from) {
             self.add_span(Role::Due, from, from + 1);
         }
 
-        // After the clocks go back, a fixed time of day must not run twice. The window then ends with the repeated
-        // span, and gets no due times from this expression.
-        let repetition_end = cron.start_of_first_pass(from);
-        if repetition_end > from {
+        // After the clocks go back, a fixed time of day must not run twice. So add nothing while local times repeat,
+        // and leave the rest to the next search.
+        if let Some(repetition_end) = end_of_repeated_local_time(cron, from) {
             self.end = self.end.min(repetition_end);
         } else {
-            self.add_line(Role::Due, cron, stretch);
+            self.add_matching_seconds(Role::Due, cron, offset_span);
         }
     }
 
     /// Returns the span in which the expression's time zone keeps its current UTC offset, and shortens the window to
     /// end with that span.
-    fn stretch_of(&mut self, cron: &Cron) -> Stretch {
-        steps::count(LINE_STEPS);
-        let stretch = cron.zone.stretch(self.from);
-        self.end = self.end.min(stretch.end);
-        stretch
+    fn end_at_next_clock_change(&mut self, cron: &Cron) -> Stretch {
+        steps::charge_search_budget(LINE_STEPS);
+        let offset_span = cron.zone.stretch(self.from);
+        self.end = self.end.min(offset_span.end);
+        offset_span
     }
 
-    fn add_line(&mut self, role: Role, cron: &Cron, stretch: Stretch) {
-        let local_origin = self.origin + stretch.offset;
+    fn add_matching_seconds(&mut self, role: Role, cron: &Cron, offset_span: Stretch) {
+        let local_origin = self.origin + offset_span.offset;
         let times = cron.pattern.times();
         let days = cron.days_from(local_origin.div_euclid(DAY), &self.months);
 
@@ -126,6 +129,13 @@ impl Window {
         let end = end.min(self.end);
         self.shapes.add_span(role, from - self.origin, end - self.origin);
     }
+}
+
+/// If `cron` has fixed times of day, and the clocks show the local time of `second` for the second time, returns the
+/// first second whose local time is new again.
+fn end_of_repeated_local_time(cron: &Cron, second: i64) -> Option<i64> {
+    let end = cron.start_of_first_pass(second);
+    (end > second).then_some(end)
 }
 
 /// Converts milliseconds to seconds, rounding up.
