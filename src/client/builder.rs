@@ -28,7 +28,7 @@ pub struct Builder {
     timeout: Duration,
     retries: u32,
     response_bytes_max: usize,
-    keys: Option<KeyGenerator>,
+    idempotency_keys: Option<KeyGenerator>,
     ca_file: Option<PathBuf>,
     tls: Option<ClientConfig>,
     transport: Option<Arc<dyn Transport>>,
@@ -49,7 +49,7 @@ impl Client {
             timeout: Duration::from_secs(10),
             retries: 4,
             response_bytes_max: RESPONSE_BYTES_MAX,
-            keys: Some(KeyGenerator(Arc::new(|| {
+            idempotency_keys: Some(KeyGenerator(Arc::new(|| {
                 format!("{:032x}", u128::from_be_bytes(random()))
             }))),
             ca_file: None,
@@ -127,14 +127,14 @@ impl Builder {
 
     /// Generates the idempotency key of each write that has none. Default: 128 random bits.
     pub fn idempotency_keys(mut self, generate: impl Fn() -> String + Send + Sync + 'static) -> Self {
-        self.keys = Some(KeyGenerator(Arc::new(generate)));
+        self.idempotency_keys = Some(KeyGenerator(Arc::new(generate)));
         self
     }
 
     /// Turns off the automatic idempotency keys. A write that needs a key to be repeated safely is then not retried if
     /// a node may already have applied it.
     pub fn no_idempotency_keys(mut self) -> Self {
-        self.keys = None;
+        self.idempotency_keys = None;
         self
     }
 
@@ -184,7 +184,7 @@ impl Builder {
             authorization,
             timeout: Some(self.timeout),
             retries: self.retries,
-            keys: self.keys,
+            keys: self.idempotency_keys,
             response_bytes_max: self.response_bytes_max,
         };
         Ok(Client::from_sender(sender, self.namespace))

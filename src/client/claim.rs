@@ -145,15 +145,19 @@ impl Reporter {
         // If xcron repeats the callback of a job that is already running here, do not start the work a second time.
         let running = locked(&self.executions).get(run_id).and_then(Weak::upgrade);
         if let Some(execution) = running {
-            self.claim_again(job, &execution).await?;
+            self.switch_to_new_report_url(job, &execution).await?;
             return Ok(None);
         }
 
         // The first heartbeat is the claim. Subscribe before it, so that `close` waits for this job.
         let mut shutdown_phase = self.phase.subscribe();
         let execution = Arc::new(Execution::new(job));
-        let ClaimResponse { cancel, fence, .. } = self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
-        if cancel {
+        let ClaimResponse {
+            cancel: is_refused,
+            fence: fencing_token,
+            ..
+        } = self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
+        if is_refused {
             return Ok(None);
         }
         self.register(run_id, &execution);
@@ -161,8 +165,9 @@ impl Reporter {
         let (cancelled, is_cancelled) = watch::channel(false);
         let log = Arc::new(Mutex::new(JobLog::default()));
         let work = start(Claim {
+            // `Receiver::receive_job` sets the period, from a header of the callback.
             period: None,
-            fence,
+            fence: fencing_token,
             is_cancelled,
             run_id: run_id.to_owned(),
             log: log.clone(),
@@ -196,7 +201,7 @@ impl Reporter {
 
         // Keep the result, so that a repeated callback can send it to its own report URL.
         *locked(&execution.result) = Some(report.clone());
-        let delivered = self.deliver(job, &execution.path(), &report).await;
+        let delivered = self.deliver(job, &execution.newest_report_path(), &report).await;
         if was_cancelled {
             return Ok(None);
         }
@@ -213,7 +218,7 @@ impl Reporter {
     /// Handles a repeated callback for a running job: switches the execution to the callback's new report URL, and
     /// resends any result. If xcron has given the job to another execution under the new URL, the next heartbeat
     /// cancels this one.
-    async fn claim_again(&self, job: &JobHeaders, execution: &Execution) -> Result<()> {
+    async fn switch_to_new_report_url(&self, job: &JobHeaders, execution: &Execution) -> Result<()> {
         // The callback's signature does not cover the URL, so switch only after a node has accepted a report there.
         self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
         locked(&execution.path).clone_from(&job.report_path);
@@ -245,14 +250,14 @@ impl Reporter {
             let next_heartbeat = sleep(interval);
             let next_retry = sleep(interval.min(REPEAT_INTERVAL));
 
-            let path = execution.path();
+            let path = execution.newest_report_path();
             let Ok(response) = self.send_claimed(&path, &execution.heartbeat()).await else {
                 next_retry.await;
                 continue;
             };
 
             // A cancellation is out of date if a repeated callback has brought another report URL meanwhile.
-            if response.cancel && path == execution.path() {
+            if response.cancel && path == execution.newest_report_path() {
                 cancelled.send_replace(true);
             }
             next_heartbeat.await;
@@ -264,7 +269,9 @@ impl Reporter {
         loop {
             let mut update = locked(log).update();
             update.claimant = Some(execution.claimant.clone());
-            sender.send_and_wait(self, &execution.path(), update).await;
+            sender
+                .send_and_wait(self, &execution.newest_report_path(), update)
+                .await;
         }
     }
 
@@ -299,6 +306,7 @@ async fn until_cancelled<E: Display>(
         }),
     }
 
+    // Each clone of the `Claim` holds a receiver of `cancelled`, so the channel closes when the last one is dropped.
     drop(timeout(STOPPING_MAX, cancelled.closed()).await);
     None
 }

@@ -8,8 +8,10 @@ use crate::reporter::Reporter;
 use xcron_types::job_output::OutputUpdate;
 use xcron_types::jobs::REPORTS_PATH;
 
-/// The time between two updates, and the time limit of each.
+/// The time between two updates.
 const ROUND: Duration = Duration::from_secs(3);
+/// A request must end before the next update is due.
+const REQUEST_TIMEOUT: Duration = ROUND;
 /// Unchanged output is sent again after skipping this many rounds, because a failover loses it.
 const SKIPPED_ROUNDS_MAX: u8 = 2;
 /// The pause while a job has no output. It is short, so that the first lines appear soon.
@@ -24,8 +26,8 @@ pub struct OutputSender {
     /// The last update that a node has kept.
     kept: Option<OutputUpdate>,
     skipped_rounds: u8,
-    /// The index of the origin to use. It is separate from the reporter's, so that output never redirects heartbeats.
-    origin: Option<usize>,
+    /// The index of the node to use. It is separate from the reporter's, so that output never redirects heartbeats.
+    node_index: Option<usize>,
 }
 
 impl OutputSender {
@@ -51,10 +53,10 @@ impl OutputSender {
         self.kept = None;
         self.skipped_rounds = 0;
 
-        let node_index = self.origin.unwrap_or_else(|| reporter.current_origin());
+        let node_index = self.node_index.unwrap_or_else(|| reporter.current_node_index());
         let token = report_path.trim_start_matches(REPORTS_PATH);
         let request = reporter.client(node_index).send_job_output(token, &update);
-        let error_status = match timeout(ROUND, request).await {
+        let error_status = match timeout(REQUEST_TIMEOUT, request).await {
             Ok(Ok(receipt)) => {
                 if receipt.kept {
                     self.kept = Some(update);
@@ -65,8 +67,8 @@ impl OutputSender {
             Err(_timed_out) => None,
         };
 
-        // The update has failed, so the next one goes to another node.
-        self.origin = Some(node_index + 1);
+        // The update has failed, so the next one goes to another node. `Reporter::client` wraps the index around.
+        self.node_index = Some(node_index + 1);
         if error_status.is_some_and(|status| status.is_client_error()) {
             // The node may be of a release without live output, so trying again soon is pointless.
             sleep(REFUSED_PAUSE).await;

@@ -110,7 +110,7 @@ impl Execution {
         }
     }
 
-    pub(crate) fn path(&self) -> String {
+    pub(crate) fn newest_report_path(&self) -> String {
         locked(&self.path).clone()
     }
 
@@ -166,15 +166,17 @@ impl Reporter {
         Ok(ReportResponse { cancel, late })
     }
 
-    /// Like [`Self::send`], for a report with `claimant` and `in_doubt`. Tries each node once, starting with the one
-    /// that last accepted a report. If a node does not support these fields yet, the report is resent without them.
+    /// Sends a long job's report to each node in turn until one accepts it, starting with the node that last did.
+    ///
+    /// Unlike with [`Self::send`], the report can say which execution of the job sends it (`claimant`), and that it is
+    /// unknown whether the work was done (`in_doubt`). A node too old for these fields gets the report without them.
     pub async fn send_claimed(&self, report_path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
-        let first = self.current_origin();
+        let first = self.current_node_index();
         let mut failure = None;
 
         for offset in 0..self.clients.len() {
             let index = (first + offset) % self.clients.len();
-            match post(&self.clients[index], report_path, report).await {
+            match post_with_fallback_for_old_nodes(&self.clients[index], report_path, report).await {
                 Ok(response) => {
                     self.current.store(index, Ordering::Relaxed);
                     return Ok(response);
@@ -188,7 +190,7 @@ impl Reporter {
         Err(failure.expect("there is an origin"))
     }
 
-    pub(crate) fn current_origin(&self) -> usize {
+    pub(crate) fn current_node_index(&self) -> usize {
         self.current.load(Ordering::Relaxed)
     }
 
@@ -223,7 +225,11 @@ fn parse_seconds(text: &str) -> Option<Duration> {
     Some(Duration::from_secs(seconds.into()))
 }
 
-async fn post(client: &Client, path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
+async fn post_with_fallback_for_old_nodes(
+    client: &Client,
+    path: &str,
+    report: &ClaimedReport,
+) -> Result<ClaimResponse> {
     // Mark the request as a read, so that a failure returns the actual error instead of `Error::Unknown`.
     let request = |report: &ClaimedReport| client.request(Method::POST, path).read_only().body(report);
 

@@ -299,6 +299,8 @@ impl Failure {
                     is_node_fault: status.is_server_error(),
                 }
             }
+            // An invalid request was never sent. `Error::Unknown` cannot occur here, because `Sender::send` creates it
+            // only after the last attempt.
             Error::Invalid(_) | Error::Unknown { .. } => Self {
                 may_be_applied: false,
                 may_succeed_later: false,

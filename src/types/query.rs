@@ -45,7 +45,7 @@ pub fn encode(parameters: &impl Serialize) -> String {
 pub fn parse<T: DeserializeOwned>(query: &str) -> Result<T, QueryError> {
     T::deserialize(Parameters {
         query,
-        takes_first: false,
+        uses_first_if_repeated: false,
         names: &mut &[][..],
     })
 }
@@ -54,7 +54,7 @@ pub fn parse<T: DeserializeOwned>(query: &str) -> Result<T, QueryError> {
 pub fn parse_first<T: DeserializeOwned>(query: &str) -> Result<T, QueryError> {
     T::deserialize(Parameters {
         query,
-        takes_first: true,
+        uses_first_if_repeated: true,
         names: &mut &[][..],
     })
 }
@@ -65,7 +65,7 @@ pub fn names<T: DeserializeOwned>() -> &'static [&'static str] {
     // Parsing the empty query may fail, but serde has already supplied the field names by then.
     let _ = T::deserialize(Parameters {
         query: "",
-        takes_first: false,
+        uses_first_if_repeated: false,
         names: &mut names,
     });
     names
@@ -108,7 +108,7 @@ impl de::Error for QueryError {
 /// A deserializer that reads a whole query string into a struct.
 struct Parameters<'q> {
     query: &'q str,
-    takes_first: bool,
+    uses_first_if_repeated: bool,
     /// Receives the names of the struct's fields.
     names: &'q mut &'static [&'static str],
 }
@@ -132,7 +132,7 @@ impl<'de> Deserializer<'de> for Parameters<'_> {
             if let Some(parameter) = parameters.iter_mut().find(|parameter| parameter.name == name) {
                 parameter.further.push(value);
             } else if let Some(name) = names.iter().find(|known| **known == name) {
-                parameters.push(Parameter::new(name, value, self.takes_first));
+                parameters.push(Parameter::new(name, value, self.uses_first_if_repeated));
             }
         }
 
@@ -154,22 +154,22 @@ struct Parameter<'q> {
     name: &'static str,
     first: Cow<'q, str>,
     further: Vec<Cow<'q, str>>,
-    takes_first: bool,
+    uses_first_if_repeated: bool,
 }
 
 impl<'q> Parameter<'q> {
-    fn new(name: &'static str, first: Cow<'q, str>, takes_first: bool) -> Self {
+    fn new(name: &'static str, first: Cow<'q, str>, uses_first_if_repeated: bool) -> Self {
         Self {
             name,
             first,
             further: Vec::new(),
-            takes_first,
+            uses_first_if_repeated,
         }
     }
 
-    /// Returns the parameter's value. A repeated parameter is an error, unless `takes_first` is set.
+    /// Returns the parameter's value. A repeated parameter is an error, unless `uses_first_if_repeated` is set.
     fn text(&self) -> Result<&str, QueryError> {
-        if !self.further.is_empty() && !self.takes_first {
+        if !self.further.is_empty() && !self.uses_first_if_repeated {
             return Err(QueryError::named(format!("`{}` must be given only once", self.name)));
         }
         Ok(&self.first)

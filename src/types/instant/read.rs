@@ -46,7 +46,11 @@ impl Written {
 
 /// Parses a date, a date and time with or without an offset, or Unix time. Fractions of a millisecond are rounded up,
 /// because no run may be early.
+///
+/// The result is in milliseconds since 1970, and says whether the time was written as an absolute one, or as a local
+/// one that still needs a time zone.
 pub fn read_instant(text: &str) -> Result<Written, &'static str> {
+    // Accept the full-width digits and Unicode spaces that input methods insert.
     let text = plain(text);
     let mut cursor = Cursor { rest: text.trim() };
     if let Some(ms) = cursor.unix_ms()? {
