@@ -40,8 +40,9 @@ pub(super) struct Prepared {
     /// Whether the cache has any entry. Lets reads skip the lock while the cache is empty, as it nearly always is
     /// during the reads that create tasks.
     has_any: AtomicBool,
-    /// Incremented under the lock by each commit, to detect rows that became stale between being read and being cached.
-    commits: AtomicU64,
+    /// Incremented under the lock by each commit and each expiry, to detect rows that became stale between being read
+    /// and being cached.
+    invalidations: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -95,9 +96,9 @@ impl Rows {
 impl Entries {
     /// Returns the bytes that a namespace uses in the cache, and its limit: three quarters of the space that other
     /// namespaces leave.
-    fn share(&self, reserve: Reserve<'_>) -> (usize, usize) {
-        let own = self.namespaces.get(reserve.namespace).copied().unwrap_or(0);
-        (own, reserve.bytes_max.saturating_sub(self.bytes - own) / 4 * 3)
+    fn namespace_usage_and_limit(&self, cache_terms: Reserve<'_>) -> (usize, usize) {
+        let own = self.namespaces.get(cache_terms.namespace).copied().unwrap_or(0);
+        (own, cache_terms.bytes_max.saturating_sub(self.bytes - own) / 4 * 3)
     }
 
     fn remove(&mut self, key: TaskKey) {
@@ -118,9 +119,9 @@ impl Prepared {
         self.entries.lock().tasks.get(&key).map(|entry| entry.rows.clone())
     }
 
-    pub(super) fn room(&self, reserve: Reserve<'_>) -> PreparedRoom {
+    pub(super) fn room(&self, cache_terms: Reserve<'_>) -> PreparedRoom {
         let entries = self.entries.lock();
-        let (own, share) = entries.share(reserve);
+        let (own, share) = entries.namespace_usage_and_limit(cache_terms);
         let each = entries.bytes.checked_div(entries.tasks.len()).unwrap_or(USUAL_BYTES);
         PreparedRoom {
             used: own / each,
@@ -132,27 +133,34 @@ impl Prepared {
         self.entries.lock().bytes
     }
 
-    /// Returns the commit counter. Call this before reading rows from the store, and pass the value to [`Self::keep`]
-    /// with them.
-    pub(super) fn commits(&self) -> u64 {
-        self.commits.load(Ordering::SeqCst)
+    /// Returns the number of invalidations so far. Call this before reading rows from the store, and pass the value to
+    /// [`Self::try_insert`] with them.
+    pub(super) fn invalidations(&self) -> u64 {
+        self.invalidations.load(Ordering::SeqCst)
     }
 
-    /// Caches a task's rows, and returns `true`. Returns `false` if there is no room, or if the commit counter has
-    /// changed from `commits`, because the rows may then be stale.
-    pub(super) fn keep(&self, key: TaskKey, rows: Rows, commits: u64, reserve: Reserve<'_>) -> bool {
+    /// Caches a task's rows, charged to the namespace in `cache_terms` and with the expiry time given there. Returns
+    /// `false` if the namespace has no room, or if the cache has had an invalidation since the rows were read.
+    pub(super) fn try_insert(
+        &self,
+        key: TaskKey,
+        rows: Rows,
+        invalidations_before_read: u64,
+        cache_terms: Reserve<'_>,
+    ) -> bool {
         let mut entries = self.entries.lock();
-        let (used_bytes, share_bytes) = entries.share(reserve);
-        if self.commits() != commits || used_bytes + rows.weight() > share_bytes {
+        let (used_bytes, limit_bytes) = entries.namespace_usage_and_limit(cache_terms);
+        let may_be_stale = self.invalidations() != invalidations_before_read;
+        if may_be_stale || used_bytes + rows.weight() > limit_bytes {
             return false;
         }
 
         entries.remove(key);
 
         // The entries of a namespace share one copy of its name.
-        let namespace: Arc<str> = match entries.namespaces.get_key_value(reserve.namespace) {
+        let namespace: Arc<str> = match entries.namespaces.get_key_value(cache_terms.namespace) {
             Some((name, _)) => name.clone(),
-            None => reserve.namespace.into(),
+            None => cache_terms.namespace.into(),
         };
         entries.bytes += rows.weight();
         *entries.namespaces.entry(namespace.clone()).or_default() += rows.weight();
@@ -160,7 +168,7 @@ impl Prepared {
         let entry = Entry {
             rows,
             namespace,
-            until_ms: reserve.until_ms,
+            until_ms: cache_terms.until_ms,
         };
         entries.tasks.insert(key, entry);
         self.has_any.store(true, Ordering::SeqCst);
@@ -170,7 +178,7 @@ impl Prepared {
     /// Evicts tasks whose rows a commit has just changed.
     pub(super) fn discard(&self, keys: impl Iterator<Item = TaskKey>) {
         let mut entries = self.entries.lock();
-        self.commits.fetch_add(1, Ordering::SeqCst);
+        self.invalidations.fetch_add(1, Ordering::SeqCst);
         if entries.tasks.is_empty() {
             return;
         }
@@ -181,8 +189,9 @@ impl Prepared {
     /// Evicts the entries that expired before `now_ms`, and releases unused memory.
     pub(super) fn expire(&self, now_ms: u64) {
         let mut entries = self.entries.lock();
-        // Count this as a commit, so that rows that are being read now are not cached afterwards.
-        self.commits.fetch_add(1, Ordering::SeqCst);
+        // Installing a snapshot clears the cache through this method. A read that is under way may then have the old
+        // rows, and must not cache them afterwards.
+        self.invalidations.fetch_add(1, Ordering::SeqCst);
 
         let expired: Vec<_> = entries
             .tasks
@@ -208,13 +217,13 @@ mod tests {
         TaskKey([number; 16])
     }
 
-    fn keep(prepared: &Prepared, number: u8, namespace: &str, commits: u64) -> bool {
-        let reserve = Reserve {
+    fn keep(prepared: &Prepared, number: u8, namespace: &str, invalidations: u64) -> bool {
+        let cache_terms = Reserve {
             namespace,
             until_ms: number.into(),
             bytes_max: 16 * 200,
         };
-        prepared.keep(key(number), Rows::new(&[1; 2], &[2; 70]), commits, reserve)
+        prepared.try_insert(key(number), Rows::new(&[1; 2], &[2; 70]), invalidations, cache_terms)
     }
 
     #[test]
@@ -230,9 +239,9 @@ mod tests {
     #[test]
     fn rows_that_were_read_before_a_commit_are_not_kept() {
         let prepared = Prepared::default();
-        let commits = prepared.commits();
+        let invalidations = prepared.invalidations();
         prepared.discard([key(1)].into_iter());
-        assert!(!keep(&prepared, 1, "a", commits) && prepared.get(key(1)).is_none());
+        assert!(!keep(&prepared, 1, "a", invalidations) && prepared.get(key(1)).is_none());
     }
 
     #[test]

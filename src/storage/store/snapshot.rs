@@ -198,7 +198,7 @@ impl Chunks {
         let (table, view) = (Table::ALL[self.table], view.clone());
         let rows = self.rows(view.as_ref(), table)?;
         for (key, value) in &rows {
-            self.check.take(view.as_ref(), table, key, value)?;
+            self.check.add_row(view.as_ref(), table, key, value)?;
         }
         let is_table_done = rows.is_empty();
         let last_table = self.table + 1 == Table::ALL.len();

@@ -49,6 +49,15 @@ fn hash(key: &[u8], value: &[u8]) -> u64 {
     xxh3_64_with_seed(value, xxh3_64(key))
 }
 
+/// Returns the checksum of a row that counts tasks: the hash of its key, once for each task. Returns `None` if the row
+/// cannot be decoded.
+fn counter_checksum(key: &[u8], value: &[u8]) -> Option<u64> {
+    let count = FacetCount::decode(value)?;
+    // The store stops counting once very many tasks share a callback target, so that count is outdated.
+    let counted_tasks = if count.is_common { 0 } else { count.tasks };
+    Some(hash(key, &[]).wrapping_mul(counted_tasks))
+}
+
 impl RowCheck {
     pub fn new(group: GroupId, state: GroupState) -> Self {
         let mut expected = Sums::default();
@@ -66,46 +75,51 @@ impl RowCheck {
 
     /// Adds one row to the check. `view` is the snapshot that the row comes from.
     ///
-    /// The row's hash goes into `digest`, by which replicas are compared, and into its table's sum in `found`. In the
-    /// end each sum must equal the one that the task states predict. So only the predictable part of a row is summed: a
-    /// definition's revision, a whole timer, and just the key of a history or index row.
-    pub fn take(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<(), KvError> {
-        // Leave the index of tasks by callback target out of the digest. That index can differ between healthy
-        // replicas, depending on how each has batched the log entries.
+    /// The row counts twice: in the digest by which replicas are compared, and in a checksum that must in the end equal
+    /// the expected one.
+    pub fn add_row(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<(), KvError> {
+        self.add_to_digest(table, key, value);
+
+        // `Table::Facet` holds the secondary indexes, and also the auxiliary rows (replicated data outside the tasks).
+        // The latter share one checksum with the task states.
+        let (checksum_table, row_checksum) = if table == Table::Facet && key::is_auxiliary(key) {
+            (Table::State, key::parse_auxiliary(key).map(|key| key.digest(value)))
+        } else {
+            (table, self.check_row(view, table, key, value)?)
+        };
+
+        match row_checksum {
+            Some(row_checksum) => add(&mut self.found[checksum_table as usize], row_checksum),
+            None => self.unreadable = Some(table),
+        }
+        Ok(())
+    }
+
+    fn add_to_digest(&mut self, table: Table, key: &[u8], value: &[u8]) {
+        // Leave out the index of tasks by callback target. That index can differ between healthy replicas, depending on
+        // how each has batched the log entries.
         let is_target_index = table == Table::Facet && key::is_of_target(key);
         if !is_target_index {
             let row_hash = hash(key, value);
             add(&mut self.digest, hash(&row_hash.to_be_bytes(), &[table as u8]));
         }
+    }
 
-        // Auxiliary rows are stored with the indexes, but count towards the digest of the states.
-        if table == Table::Facet && key::is_auxiliary(key) {
-            match key::parse_auxiliary(key) {
-                Some(key) => add(&mut self.found[Table::State as usize], key.digest(value)),
-                None => self.unreadable = Some(table),
-            }
-            return Ok(());
-        }
-
-        let contribution = match table {
+    /// Returns a row's contribution to its table's checksum, or `None` if the row cannot be decoded.
+    ///
+    /// Each task state adds the rows that it predicts to the expected checksums. So only the predictable part of
+    /// another row is hashed: a definition's revision, a whole timer, and just the key of a history or index (`Facet`)
+    /// row.
+    fn check_row(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<Option<u64>, KvError> {
+        Ok(match table {
             Table::Task => stored::decode_task(value)
                 .ok()
                 .map(|task| hash(key, &task.revision.to_be_bytes())),
             Table::State => self.add_state(view, key, value)?,
             Table::Due => Some(hash(key, value)),
-            Table::Facet if key::is_facet_count(key) => FacetCount::decode(value).map(|count| {
-                // Each counted task adds the hash of its counter's key to the expected sum once.
-                let counted_tasks = if count.is_common { 0 } else { count.tasks };
-                hash(key, &[]).wrapping_mul(counted_tasks)
-            }),
+            Table::Facet if key::is_facet_count(key) => counter_checksum(key, value),
             Table::History | Table::Facet => Some(hash(key, &[])),
-        };
-
-        match contribution {
-            Some(contribution) => add(&mut self.found[table as usize], contribution),
-            None => self.unreadable = Some(table),
-        }
-        Ok(())
+        })
     }
 
     /// Records which rows a task's state requires in the other tables, and returns the state's contribution to the
@@ -144,11 +158,12 @@ impl RowCheck {
         }
     }
 
-    /// Records the index rows and counters that a task's state requires. A facet is a property by which tasks are
-    /// listed or counted.
+    /// Adds the index rows and counters that a task must have to the checksum that this integrity check expects. A
+    /// facet is a property by which tasks are listed or counted.
     ///
     /// Only the keys are checked, so the expected values are empty.
     fn expect_facets(&mut self, view: &dyn ReadKv, key: TaskKey, state: &TaskState) -> Result<(), KvError> {
+        // The index of ids omits deleted tasks.
         if let Some(id) = listed_id(state) {
             self.expect(Table::Facet, &key::id(self.group, id), &[]);
         }

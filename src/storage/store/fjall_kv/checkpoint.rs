@@ -14,7 +14,7 @@ use fjall::{AbstractTree, Keyspace};
 
 use crate::store::fjall_kv::errors::{damaged, refused};
 use crate::store::fjall_kv::memtable::{Memtable, RowKey, RowRef};
-use crate::store::fjall_kv::verify::{Lists, directory};
+use crate::store::fjall_kv::verify::{ManifestVersions, directory};
 use crate::store::key::Table;
 use crate::store::kv::KvError;
 
@@ -51,7 +51,7 @@ pub(super) fn write<'a>(
 }
 
 /// The rows of the checkpoint, if there is one. Needs no open table.
-pub(super) fn read(state: &Path, lists: &Lists) -> Result<Option<Memtable>, KvError> {
+pub(super) fn read(state: &Path, lists: &ManifestVersions) -> Result<Option<Memtable>, KvError> {
     let path = state.join(NAME);
     let (base, rows) = match fs::read(&path) {
         Ok(bytes) => decode(&bytes).map_err(|what| damaged(&path, &what))?,

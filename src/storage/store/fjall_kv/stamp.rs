@@ -73,18 +73,20 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
     Err(damaged(&layers.path.join("checkpoint"), &reason))
 }
 
-/// Whether the checkpoint is stale, because the table files have a later commit for one of its groups. Used for
-/// checkpoints of release 0.1.0, which have no stamp.
+/// Whether a checkpoint (the saved rows that were not yet flushed to table files) is stale, because the table files
+/// have a later commit for one of its groups.
 fn has_older_commit(checkpoint: &Memtable, layers: &Layers) -> Result<bool, KvError> {
+    let table_files = &layers.runs[Table::State as usize];
     let metadata_rows = checkpoint.rows(Table::State, &RowKey::new(&key::RESERVED.to_be_bytes()));
     for (key, row) in metadata_rows {
         // Each group's `Applied` row has the number of its last commit.
         let Some(group) = key::parse_fact(Fact::Applied, &key.bytes) else {
             continue;
         };
+        // `None` is the tombstone of a deleted row.
         let Some(checkpoint_row) = row else { continue };
 
-        let table_row = layers.runs[Table::State as usize].get(&key.bytes)?;
+        let table_row = table_files.get(&key.bytes)?;
         let is_older = table_row.is_some_and(|table_row| commits::last(checkpoint_row) < commits::last(&table_row));
 
         // Installing a snapshot or removing the replica restarts the commit count at 1. Both write the `Installing`

@@ -220,7 +220,7 @@ fn few_rows_are_saved_without_new_files() {
         kv.contents.save(false).expect("there is room");
     }
     assert_eq!((kv.table_bytes(), kv.contents.layers().sealed.len()), (0, 1));
-    let saved = checkpoint::read(directory.path(), &verify::Lists::new()).expect("undamaged");
+    let saved = checkpoint::read(directory.path(), &verify::ManifestVersions::new()).expect("undamaged");
     let row = saved.and_then(|rows| rows.get(Table::Due, &RowKey::new(&1_u64.to_be_bytes()))?.clone());
     assert_eq!(row.as_deref(), Some(&[4][..]));
 }

@@ -31,7 +31,7 @@ const BUFFER_BYTES: usize = 128 << 10;
 
 const MARKER: &[u8] = b"FJL\x03";
 /// The table in which fjall keeps the names and settings of the others.
-const META: u64 = 0;
+const METADATA_TABLE: u64 = 0;
 /// The magic bytes of the trailer that ends each manifest and table file. They are followed by `checksum u128 |
 /// position u64 | length u64` of the table of contents.
 const TRAILER_START: &[u8] = b"SFA!\x01\x00";
@@ -46,7 +46,7 @@ const LOCK_TRIES: u32 = 3;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Maps each table's directory number to the version number of its current manifest.
-pub(super) type Lists = BTreeMap<u64, u64>;
+pub(super) type ManifestVersions = BTreeMap<u64, u64>;
 
 /// A table file that is listed in a manifest, with its expected checksum.
 struct TableFile {
@@ -57,7 +57,7 @@ struct TableFile {
 
 /// Verifies the store in the directory `state`, fully checksumming up to `whole_bytes_max` of table files. Returns each
 /// table's manifest version.
-pub(super) fn check(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
+pub(super) fn check(state: &Path, whole_bytes_max: u64) -> Result<ManifestVersions, KvError> {
     // Take the store's lock, because the files of a running store would change during the check.
     let lock = lock(state)?;
     let checked = check_locked(state, whole_bytes_max);
@@ -85,22 +85,22 @@ fn lock(state: &Path) -> Result<File, KvError> {
 /// Verifies the format marker, manifests and table files of the store in the directory `state`, and returns each
 /// table's manifest version. Up to `whole_bytes_max` of files are checksummed in full. The caller holds the store's
 /// lock.
-fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
+fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<ManifestVersions, KvError> {
     let marker = state.join("version");
     if read_small(&marker)? != MARKER {
         return Err(damaged(&marker, &"it is not a valid store format marker"));
     }
 
-    // fjall deletes every table that its own table does not name, so always checksum that one in full.
-    let (meta_version, meta_files) = read_manifest(&directory(state, META))?;
+    // Always checksum the metadata table in full: it lists the other tables, and fjall deletes any that it omits.
+    let (meta_version, meta_files) = read_manifest(&directory(state, METADATA_TABLE))?;
     meta_files.iter().try_for_each(verify_checksum)?;
 
-    let mut versions = Lists::new();
-    versions.insert(META, meta_version);
+    let mut versions = ManifestVersions::new();
+    versions.insert(METADATA_TABLE, meta_version);
     let mut files = Vec::new();
     // A table's directory is named by its number, without a prefix.
     for table in entry_numbers(&state.join("keyspaces"), "")? {
-        if table != META {
+        if table != METADATA_TABLE {
             let (version, table_files) = read_manifest(&directory(state, table))?;
             versions.insert(table, version);
             files.extend(table_files);
@@ -122,15 +122,22 @@ fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
     Ok(versions)
 }
 
-/// Verifies a table's current manifest, and returns its version number and the files that it lists.
-fn read_manifest(table: &Path) -> Result<(u64, Vec<TableFile>), KvError> {
-    let current = table.join("current");
+/// Verifies the current manifest in the directory of a fjall keyspace, and returns its version number and the files
+/// that it lists. fjall lays the directory out like this:
+///
+/// ```text
+/// current     the version and checksum of the current manifest
+/// v7          manifest version 7, whose section "tables" lists the data files
+/// tables/42   data file number 42
+/// ```
+fn read_manifest(keyspace: &Path) -> Result<(u64, Vec<TableFile>), KvError> {
+    let current = keyspace.join("current");
     let Some((version, checksum)) = parse_current(&read_small(&current)?) else {
         return Err(damaged(&current, &"it does not refer to a manifest"));
     };
 
-    let manifest_path = table.join(format!("v{version}"));
-    let stored_versions = entry_numbers(table, "v")?;
+    let manifest_path = keyspace.join(format!("v{version}"));
+    let stored_versions = entry_numbers(keyspace, "v")?;
     if !stored_versions.contains(&version) {
         let reason = format!("it refers to {}, which is missing", manifest_path.display());
         return Err(damaged(&current, &reason));
@@ -155,7 +162,7 @@ fn read_manifest(table: &Path) -> Result<(u64, Vec<TableFile>), KvError> {
 
     let mut files = Vec::new();
     for (number, checksum) in entries {
-        let path = table.join(format!("tables/{number}"));
+        let path = keyspace.join(format!("tables/{number}"));
         let bytes = fs::metadata(&path).map_err(unreadable(&path))?.len();
         files.push(TableFile { path, bytes, checksum });
     }
@@ -268,8 +275,9 @@ fn section<'a>(file: &'a [u8], contents: &[u8], wanted: &[u8]) -> Option<&'a [u8
     }
 }
 
-/// Parses a manifest's `tables` section into file numbers and checksums. Levels contain runs, which contain files; each
-/// list starts with its count (`u8`, `u8` and `u32`). A file is `number u64 | XXH3 | checksum u128 | u64`.
+/// Parses a manifest's `tables` section into file numbers and checksums. Returns `None` if it is malformed.
+///
+/// The section lists the levels of the LSM tree. Each level lists its sorted runs, and each run its files.
 fn parse_files(mut rest: &[u8]) -> Option<Vec<(u64, u128)>> {
     let rest = &mut rest;
     let mut files = Vec::new();
@@ -281,9 +289,9 @@ fn parse_files(mut rest: &[u8]) -> Option<Vec<(u64, u128)>> {
             let file_count = u32::from_le_bytes(take(rest)?);
             for _ in 0..file_count {
                 let number = u64::from_le_bytes(take(rest)?);
-                let _checksum_kind = take::<1>(rest)?;
+                let _checksum_kind = u8::from_le_bytes(take(rest)?);
                 let checksum = u128::from_le_bytes(take(rest)?);
-                let _order = take::<8>(rest)?;
+                let _sequence_number = u64::from_le_bytes(take(rest)?);
                 files.push((number, checksum));
             }
         }

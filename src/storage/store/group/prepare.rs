@@ -17,28 +17,30 @@ const SCANNED_MIN: usize = 4;
 const SPARSE: usize = 3;
 
 impl GroupStore {
-    /// Prefetches the rows of these tasks, as far as their namespace's share of the cache allows. A commit that changes
-    /// a task evicts its rows. Does blocking I/O.
-    pub fn prepare(&self, mut keys: Vec<TaskKey>, reserve: Reserve<'_>) -> Result<(), StoreError> {
+    /// Prepares these tasks for their runs, by prefetching their rows into the cache. Does blocking I/O.
+    ///
+    /// `cache_terms` names the tasks' namespace, and prefetching stops once its share of the cache is full. A commit
+    /// that changes a task evicts its rows.
+    pub fn prepare(&self, mut keys: Vec<TaskKey>, cache_terms: Reserve<'_>) -> Result<(), StoreError> {
         keys.sort_by_cached_key(|key| key::task(*key));
         keys.dedup();
 
         // Start with range scans. `rows_of` clears this flag once the tasks prove too far apart for them.
         let mut is_dense = true;
         for shard_keys in keys.chunk_by(|key, next| key.shard() == next.shard()) {
-            // Read the commit counter first, so that the cache can reject rows that change during the read.
-            let commits = self.prepared.commits();
+            // Read the counter first, so that the cache can reject rows that change during the read.
+            let invalidations = self.prepared.invalidations();
             let states = self.rows_of(Table::State, shard_keys, &mut is_dense);
             let tasks = self.rows_of(Table::Task, shard_keys, &mut is_dense);
 
             for ((key, state), task) in shard_keys.iter().zip(states?).zip(tasks?) {
                 if let Some((state, task)) = state.zip(task) {
                     let rows = prepared::Rows::new(&state, &task);
-                    self.prepared.keep(*key, rows, commits, reserve);
+                    self.prepared.try_insert(*key, rows, invalidations, cache_terms);
                 }
             }
 
-            if self.room_to_prepare(reserve).free == 0 {
+            if self.room_to_prepare(cache_terms).free == 0 {
                 break;
             }
         }
@@ -74,8 +76,8 @@ impl GroupStore {
         Ok(point_reads.collect::<Result<_, _>>()?)
     }
 
-    pub fn room_to_prepare(&self, reserve: Reserve<'_>) -> PreparedRoom {
-        self.prepared.room(reserve)
+    pub fn room_to_prepare(&self, cache_terms: Reserve<'_>) -> PreparedRoom {
+        self.prepared.room(cache_terms)
     }
 
     /// Loads a task in order to send its callback, and calls `read` with its definition, its state, and whether they
@@ -94,13 +96,13 @@ impl GroupStore {
         let prefetched = cached.as_ref().and_then(|rows| Some((rows.state(), rows.task()?)));
 
         let on_disk;
-        let (state_row, task_row, commits_before_read) = if let Some((state, task)) = prefetched {
+        let (state_row, task_row, invalidations_before_read) = if let Some((state, task)) = prefetched {
             (state, task, None)
         } else {
-            let commits = self.prepared.commits();
+            let invalidations = self.prepared.invalidations();
             on_disk = self.stored_rows(key)?;
             let Some((state, task)) = &on_disk else { return Ok(None) };
-            (&state[..], &task[..], Some(commits))
+            (&state[..], &task[..], Some(invalidations))
         };
 
         let mut task = self.decoded(stored::decode_task(task_row))?;
@@ -110,15 +112,15 @@ impl GroupStore {
         let state = self.decoded(stored::decode_state(state_row))?;
 
         // The rows came from the store. The cache rejects the state if a commit has happened since it was read.
-        if let Some(commits) = commits_before_read {
-            let reserve = Reserve {
+        if let Some(invalidations) = invalidations_before_read {
+            let cache_terms = Reserve {
                 namespace: task.id.namespace(),
                 // The entry is evicted when the attempt's outcome is committed, or else by the next expiry sweep.
                 until_ms: 0,
                 bytes_max: cache_bytes_max,
             };
             let state_only = prepared::Rows::new(state_row, &[]);
-            self.prepared.keep(key, state_only, commits, reserve);
+            self.prepared.try_insert(key, state_only, invalidations, cache_terms);
         }
 
         Ok(Some(read(task, state, prefetched.is_some())))
