@@ -65,7 +65,7 @@ pub async fn migrate(data: Arc<DataDirectory>, disk: impl Disk) -> Result<(), Mi
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("xcron-migrate".to_owned());
     let work = move || drop(sender.send(migrate_now(&data, &disk)));
-    thread.spawn(work).map_err(files::refused(&path))?;
+    thread.spawn(work).map_err(files::io_error_at(&path))?;
     receiver.await.expect("the migration has panicked")
 }
 
@@ -104,7 +104,7 @@ fn prepare(
 ) -> Result<(), MigrationError> {
     let old_state = data.state();
     let needed_bytes = FIXED_BYTES + GROWTH * files::allocated_bytes(&old_state);
-    let room = disk.room().map_err(files::refused(data.path()))?;
+    let room = disk.room().map_err(files::io_error_at(data.path()))?;
     // Some file systems report a total size of 0. Skip the check on those.
     if room.total_bytes > 0 && room.free_bytes < needed_bytes {
         return Err(MigrationError::Space {
@@ -114,11 +114,8 @@ fn prepare(
     }
 
     let migrated = DataDirectory::open(work_directory)?;
-    // A node acknowledges no writes before it reaches the stage `Settled`, so a node at an earlier stage has no data to
-    // migrate.
-    if identity.stage == Stage::Settled {
-        // Refuse to migrate if the old data is missing or damaged.
-        data.with_its_data(identity.clone())?;
+    if has_data_to_migrate(identity) {
+        require_log_and_state(data, identity)?;
         fjall_kv::verify(&old_state)?;
 
         // Opening a store changes its files, so read from a copy.
@@ -133,6 +130,18 @@ fn prepare(
     Ok(migrated.save(identity)?)
 }
 
+/// Fails if the node has lost the directory of its log or of its state.
+fn require_log_and_state(data: &DataDirectory, identity: &Identity) -> Result<(), MigrationError> {
+    data.with_its_data(identity.clone())?;
+    Ok(())
+}
+
+/// Whether the node is an established member of its cluster. One that is still founding or joining it has acknowledged
+/// no writes.
+fn has_data_to_migrate(identity: &Identity) -> bool {
+    identity.stage == Stage::Settled
+}
+
 /// Migrates every Raft group into `new`. Returns the fingerprint (a checksum of all tasks) that the new store must have
 /// once the new logs are fully applied.
 fn write(
@@ -142,7 +151,7 @@ fn write(
     identity: &Identity,
 ) -> Result<Fingerprint, MigrationError> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
-    let runtime = runtime.map_err(files::refused(new.path()))?;
+    let runtime = runtime.map_err(files::io_error_at(new.path()))?;
     let kv = open_state(new)?;
     let (log, mut writer) = open_log(new)?;
 
@@ -153,8 +162,8 @@ fn write(
             old_log,
             // Format 1 has no directory group (the Raft group that stores cluster settings). Build it from group 0's
             // Raft history without the tasks, so that all nodes agree on its members.
-            source: if group == GroupId::DIRECTORY { GroupId(0) } else { group },
-            group,
+            old_group: if group == GroupId::DIRECTORY { GroupId(0) } else { group },
+            new_group: group,
             identity,
             kv: &kv,
             log: &log,
@@ -163,11 +172,17 @@ fn write(
     }
 
     runtime.block_on(async { kv.persist().await })?;
+    flush_and_close(log, writer)?;
+    Ok(fingerprint)
+}
+
+/// Finishes the log's pending writes, and closes it.
+fn flush_and_close(log: Wal, writer: Writer) -> Result<(), MigrationError> {
     // The writer runs until the log's last handle is gone.
     drop(log);
     match writer.run() {
         Some(error) => Err(error.into()),
-        None => Ok(fingerprint),
+        None => Ok(()),
     }
 }
 
@@ -191,17 +206,17 @@ fn switch(data: &Path, work_directory: &Path) -> Result<(), MigrationError> {
 
     files::remove(&data.join(SPOOL_DIRECTORY))?;
     for name in [LOG_DIRECTORY, STATE_DIRECTORY] {
-        // If the migrated directory is gone, an earlier try has moved it, and the one in `data` must stay. Only a node
-        // that had not settled never had one.
+        // After a crash, the migrated directory may already be in `data`, where it must stay.
         let awaits_move = work_directory
             .join(name)
             .try_exists()
-            .map_err(files::refused(work_directory))?;
-        if awaits_move || identity.stage != Stage::Settled {
-            files::remove(&data.join(name))?;
-        }
+            .map_err(files::io_error_at(work_directory))?;
         if awaits_move {
+            files::remove(&data.join(name))?;
             files::rename(work_directory, data, name)?;
+        } else if !has_data_to_migrate(&identity) {
+            // Nothing was migrated, so `data` can only have leftovers in the old format.
+            files::remove(&data.join(name))?;
         }
     }
 

@@ -23,31 +23,35 @@ pub(super) struct NewRows {
     pub state: Bytes,
 }
 
-/// Converts a task's definition and state, and encodes them.
+/// Converts a task's definition (`spec`) and state from format 1 to the current format, and encodes them.
 pub(super) fn rows(rows: &old::Rows) -> NewRows {
     let spec = rows.spec.as_ref();
-    let task = spec.map(|spec| stored::encode_task(&task(spec)));
+    let task = spec.map(|spec| stored::encode_task(&definition(spec)));
 
     let old = &rows.state;
     let live = live_runs(old);
     let outcomes = outcomes(old);
     let is_retryable_failure = |outcome: &&Outcome| outcome.verdict == Verdict::Failed && old.life != Life::Deleted;
+    let target = spec.map_or_else(Target::default, |spec| target_of(&spec.url));
+    let placeholder_due_ms = 0;
+    let defaults = TaskState::new(placeholder_due_ms, target);
+
     let state = TaskState {
         revision: old.revision,
         life: old.life,
         next_due_ms: old.next_due_ms,
-        dues_past: old.dues_past,
+        dues_past: old.due_times_passed,
         // Format 1 does not count the runs that have begun, so derive their number.
         begun: old.counts.delivered + old.counts.failed + live.len() as u64,
         counts: old.counts,
         // The state keeps a copy of some fields of the definition. A deleted task has no definition.
         extract: task.as_deref().map(stored::extract_of).unwrap_or_default(),
         failed: outcomes.iter().filter(is_retryable_failure).copied().collect(),
-        repeated: old.repeated,
+        repeated: old.duplicate_reports,
         live,
         outcomes,
         expire_ms: old.expire_ms,
-        ..TaskState::new(0, spec.map_or_else(Target::default, |spec| target_of(&spec.url)))
+        ..defaults
     };
 
     NewRows {
@@ -57,7 +61,7 @@ pub(super) fn rows(rows: &old::Rows) -> NewRows {
 }
 
 /// Converts a task's definition. Options that format 1 lacks get the values that keep the task's behaviour.
-fn task(spec: &old::Spec) -> Task {
+fn definition(spec: &old::Spec) -> Task {
     let definition = Definition {
         outset: None,
         period: None,
@@ -100,12 +104,12 @@ fn task(spec: &old::Spec) -> Task {
 ///
 /// A claimed run is an at-most-once run that was logged before its only attempt, and has no result yet.
 fn live_runs(state: &old::State) -> Vec<LiveFire> {
-    let retries = state.open.iter().map(|open| LiveFire {
-        fire: FireKey::scheduled(open.due_ms),
-        run: open.run,
-        attempts: open.attempts,
+    let retries = state.retrying.iter().map(|retry| LiveFire {
+        fire: FireKey::scheduled(retry.due_ms),
+        run: retry.run_number,
+        attempts: retry.attempts,
         phase: Phase::Retrying {
-            at_ms: open.retry_ms,
+            at_ms: retry.retry_ms,
             reason: NOT_RECORDED,
             is_sent: true,
         },
@@ -113,7 +117,7 @@ fn live_runs(state: &old::State) -> Vec<LiveFire> {
 
     let claimed = state.claim.map(|claim| LiveFire {
         fire: FireKey::scheduled(claim.due_ms),
-        run: claim.run,
+        run: claim.run_number,
         attempts: 0,
         phase: Phase::Claimed {
             generation: claim.generation,
@@ -154,7 +158,7 @@ fn outcomes(state: &old::State) -> Vec<Outcome> {
             revision,
             count: old.count,
             attempts: old.attempts,
-            verdict: old.verdict.today(),
+            verdict: old.verdict.to_current_format(),
             reason: reason_of(old, cancelled_by),
             is_sent: old.attempts > 0,
             at_ms: old.at_ms,

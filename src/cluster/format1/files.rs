@@ -10,7 +10,7 @@ use crate::format1::error::MigrationError;
 /// The unit of `MetadataExt::blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-pub(super) fn refused(path: &Path) -> impl FnOnce(io::Error) -> MigrationError + use<> {
+pub(super) fn io_error_at(path: &Path) -> impl FnOnce(io::Error) -> MigrationError + use<> {
     let path = path.to_owned();
     move |error| MigrationError::Io { path, error }
 }
@@ -18,7 +18,7 @@ pub(super) fn refused(path: &Path) -> impl FnOnce(io::Error) -> MigrationError +
 /// Removes a directory with its content, if it exists.
 pub(super) fn remove(path: &Path) -> Result<(), MigrationError> {
     match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(refused(path)(error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error_at(path)(error)),
         _ => Ok(()),
     }
 }
@@ -28,22 +28,22 @@ pub(super) fn rename(from: &Path, to: &Path, name: &str) -> Result<(), Migration
     let moved = fs::rename(from.join(name), to.join(name))
         .and_then(|()| File::open(to)?.sync_all())
         .and_then(|()| File::open(from)?.sync_all());
-    moved.map_err(refused(&from.join(name)))
+    moved.map_err(io_error_at(&from.join(name)))
 }
 
 /// Copies a store, because fjall deletes and rewrites files when it opens one. Table files are immutable, so they are
 /// hard-linked where possible.
 pub(super) fn copy(from: &Path, to: &Path) -> Result<(), MigrationError> {
-    fs::create_dir(to).map_err(refused(to))?;
-    for entry in fs::read_dir(from).map_err(refused(from))? {
-        let name = entry.map_err(refused(from))?.file_name();
+    fs::create_dir(to).map_err(io_error_at(to))?;
+    for entry in fs::read_dir(from).map_err(io_error_at(from))? {
+        let name = entry.map_err(io_error_at(from))?.file_name();
         let source = from.join(&name);
         let target = to.join(&name);
 
         if source.is_dir() {
             copy(&source, &target)?;
         } else if !from.ends_with("tables") || fs::hard_link(&source, &target).is_err() {
-            fs::copy(&source, &target).map_err(refused(&source))?;
+            fs::copy(&source, &target).map_err(io_error_at(&source))?;
         }
     }
     Ok(())

@@ -16,7 +16,7 @@ use crate::format1::convert::{self, NewRows};
 use crate::format1::error::MigrationError;
 use crate::format1::machine;
 use crate::format1::records as old;
-use crate::format1::records::{Meta, Payload, Promised, Rows};
+use crate::format1::records::{Meta, Payload, Promised, Removal, Rows};
 use crate::format1::state::OldState;
 use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId, Vote};
 use xcron_core::apply::digest_of_row;
@@ -69,13 +69,13 @@ impl Fingerprint {
     }
 }
 
-/// Builds the replica of `group` from the format 1 replica of `source`. If the two ids differ, only the Raft state is
-/// migrated, without tasks.
+/// Builds the replica of `new_group` from the format 1 replica of `old_group`. The two ids differ only for the
+/// directory group, which format 1 lacks.
 pub(super) struct GroupMigration<'a> {
     pub old_state: &'a OldState,
     pub old_log: &'a Wal,
-    pub source: GroupId,
-    pub group: GroupId,
+    pub old_group: GroupId,
+    pub new_group: GroupId,
     pub identity: &'a Identity,
     pub kv: &'a Arc<dyn Kv>,
     pub log: &'a Wal,
@@ -83,11 +83,29 @@ pub(super) struct GroupMigration<'a> {
 
 /// The group's state after the log entries that have been translated so far.
 struct ReplayState<'a> {
-    generation: u64,
+    /// Rises with each new leader.
+    leader_generation: u64,
     /// The current rows of each task that the translated entries have touched. `None` means that the task does not
     /// exist.
     tasks: BTreeMap<TaskKey, Option<Rows>>,
     fingerprint: &'a mut Fingerprint,
+}
+
+/// The condition in which the old release has left a replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReplicaCondition {
+    Complete,
+    PartlyRemoved,
+    InstallingSnapshot,
+}
+
+/// Converts a log index of format 1, which counts from 0, to the current format, which counts from 1.
+fn to_new_index(old_index: u64) -> u64 {
+    old_index + 1
+}
+
+fn to_old_index(new_index: u64) -> u64 {
+    new_index - 1
 }
 
 impl GroupMigration<'_> {
@@ -95,7 +113,7 @@ impl GroupMigration<'_> {
     ///
     /// The votes come first, then the rows of the store, and last the log entries that the store has not applied yet.
     pub async fn run(&self, writer: &mut Writer, fingerprint: &mut Fingerprint) -> Result<(), MigrationError> {
-        let stored_log = self.old_log.group(self.source.0);
+        let stored_log = self.old_log.group(self.old_group.0);
         let vote = stored_log
             .vote
             .as_deref()
@@ -112,12 +130,17 @@ impl GroupMigration<'_> {
             None => purged,
         };
 
-        let keeps_replica = self.migrate_votes(writer, vote, last_entry).await?;
-        if !keeps_replica {
+        let removal = self.old_state.last_removal(self.old_group)?;
+        let condition = self.condition(removal.as_ref())?;
+        let earlier_tombstone = removal.map(|removal| removal.promised);
+        self.migrate_votes(writer, condition, earlier_tombstone, vote, last_entry)
+            .await?;
+        if condition != ReplicaCondition::Complete {
+            // Drop the incomplete rows. The leader sends them again if this node is still a member.
             return Ok(());
         }
 
-        let meta = self.old_state.meta(self.source)?;
+        let meta = self.old_state.meta(self.old_group)?;
         let position = meta.as_ref().map(|meta| old::read("position", &meta.position));
         let position = convert::position(&position.transpose()?.unwrap_or_default());
         let meta = meta.unwrap_or_default();
@@ -128,90 +151,105 @@ impl GroupMigration<'_> {
         if applied.index < purged.index || (is_alone && last_entry.index < applied.index) {
             return Err(MigrationError::Damaged(format!(
                 "group {}: the state is at entry {}, but the log covers the entries after {} up to {}",
-                self.source, applied.index, purged.index, last_entry.index
+                self.old_group, applied.index, purged.index, last_entry.index
             )));
         }
 
         self.write_rows(&meta, &position, fingerprint)?;
         if applied.index > 0 {
             let mark = records::encode(&applied);
-            self.write_to_log(writer, |done| self.log.purge(self.group.0, applied.index, mark, done))?;
+            self.write_to_log(writer, |done| {
+                self.log.purge(self.new_group.0, applied.index, mark, done);
+            })?;
         }
 
         // Keep the unapplied entries only if the log contains the last applied entry, or starts right after it. After a
         // snapshot is installed, the log may still hold entries that another leader has replaced.
         if applied.index < last_entry.index
-            && (applied == purged || self.id_at_old_index(applied.index - 1)? == applied)
+            && (applied == purged || self.id_at_old_index(to_old_index(applied.index))? == applied)
         {
-            // The new indexes are the old ones plus 1, so `applied.index` is the old index of the first unapplied
-            // entry.
+            let unapplied = to_old_index(applied.index + 1)..to_old_index(last_entry.index + 1);
             let committed = stored_log.committed.as_deref().map(|id| old::read("commit index", id));
             let committed: Option<old::LogId> = committed.transpose()?.flatten();
             let replay = ReplayState {
-                generation: meta.generation,
+                leader_generation: meta.generation,
                 tasks: BTreeMap::new(),
                 fingerprint,
             };
-            self.write_entries(writer, applied.index..last_entry.index, committed, replay)?;
+            self.write_entries(writer, unapplied, committed, replay)?;
         }
         Ok(())
     }
 
-    /// Carries over the votes of this replica and of a removed one. Returns whether the replica itself is kept.
+    /// Whether the new group is the directory, which copies the Raft history of another group, but none of its tasks.
+    fn is_directory_group(&self) -> bool {
+        self.old_group != self.new_group
+    }
+
+    fn condition(&self, last_removal: Option<&Removal>) -> Result<ReplicaCondition, MigrationError> {
+        if last_removal.is_some_and(|removal| !removal.is_done) {
+            Ok(ReplicaCondition::PartlyRemoved)
+        } else if self.old_state.is_installing(self.old_group)? {
+            Ok(ReplicaCondition::InstallingSnapshot)
+        } else {
+            Ok(ReplicaCondition::Complete)
+        }
+    }
+
+    /// Carries over this node's Raft votes in the group, so that it can never vote twice in a term.
     ///
-    /// Raft forbids voting twice in a term, so a node remembers its vote even for a replica that it no longer has.
-    /// `last` is the id of this replica's last log entry.
+    /// A replica keeps its `vote` in its log. When a replica is deleted, its vote and the id of its `last_entry` go
+    /// into a tombstone. `earlier_tombstone` is the one that the old release has stored, if any.
     async fn migrate_votes(
         &self,
         writer: &mut Writer,
+        condition: ReplicaCondition,
+        earlier_tombstone: Option<Promised>,
         vote: Option<Vote>,
-        last: LogId,
-    ) -> Result<bool, MigrationError> {
-        let departure = self.old_state.departure(self.source)?;
-        let is_being_removed = departure.as_ref().is_some_and(|(_, is_done)| !is_done);
-        let removed_replica = departure.map(|(promised, _)| promised);
-
-        // A replica that was being removed or installing a snapshot has incomplete rows, so it is dropped. The leader
-        // sends the rows again if the node is still a member.
-        let is_dropped = is_being_removed || self.old_state.is_installing(self.source)?;
-        if is_dropped {
-            self.store_last_vote(&removed_replica.unwrap_or_default(), vote, last)
+        last_entry: LogId,
+    ) -> Result<(), MigrationError> {
+        if condition != ReplicaCondition::Complete {
+            // The migration drops an incomplete replica's rows and entries, which counts as a deletion.
+            self.store_tombstone(&earlier_tombstone.unwrap_or_default(), vote, last_entry)
                 .await?;
-        } else if let Some(removed_replica) = removed_replica {
-            // The current replica keeps its own vote and log, so store only those of the removed one.
-            self.store_last_vote(&removed_replica, None, LogId::default()).await?;
+        } else if let Some(earlier_tombstone) = earlier_tombstone {
+            // The replica stays, so the tombstone of its predecessor is copied with nothing added.
+            self.store_tombstone(&earlier_tombstone, None, LogId::default()).await?;
         }
 
-        if !is_being_removed && let Some(vote) = vote {
+        // A replica that was installing a snapshot is still a member of the group, and restarts with only its vote.
+        if condition != ReplicaCondition::PartlyRemoved
+            && let Some(vote) = vote
+        {
             self.write_to_log(writer, |done| {
-                self.log.save_vote(self.group.0, records::encode(&vote), done);
+                self.log.save_vote(self.new_group.0, records::encode(&vote), done);
             })?;
         }
-        Ok(!is_dropped)
+        Ok(())
     }
 
     /// Reads the log entry at a format 1 index, and returns its id in the current format.
     fn id_at_old_index(&self, index: u64) -> Result<LogId, MigrationError> {
-        let entries = self.old_log.read(self.source.0, index, index + 1, BATCH_BYTES_MAX)?;
+        let entries = self.old_log.read(self.old_group.0, index, index + 1, BATCH_BYTES_MAX)?;
         let entry = entries.first().ok_or_else(|| self.missing(index))?;
         let (id, _): (old::LogId, Payload<'_>) = old::read("log entry", entry)?;
         Ok(convert::log_id(id))
     }
 
     fn missing(&self, index: u64) -> MigrationError {
-        MigrationError::Damaged(format!("group {}: log entry {index} is missing", self.source))
+        MigrationError::Damaged(format!("group {}: log entry {index} is missing", self.old_group))
     }
 
     /// Stores the last vote and last log id of a removed replica, in the format of `cluster/raft/tombstone.rs`, so that
     /// a later replica on this node cannot cast a conflicting vote.
-    async fn store_last_vote(&self, earlier: &Promised, vote: Option<Vote>, last: LogId) -> Result<(), MigrationError> {
+    async fn store_tombstone(&self, earlier: &Promised, vote: Option<Vote>, last: LogId) -> Result<(), MigrationError> {
         let vote = vote.or(earlier.vote.map(convert::vote)).unwrap_or_default();
         let last = last.max(earlier.last.map(convert::log_id).unwrap_or_default());
         let departure = Departure {
             is_done: true,
             promised: records::encode(&(vote, last)).into(),
         };
-        Ok(departure::keep(self.kv.as_ref(), self.group, &departure).await?)
+        Ok(departure::keep(self.kv.as_ref(), self.new_group, &departure).await?)
     }
 
     /// Submits a write to the new log, and runs the writer until that write has finished.
@@ -233,7 +271,7 @@ impl GroupMigration<'_> {
         position: &AppliedPosition,
         fingerprint: &mut Fingerprint,
     ) -> Result<(), MigrationError> {
-        let (store, mut meta) = GroupStore::open(self.kv.clone(), self.identity.groups, self.group)?;
+        let (store, mut meta) = GroupStore::open(self.kv.clone(), self.identity.groups, self.new_group)?;
         meta.applied = records::encode(position).into();
         meta.state.generation = old_meta.generation;
         meta.state.leader = old_meta.leader;
@@ -241,10 +279,10 @@ impl GroupMigration<'_> {
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
         // The directory group is built from another group's Raft state, and takes none of that group's tasks.
-        if self.source == self.group {
+        if !self.is_directory_group() {
             let groups = self.identity.groups;
             self.old_state
-                .each_task(groups, self.group, old_meta.digest, |key, rows| {
+                .each_task(groups, self.new_group, old_meta.digest, |key, rows| {
                     let rows = convert::rows(rows);
                     // The task is new to the checksum, so there are no earlier rows to subtract.
                     fingerprint.replace(key, None, Some(&rows));
@@ -260,8 +298,10 @@ impl GroupMigration<'_> {
                 })?;
         }
 
-        // Even an empty last batch is written, because it stores the group's log position.
-        if position.applied.index > 0 {
+        // The last batch also stores the log position, so it is needed even if it is empty. Only a replica that has
+        // never applied an entry has neither tasks nor a position.
+        let has_applied_entries = position.applied.index > 0;
+        if has_applied_entries {
             store.restore(&mut meta, batch)?;
         }
         Ok(())
@@ -279,21 +319,23 @@ impl GroupMigration<'_> {
             start: mut next_old_index,
             end,
         } = indexes;
-        // The entries before the range are applied, and so committed. This is the new index of the last of them.
-        let mut commit_index = next_old_index;
+        // The entries before the range are applied, and so committed.
+        let mut commit_index = to_new_index(next_old_index) - 1;
         let mut voter_change_index = None;
 
         while next_old_index < end {
-            // An entry's new index is its old one plus 1.
-            let first_new_index = next_old_index + 1;
+            let first_new_index = to_new_index(next_old_index);
+            let old_entries = self
+                .old_log
+                .read(self.old_group.0, next_old_index, end, BATCH_BYTES_MAX)?;
             let mut entries = Vec::new();
-            for bytes in self.old_log.read(self.source.0, next_old_index, end, BATCH_BYTES_MAX)? {
+            for bytes in old_entries {
                 let (id, payload): (old::LogId, Payload<'_>) = old::read("log entry", &bytes)?;
                 if id.index != next_old_index {
                     return Err(self.missing(next_old_index));
                 }
                 next_old_index += 1;
-                let new_index = id.index + 1;
+                let new_index = to_new_index(id.index);
 
                 let ops;
                 let content = match payload {
@@ -320,7 +362,7 @@ impl GroupMigration<'_> {
                 return Err(self.missing(next_old_index));
             }
             self.write_to_log(writer, |done| {
-                self.log.append(self.group.0, first_new_index, entries, done);
+                self.log.append(self.new_group.0, first_new_index, entries, done);
             })?;
         }
 
@@ -328,9 +370,10 @@ impl GroupMigration<'_> {
         // is in the log, but in the current format only once it is committed. After a migration, this replica could
         // therefore elect a leader among the old voters, while the new voters may have continued without them.
         if voter_change_index.is_some_and(|index| index > commit_index) {
-            return Err(MigrationError::ChangingVoters(self.source));
+            return Err(MigrationError::ChangingVoters(self.old_group));
         }
-        self.log.save_committed(self.group.0, records::encode(&commit_index));
+        self.log
+            .save_committed(self.new_group.0, records::encode(&commit_index));
         Ok(())
     }
 
@@ -339,15 +382,16 @@ impl GroupMigration<'_> {
         let mut ops = Vec::new();
         for op in old::read::<Vec<old::Op<'_>>>("operations", bytes)? {
             if let old::Op::Lead(node) = op {
-                replay.generation += 1;
+                replay.leader_generation += 1;
                 ops.push(EncodedOps::one(&Op::Lead { node }));
             }
 
-            // The directory takes only the leaders from its source, and none of the tasks.
-            if self.source != self.group {
+            // The directory group copies only the changes of leader, and none of the tasks.
+            if self.is_directory_group() {
                 continue;
             }
-            let Some(key) = machine::task_of(&op, replay.generation) else {
+            // Skip an operation that concerns no task, or that an earlier leader has proposed for one of its runs.
+            let Some(key) = machine::task_of(&op, replay.leader_generation) else {
                 continue;
             };
             let rows = match replay.tasks.entry(key) {

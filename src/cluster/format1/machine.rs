@@ -2,13 +2,13 @@
 //! release that used format 1 computes.
 
 use crate::format1::records::{
-    AttemptResult, Claim, FireRef, Op, OpenFire, Outcome, Rows, Settle, Spec, State, Verdict,
+    AttemptReport, AttemptResult, Claim, Op, Outcome, RetryingRun, Rows, RunRef, Spec, State, Verdict,
 };
 use xcron_core::stored::RecordError;
 use xcron_core::task::Life;
 use xcron_types::id::TaskKey;
 
-const OPEN_FIRES_MAX: usize = 8;
+const RETRYING_RUNS_MAX: usize = 8;
 const OUTCOMES_KEPT: usize = 8;
 
 /// Returns the key of the task that `op` may change. `None` if `op` concerns no task, or if it claims or reports a run
@@ -17,7 +17,7 @@ pub(super) fn task_of(op: &Op<'_>, generation: u64) -> Option<TaskKey> {
     match op {
         Op::Lead(_) => None,
         Op::Create { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } | Op::Update { key, .. } => Some(*key),
-        Op::Settle(fire, _) | Op::Claim { of: fire, .. } => (fire.generation == generation).then_some(fire.key),
+        Op::Settle(run, _) | Op::Claim { of: run, .. } => (run.generation == generation).then_some(run.key),
     }
 }
 
@@ -40,7 +40,7 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
     };
 
     // An operation whose guard fails is outdated, and changes nothing.
-    let is_current = |fire: &FireRef| state.life == Life::Pending && state.revision == fire.revision;
+    let is_current = |run: &RunRef| state.life == Life::Pending && state.revision == run.revision;
     match *op {
         Op::Update {
             spec,
@@ -64,17 +64,17 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
             *stored_spec = None;
         }
         Op::Expire { at_ms, .. } if state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms) => *task = None,
-        Op::Settle(ref fire, ref report) if is_current(fire) => settle(state, fire, report),
+        Op::Settle(ref run, ref report) if is_current(run) => record_attempt(state, run, report),
         Op::Claim {
-            of: ref fire,
+            of: ref run,
             at_ms,
             next_due_ms,
-        } if is_current(fire) && state.claim.is_none() => {
+        } if is_current(run) && state.claim.is_none() => {
             // A claim announces the only attempt of an at-most-once run, which is attempt 1.
-            state.claim = take_run(state, fire, 1, at_ms, next_due_ms).map(|run| Claim {
-                due_ms: fire.due_ms,
-                run,
-                generation: fire.generation,
+            state.claim = take_run(state, run, 1, at_ms, next_due_ms).map(|run_number| Claim {
+                due_ms: run.due_ms,
+                run_number,
+                generation: run.generation,
                 at_ms,
             });
         }
@@ -84,11 +84,11 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
 }
 
 /// Records the result of an attempt: schedules a retry or ends the run, and finishes a task that has nothing left to do.
-fn settle(state: &mut State, fire: &FireRef, report: &Settle) {
-    let is_claimed = state.claim.is_some_and(|claim| claim.due_ms == fire.due_ms);
-    let Some(run) = take_run(state, fire, report.attempt, report.at_ms, report.next_due_ms) else {
+fn record_attempt(state: &mut State, run: &RunRef, report: &AttemptReport) {
+    let is_claimed = state.claim.is_some_and(|claim| claim.due_ms == run.due_ms);
+    let Some(run_number) = take_run(state, run, report.attempt, report.at_ms, report.next_due_ms) else {
         // The report is a duplicate, and is only counted.
-        state.repeated += 1;
+        state.duplicate_reports += 1;
         return;
     };
 
@@ -103,17 +103,16 @@ fn settle(state: &mut State, fire: &FireRef, report: &Settle) {
     match report.result {
         // A claimed run is delivered at most once, so it is never retried.
         AttemptResult::Retry { at_ms } if !is_claimed => {
-            let retrying = OpenFire {
-                due_ms: fire.due_ms,
-                run,
+            let retrying = RetryingRun {
+                due_ms: run.due_ms,
+                run_number,
                 attempts: report.attempt,
                 retry_ms: at_ms,
             };
-            let index = state.open.partition_point(|open| open.due_ms < fire.due_ms);
-            state.open.insert(index, retrying);
-            // `open` has the runs that wait for a retry. If there are too many, the oldest fails.
-            if state.open.len() > OPEN_FIRES_MAX {
-                let oldest = state.open.remove(0);
+            let index = state.retrying.partition_point(|retry| retry.due_ms < run.due_ms);
+            state.retrying.insert(index, retrying);
+            if state.retrying.len() > RETRYING_RUNS_MAX {
+                let oldest = state.retrying.remove(0);
                 record_outcome(state, outcome(oldest.due_ms, oldest.attempts, Verdict::Failed));
             }
         }
@@ -123,14 +122,14 @@ fn settle(state: &mut State, fire: &FireRef, report: &Settle) {
                 AttemptResult::Unknown => Verdict::SkippedUnknown,
                 AttemptResult::Retry { .. } | AttemptResult::Failed | AttemptResult::Stop => Verdict::Failed,
             };
-            record_outcome(state, outcome(fire.due_ms, report.attempt, verdict));
+            record_outcome(state, outcome(run.due_ms, report.attempt, verdict));
         }
     }
 
     if report.result == AttemptResult::Stop {
         cancel_all(state, report.at_ms);
     }
-    if state.next_due_ms.is_none() && state.open.is_empty() && state.claim.is_none() {
+    if state.next_due_ms.is_none() && state.retrying.is_empty() && state.claim.is_none() {
         state.life = Life::Finished;
         state.expire_ms = Some(report.expire_ms);
     }
@@ -138,26 +137,27 @@ fn settle(state: &mut State, fire: &FireRef, report: &Settle) {
 
 /// Removes a run from the task's claimed, retrying or next-due runs, and returns its run number. Returns `None` if this
 /// attempt or a later one was already reported.
-fn take_run(state: &mut State, fire: &FireRef, attempt: u16, at_ms: u64, next_due_ms: Option<u64>) -> Option<u64> {
-    if let Some(claim) = state.claim.take_if(|claim| claim.due_ms == fire.due_ms) {
-        return Some(claim.run);
+fn take_run(state: &mut State, run: &RunRef, attempt: u16, at_ms: u64, next_due_ms: Option<u64>) -> Option<u64> {
+    if let Some(claim) = state.claim.take_if(|claim| claim.due_ms == run.due_ms) {
+        return Some(claim.run_number);
     }
 
-    if let Some(index) = state.open.iter().position(|open| open.due_ms == fire.due_ms) {
-        if attempt <= state.open[index].attempts {
+    if let Some(index) = state.retrying.iter().position(|retry| retry.due_ms == run.due_ms) {
+        if attempt <= state.retrying[index].attempts {
             return None;
         }
-        return Some(state.open.remove(index).run);
+        return Some(state.retrying.remove(index).run_number);
     }
 
-    // Otherwise this is the first attempt of the task's next due time.
-    if state.next_due_ms != Some(fire.expected_ms) {
+    // Otherwise this must be a first attempt. After an outage, a run skips the missed due times from `oldest_due_ms` up
+    // to its own `due_ms`. If it skips none, the two are equal.
+    if state.next_due_ms != Some(run.oldest_due_ms) {
         return None;
     }
-    if fire.skipped > 0 {
+    if run.skipped > 0 {
         let skipped = Outcome {
-            due_ms: fire.expected_ms,
-            count: fire.skipped,
+            due_ms: run.oldest_due_ms,
+            count: run.skipped,
             attempts: 0,
             verdict: Verdict::SkippedMisfire,
             status: 0,
@@ -167,13 +167,13 @@ fn take_run(state: &mut State, fire: &FireRef, attempt: u16, at_ms: u64, next_du
     }
 
     // A run's number is the count of due times so far, including the skipped ones.
-    state.dues_past += fire.skipped + 1;
+    state.due_times_passed += run.skipped + 1;
     state.next_due_ms = next_due_ms;
-    Some(state.dues_past)
+    Some(state.due_times_passed)
 }
 
 fn record_outcome(state: &mut State, outcome: Outcome) {
-    *state.counts.of(outcome.verdict.today()) += outcome.count;
+    *state.counts.of(outcome.verdict.to_current_format()) += outcome.count;
     state.outcomes.push(outcome);
     if state.outcomes.len() > OUTCOMES_KEPT {
         state.outcomes.remove(0);
@@ -183,12 +183,12 @@ fn record_outcome(state: &mut State, outcome: Outcome) {
 /// Records the task's retrying runs, its claimed run and its next due time as cancelled.
 fn cancel_all(state: &mut State, at_ms: u64) {
     // Each run becomes a pair of its due time and its number of attempts.
-    let retrying = std::mem::take(&mut state.open)
+    let retrying = std::mem::take(&mut state.retrying)
         .into_iter()
         .map(|run| (run.due_ms, run.attempts));
     let claimed = state.claim.take().map(|claimed| (claimed.due_ms, 1));
     let next = state.next_due_ms.take().map(|due_ms| (due_ms, 0));
-    state.dues_past += u64::from(next.is_some());
+    state.due_times_passed += u64::from(next.is_some());
 
     for (due_ms, attempts) in retrying.chain(claimed).chain(next) {
         let cancelled = Outcome {

@@ -74,7 +74,7 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
-    pub fn today(self) -> task::Verdict {
+    pub fn to_current_format(self) -> task::Verdict {
         match self {
             Self::Delivered => task::Verdict::Delivered,
             Self::Failed => task::Verdict::Failed,
@@ -97,9 +97,9 @@ pub(super) struct Outcome {
 
 /// A run that is waiting for its next attempt.
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct OpenFire {
+pub(super) struct RetryingRun {
     pub due_ms: u64,
-    pub run: u64,
+    pub run_number: u64,
     pub attempts: u16,
     pub retry_ms: u64,
 }
@@ -107,7 +107,7 @@ pub(super) struct OpenFire {
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(super) struct Claim {
     pub due_ms: u64,
-    pub run: u64,
+    pub run_number: u64,
     pub generation: u64,
     pub at_ms: u64,
 }
@@ -117,14 +117,14 @@ type TargetHash = u32;
 
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct State {
-    _target: TargetHash,
+    _unused_target_hash: TargetHash,
     pub revision: u32,
     pub life: Life,
     pub next_due_ms: Option<u64>,
-    pub dues_past: u64,
+    pub due_times_passed: u64,
     pub counts: Counts,
-    pub repeated: u64,
-    pub open: Vec<OpenFire>,
+    pub duplicate_reports: u64,
+    pub retrying: Vec<RetryingRun>,
     pub outcomes: Vec<Outcome>,
     pub expire_ms: Option<u64>,
     #[serde(skip)]
@@ -132,16 +132,17 @@ pub(super) struct State {
 }
 
 impl State {
+    /// Returns the state of a newly created task that is first due at `due_ms`.
     pub fn new(due_ms: u64) -> Self {
         Self {
-            _target: 0,
+            _unused_target_hash: 0,
             revision: 1,
             life: Life::Pending,
             next_due_ms: Some(due_ms),
-            dues_past: 0,
+            due_times_passed: 0,
             counts: Counts::default(),
-            repeated: 0,
-            open: Vec::new(),
+            duplicate_reports: 0,
+            retrying: Vec::new(),
             outcomes: Vec::new(),
             expire_ms: None,
             claim: None,
@@ -171,14 +172,14 @@ pub(super) enum Op<'a> {
         key: TaskKey,
         spec: &'a [u8],
         due_ms: u64,
-        _target: TargetHash,
+        _unused_target_hash: TargetHash,
     },
     Delete {
         key: TaskKey,
         at_ms: u64,
         expire_ms: u64,
     },
-    Settle(FireRef, Settle),
+    Settle(RunRef, AttemptReport),
     Expire {
         key: TaskKey,
         at_ms: u64,
@@ -187,12 +188,12 @@ pub(super) enum Op<'a> {
         key: TaskKey,
         spec: &'a [u8],
         due_ms: u64,
-        _target: TargetHash,
+        _unused_target_hash: TargetHash,
         revision: u32,
         at_ms: u64,
     },
     Claim {
-        of: FireRef,
+        of: RunRef,
         at_ms: u64,
         next_due_ms: Option<u64>,
     },
@@ -200,19 +201,19 @@ pub(super) enum Op<'a> {
 
 /// Identifies the run that an operation applies to.
 #[derive(Debug, Deserialize)]
-pub(super) struct FireRef {
+pub(super) struct RunRef {
     pub key: TaskKey,
     pub generation: u64,
     pub revision: u32,
     pub due_ms: u64,
     /// The task's next due time when the run started. If the run skips missed due times, this is the first of them, and
     /// `skipped` is their number.
-    pub expected_ms: u64,
+    pub oldest_due_ms: u64,
     pub skipped: u64,
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Settle {
+pub(super) struct AttemptReport {
     pub attempt: u16,
     pub result: AttemptResult,
     pub status: u16,
@@ -283,6 +284,13 @@ pub(super) struct Meta {
     _pending: u64,
     /// A checksum of the group's tasks: the wrapping sum of the hashes of their state rows.
     pub digest: u64,
+}
+
+/// The removal of a group's replica from this node.
+pub(super) struct Removal {
+    pub promised: Promised,
+    /// `false` if the node stopped while it was still deleting the replica.
+    pub is_done: bool,
 }
 
 /// The last Raft vote and last log id of a removed replica. Later votes on this node must respect them.

@@ -10,7 +10,7 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, Slice};
 
 use crate::format1::error::MigrationError;
 use crate::format1::files;
-use crate::format1::records::{self, Meta, Promised, Rows, Spec, State};
+use crate::format1::records::{self, Meta, Removal, Rows, Spec, State};
 use xcron_core::apply::digest_of_row;
 use xcron_core::task::Life;
 use xcron_storage::store::fjall_kv::{OPENING_THREAD, check_journals};
@@ -39,10 +39,12 @@ impl OldState {
 
         // Open on a separate thread, because fjall panics on some kinds of corruption.
         let thread = std::thread::Builder::new().name(OPENING_THREAD.to_owned());
-        let opening = thread.spawn(move || builder.open()).map_err(files::refused(path))?;
+        let opening = thread.spawn(move || builder.open()).map_err(files::io_error_at(path))?;
         let opened = opening.join().map_err(|_| damaged("its files are inconsistent"))?;
         let database = opened.map_err(|error| match error {
-            fjall::Error::Io(error) if error.kind() == std::io::ErrorKind::StorageFull => files::refused(path)(error),
+            fjall::Error::Io(error) if error.kind() == std::io::ErrorKind::StorageFull => {
+                files::io_error_at(path)(error)
+            }
             error => damaged(error),
         })?;
 
@@ -77,14 +79,14 @@ impl OldState {
         Ok(meta)
     }
 
-    /// Returns the vote and log position of the group's last removed replica, and whether the removal has finished.
-    /// Returns `None` if no replica was removed.
-    pub fn departure(&self, group: GroupId) -> Result<Option<(Promised, bool)>, MigrationError> {
+    /// Returns the record of the last removal of the group's replica from this node, or `None` if there was none.
+    pub fn last_removal(&self, group: GroupId) -> Result<Option<Removal>, MigrationError> {
         let Some(row) = self.fact(Fact::Departed, group)? else {
             return Ok(None);
         };
         let (is_done, promised): (bool, &[u8]) = records::read("departure", &row)?;
-        Ok(Some((records::read("departure", promised)?, is_done)))
+        let promised = records::read("departure", promised)?;
+        Ok(Some(Removal { promised, is_done }))
     }
 
     /// Whether the node was stopped while it was installing a snapshot of the group.
