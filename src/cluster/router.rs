@@ -153,7 +153,7 @@ pub trait Tasks: Send + Sync + 'static {
         from: Cursor,
         consistency: Consistency,
     ) -> BoxFuture<'r, CallResult<Page>> {
-        match selection::shared_index(namespace.as_str(), facet, consistency) {
+        match selection::index_for_older_release(namespace.as_str(), facet, consistency) {
             Some(facet) => self.find(FoundBy::Facet(facet), from),
             None => self.page(from, consistency),
         }

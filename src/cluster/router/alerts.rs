@@ -54,8 +54,10 @@ pub trait AlertCalls: Send + Sync + 'static {
     }
 }
 
-/// Reads all auxiliary rows (replicated state outside any task) of type `R` whose keys begin with `prefix`. There is no
-/// limit, so use this only for types with a few rows per rule or namespace.
+/// Reads all auxiliary rows (replicated state outside any task) of type `R` whose keys begin with `prefix`.
+///
+/// There is no limit, so use this only for types with a few rows per rule or namespace. Most such types belong to
+/// alerts, hence the name.
 pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<Vec<(AuxKey, R)>, StoreError> {
     let mut rows = Vec::new();
     let mut from = Vec::new();
@@ -63,8 +65,8 @@ pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<
     loop {
         let page = store.rows_bounded::<R>(prefix, &from, ROWS_AT_ONCE)?;
         let next = match page.found.get(ROWS_AT_ONCE - 1) {
-            // The page is full. Appending a zero byte gives the first position after its last key.
-            Some((last, _)) => Some([&last.order[..], &last.home.0, &[0]].concat()),
+            Some((last_of_full_page, _)) => Some(position_after(last_of_full_page)),
+            // A short page is the last, unless the scan has stopped early after skipping many deleted rows.
             None => page.stopped_at,
         };
         rows.extend(page.found);
@@ -75,6 +77,21 @@ pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<
         }
         tokio::task::yield_now().await;
     }
+}
+
+/// Returns the first scan position after `key`: the bytes by which the key is sorted, followed by a zero byte.
+fn position_after(key: &AuxKey) -> Vec<u8> {
+    [&key.order[..], &key.home.0, &[0]].concat()
+}
+
+/// Reads the group's copy of the alert rules.
+fn stored_rules(store: &GroupStore) -> Result<RuleSet, StoreError> {
+    Ok(store.row(&RuleSet::row(store.home()))?.unwrap_or_default())
+}
+
+/// Whether every member of the group can apply a diff of the rules, which release 0.2.0 cannot.
+fn supports_rule_diffs(store: &GroupStore) -> bool {
+    store.has_started_tracking()
 }
 
 requests! { |replicas, group|
@@ -155,7 +172,7 @@ impl AlertCalls for Router {
 }
 
 async fn deliveries(store: &GroupStore, namespace: &str) -> Result<Vec<Delivery>, StoreError> {
-    let rules = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
+    let rules = stored_rules(store)?;
     let mailboxes = alert_rows::<Mailbox>(store, &MailboxId::prefix(namespace)).await?;
     let deliveries = (mailboxes.into_iter()).filter_map(|(_, mailbox)| Delivery::of(mailbox, &rules));
     Ok(deliveries.collect())
@@ -163,7 +180,7 @@ async fn deliveries(store: &GroupStore, namespace: &str) -> Result<Vec<Delivery>
 
 /// Returns an alert rule's unsent messages, followed by its latest sent ones. Empty if the rule does not exist.
 fn messages(store: &GroupStore, namespace: &str, rule_name: &str) -> Result<Vec<KeptMessage>, StoreError> {
-    let RuleSet { rules, .. } = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
+    let RuleSet { rules, .. } = stored_rules(store)?;
     let rule = rules
         .iter()
         .find(|stored| stored.namespace == *namespace && stored.name == *rule_name);
@@ -194,13 +211,13 @@ impl Replicas {
     /// rules that the Raft group already stores, because most rules belong to other namespaces and are unchanged.
     async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
         let store = group.store();
-        // Use a diff only for an ordinary update, which names no version to replace, in a group past release 0.2.0.
+        // Use a diff only for an ordinary update, which names no version to replace.
         if let AlertOp::SetRules { rules, replaces: None } = op
-            && store.has_started_tracking()
+            && supports_rule_diffs(store)
         {
             // Retry on a conflict: the leader's background loop often proposes the same rules at the same moment.
             for _ in 0..EDIT_RACES_MAX {
-                let stored: RuleSet = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
+                let stored = stored_rules(store)?;
                 if stored.version >= rules.version {
                     return Ok(false);
                 }

@@ -51,7 +51,11 @@ impl Router {
     /// Turns each "unknown calendar" rejection in `results` into a retryable error, unless the directory (the
     /// replicated cluster settings) confirms that the calendar does not exist. The task's group may simply not have
     /// received the calendar yet.
-    pub(super) async fn check_unknown_calendars(&self, requests: &[Request], results: &mut [CallResult<Written>]) {
+    pub(super) async fn make_calendar_errors_retryable(
+        &self,
+        requests: &[Request],
+        results: &mut [CallResult<Written>],
+    ) {
         let newest = self.newest_directory().await;
         for (request, result) in requests.iter().zip(results) {
             if let Err(Failed::Rejected(Rejection::UnknownCalendar(name))) = result {

@@ -120,8 +120,7 @@ fn overdue(group: &Group, cursor: OverdueCursor, restored: &Restored, now_ms: u6
             && let Some(task) = store.task_without_calendar(key)?
         {
             let must_not_repeat = task.definition.delivery == Delivery::AtMostOnce || task.definition.period.is_some();
-            // `false` has one-shot tasks judged by their due time too, like recurring ones.
-            let is_withheld = must_not_repeat && restored.marks(task.created_ms, false, at_ms).is_some();
+            let is_withheld = must_not_repeat && old_cluster_may_have_sent(restored, task.created_ms, at_ms);
             runs.push((task.id, at_ms, is_withheld));
         }
     }
@@ -134,6 +133,14 @@ fn overdue(group: &Group, cursor: OverdueCursor, restored: &Restored, now_ms: u6
     Ok((runs, next))
 }
 
+/// Whether the cluster whose backup was `restored` may have sent the run due at `due_ms` after that backup.
+fn old_cluster_may_have_sent(restored: &Restored, task_created_ms: u64, due_ms: u64) -> bool {
+    // With `true`, a one-shot task would count whatever its due time, because it may have been deleted. Only sending
+    // matters here.
+    let is_once = false;
+    restored.marks(task_created_ms, is_once, due_ms).is_some()
+}
+
 impl ContinuityCalls for Router {
     /// Reads each group's new log entries for the continuous backup. `positions` has the log index after which to read,
     /// for each group in order.
@@ -141,12 +148,14 @@ impl ContinuityCalls for Router {
         Box::pin(async move {
             self.require(Feature::Continuity)?;
             let group_count = self.groups().count();
-            let bytes_per_group = READ_BYTES_MAX / group_count.with_directory().count();
+            // The groups of tasks are followed by one more, the directory, which stores the cluster's settings.
+            let group_ids = || group_count.with_directory();
+            let bytes_per_group = READ_BYTES_MAX / group_ids().count();
 
             // Each group starts with an empty slice, which stays if the group does not respond.
             let mut slices = Vec::new();
             let mut requests = Vec::new();
-            for (index, group) in group_count.with_directory().enumerate() {
+            for (index, group) in group_ids().enumerate() {
                 // A group without a position returns no entries, because none follows `u64::MAX`.
                 let after = positions.get(index).copied().unwrap_or(u64::MAX);
                 slices.push(LogSlice {
@@ -168,9 +177,10 @@ impl ContinuityCalls for Router {
             };
             self.scatter(requests.into_iter(), GROUPS_AT_ONCE, gather).await;
 
+            let oldest_release_in_cluster = self.0.hints.release();
             Ok(LogRead {
                 slices,
-                release: self.0.hints.release(),
+                release: oldest_release_in_cluster,
                 ..LogRead::default()
             })
         })

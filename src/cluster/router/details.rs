@@ -74,55 +74,53 @@ impl History {
         history
     }
 
-    /// Builds a history page from the finished runs before the cursor `before`, adding the runs in progress from
-    /// `state` and the `stored` attempt details. The page is cut short if the details reach their size limit.
+    /// Builds a page of a task's history from `ended`, the finished runs before the cursor `before`.
+    ///
+    /// Adds the runs in progress, and matches each of the `details` (a response or job report) to its attempt. The page
+    /// is cut short if the details reach their size limit.
     pub(super) fn new(
         mut ended: Fires,
         state: &TaskState,
         before: u64,
-        stored: Vec<(AttemptKey, AttemptDetail)>,
+        details: Vec<(AttemptKey, AttemptDetail)>,
     ) -> Self {
         let mut matcher = DetailMatcher {
             state,
-            stored,
+            unmatched: details,
             attached: Vec::new(),
         };
         matcher.add_heartbeats();
 
-        // Only the first page shows the runs in progress. They take their details on every page, so that no finished
-        // run with the same due time gets them.
-        let mut open = runs_in_progress(state);
-        for fire in &mut open {
-            matcher.attach_details(fire.live.fire, &mut fire.attempts);
-        }
+        // Only the first page shows the runs in progress. They are matched on every page all the same, which uses up
+        // their details, so that no finished run with the same due time gets them.
+        let mut in_progress = runs_in_progress(state);
+        matcher.match_runs_in_progress(&mut in_progress);
         if before != NEWEST {
-            open.clear();
+            in_progress.clear();
             matcher.attached.clear();
         }
 
-        // A cursor counts outcomes from the task's first. Older outcomes are in full pages, and the newest in the
-        // state.
-        let total_outcomes = u64::from(state.pages.end) * HISTORY_PAGE_OUTCOMES as u64 + state.outcomes.len() as u64;
-        let mut kept_runs = 0;
-        for fire in &mut ended.fires {
-            // Keep at least one run, so that paging always advances.
-            if kept_runs > 0 && matcher.bytes() >= HISTORY_DETAIL_BYTES_MAX {
-                ended.next = Some(before.min(total_outcomes).saturating_sub(kept_runs as u64));
-                break;
-            }
-            if fire.outcome.attempts > 0 {
-                matcher.attach_details(fire.outcome.fire, &mut fire.attempts);
-            }
-            kept_runs += 1;
+        let finished_runs = &mut ended.fires;
+        let runs_that_fit = matcher.match_finished_runs(finished_runs);
+        if runs_that_fit < finished_runs.len() {
+            finished_runs.truncate(runs_that_fit);
+            // A cursor counts outcomes from the task's first, and pages go from the newest to the oldest.
+            let page_start = before.min(total_outcomes(state));
+            ended.next = Some(page_start.saturating_sub(runs_that_fit as u64));
         }
-        ended.fires.truncate(kept_runs);
 
         Self {
             ended,
-            open,
+            open: in_progress,
             details: matcher.attached,
         }
     }
+}
+
+/// Counts the outcomes that a task has ever had. The newest are in its state, and the others were moved to stored
+/// pages of a fixed size.
+fn total_outcomes(state: &TaskState) -> u64 {
+    u64::from(state.pages.end) * HISTORY_PAGE_OUTCOMES as u64 + state.outcomes.len() as u64
 }
 
 fn key_of(attempt: &AttemptRecord) -> AttemptKey {
@@ -150,6 +148,7 @@ fn runs_in_progress(state: &TaskState) -> Vec<OpenFire> {
 
         runs.push(OpenFire {
             live: *live,
+            // A run keeps its id when the task is edited, so the revision in the id may be older than the task's.
             revision: state.id_revision(live.fire),
             attempts: attempts.copied().collect(),
         });
@@ -160,7 +159,7 @@ fn runs_in_progress(state: &TaskState) -> Vec<OpenFire> {
 /// Matches a task's stored responses and job reports to its attempts. Runs are processed newest first.
 struct DetailMatcher<'a> {
     state: &'a TaskState,
-    stored: Vec<(AttemptKey, AttemptDetail)>,
+    unmatched: Vec<(AttemptKey, AttemptDetail)>,
     attached: Vec<(AttemptKey, u64, AttemptDetail)>,
 }
 
@@ -172,25 +171,47 @@ impl DetailMatcher<'_> {
                 fire: live.fire,
                 number: live.attempts,
             };
-            let mut detail = match self.stored.iter().position(|(stored_key, _)| *stored_key == key) {
-                Some(index) => self.stored.remove(index).1,
+            let mut detail = match self.unmatched.iter().position(|(stored_key, _)| *stored_key == key) {
+                Some(index) => self.unmatched.remove(index).1,
                 None => AttemptDetail::default(),
             };
 
             detail.report = heartbeat(job);
-            self.stored.push((key, detail));
+            self.unmatched.push((key, detail));
         }
     }
 
-    /// Moves the details of one run from `stored` to `attached`. An attempt that is known only from its job's reports
-    /// is added to `attempts`; this happens when the leader died before it could record the response.
-    fn attach_details(&mut self, fire: FireKey, attempts: &mut Vec<AttemptRecord>) {
-        for (key, detail) in self.stored.extract_if(.., |(key, _)| key.fire == fire) {
-            let recorded = attempts.iter().rfind(|attempt| attempt.number == key.number);
+    fn match_runs_in_progress(&mut self, runs: &mut [OpenFire]) {
+        for run in runs {
+            self.take_details_of(run.live.fire, &mut run.attempts);
+        }
+    }
+
+    /// Attaches the details of `runs` until they reach the size limit of a page. Returns the number of runs that fit.
+    fn match_finished_runs(&mut self, runs: &mut [EndedFire]) -> usize {
+        for (matched_runs, run) in runs.iter_mut().enumerate() {
+            // Keep at least one run, so that paging always advances.
+            if matched_runs > 0 && self.bytes() >= HISTORY_DETAIL_BYTES_MAX {
+                return matched_runs;
+            }
+            if run.outcome.attempts > 0 {
+                self.take_details_of(run.outcome.fire, &mut run.attempts);
+            }
+        }
+        runs.len()
+    }
+
+    /// Moves the details of one run from `unmatched` to `attached`. An attempt that is known only from its job's
+    /// reports is added to `run_attempts`; this happens when the leader died before it could record the response.
+    fn take_details_of(&mut self, run: FireKey, run_attempts: &mut Vec<AttemptRecord>) {
+        let attempts_of_all_runs = &self.state.attempts;
+        for (key, detail) in self.unmatched.extract_if(.., |(key, _)| key.fire == run) {
+            let recorded = run_attempts.iter().rfind(|attempt| attempt.number == key.number);
             let recorded_ms = recorded.map(|attempt| attempt.at_ms);
 
-            // Runs of two revisions can share a due time. The detail belongs to the newest attempt with its key.
-            let newest = self.state.attempts.iter().rfind(|attempt| key_of(attempt) == key);
+            // Runs of two revisions can share a due time, and so a key. The detail belongs to the newest attempt with
+            // that key. If that attempt is another run's, discard the detail instead of showing it with the wrong run.
+            let newest = attempts_of_all_runs.iter().rfind(|attempt| key_of(attempt) == key);
             if newest.is_some_and(|newest| recorded_ms != Some(newest.at_ms)) {
                 continue;
             }
@@ -199,8 +220,8 @@ impl DetailMatcher<'_> {
                 self.attached.push((key, at_ms, detail));
             } else if let Some(report) = detail.report.as_ref().or(detail.late_report.as_ref()) {
                 let at_ms = report.at_ms;
-                let index = attempts.partition_point(|attempt| attempt.number < key.number);
-                attempts.insert(index, unrecorded(key, at_ms));
+                let index = run_attempts.partition_point(|attempt| attempt.number < key.number);
+                run_attempts.insert(index, unrecorded(key, at_ms));
                 self.attached.push((key, at_ms, detail));
             }
         }

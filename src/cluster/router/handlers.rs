@@ -37,18 +37,21 @@ impl Replicas {
     /// crates do not compile it again.
     pub(super) fn serve<'a>(&'a self, message: &'a [u8]) -> BoxFuture<'a, Result<Bytes, Refusal>> {
         Box::pin(async move {
+            // The reply to a write also says whether a deleted task's callback had been sent.
+            let write_reply_codec = WithVerdicts;
+
             // These four requests are not declared with `requests!`, because they do their own routing.
             if let Some(request) = wire::WRITE.decode(message) {
                 let written = self.write(&request).await?;
-                return Ok(WithVerdicts.encode(&written));
+                return Ok(write_reply_codec.encode(&written));
             }
             if let Some(batch) = Codec::<Vec<Request>>::decode(&wire::BATCH, message) {
                 let results = self.write_all(&Vec::from_iter(&batch)).await;
-                return Ok(WithVerdicts.encode(&results));
+                return Ok(write_reply_codec.encode(&results));
             }
             if let Some(namespaces) = Codec::<Vec<String>>::decode(&wire::USAGE, message) {
-                let usages = self.quotas().own(self.groups(), &namespaces);
-                return Ok(wire::USAGES.encode(&usages));
+                let usage_on_this_node = self.quotas().own(self.groups(), &namespaces);
+                return Ok(wire::USAGES.encode(&usage_on_this_node));
             }
             if let Some(cursor) = wire::BACKUP_NEXT.decode(message) {
                 let page = self.0.backups.next(self.groups(), &cursor).await?;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::peer::BoxFuture;
 use crate::raft::Group;
-use crate::router::alerts::alert_rows;
+use crate::router::alerts::alert_rows as all_rows_with_prefix;
 use crate::router::call::Router;
 use crate::router::refusal::Refusal;
 use crate::router::replica::{Replicas, unless_frozen};
@@ -23,14 +23,14 @@ use xcron_core::op::Op;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::release::Feature;
 use xcron_core::secondary_index::{Facet, WITH_PERIOD};
-use xcron_core::task::Life;
+use xcron_core::task::{Life, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{DEFAULT, GroupId, Namespace, TaskId, TaskKey};
 
 /// A health report reads an index of tasks with unfinished work (a `WorkIndex`) directly if it has up to about this
 /// many tasks in the whole cluster. For a larger index it uses the latest background scan.
-const FRESH_TASKS: usize = 2_048;
+const DIRECT_READ_TASKS_MAX: usize = 2_048;
 /// Maximum number of namespaces per group that are checked for a missing alert rule.
 const NAMESPACES_MAX: usize = 128;
 const PARENTS_AT_ONCE: usize = 16;
@@ -103,7 +103,7 @@ impl Router {
 
         let reads = by_parent.into_values().map(async |(id, findings)| {
             let state = Tasks::stored_state(self, id).await?;
-            let is_valid_parent = state.is_some_and(|state| state.life != Life::Deleted && state.ledger.is_some());
+            let is_valid_parent = state.is_some_and(|state| is_live_with_period(&state));
             Ok(if is_valid_parent { Vec::new() } else { findings })
         });
         let reads: Vec<_> = reads.collect();
@@ -111,22 +111,28 @@ impl Router {
     }
 }
 
+fn is_live_with_period(state: &TaskState) -> bool {
+    // Only a task with a `period` has an active ledger.
+    state.life != Life::Deleted && state.ledger.is_some()
+}
+
 impl HealthCalls for Router {
     /// Asks every group for its overdue and failed work, and merges the reports that arrive within `DEADLINE`.
     fn work<'a>(&'a self, only_namespace: Option<&'a str>) -> BoxFuture<'a, WorkReport> {
         Box::pin(async move {
+            let group_count = usize::from(self.groups().count().get());
+            let group_ids = self.groups().count().iter();
+
             // Every group counts as unknown until it has sent a complete report.
-            let groups = self.groups().count();
             let mut report = WorkReport {
-                unknown_groups: groups.get().into(),
+                unknown_groups: group_count,
                 ..WorkReport::default()
             };
             let mut summary = WorkSummary::default();
 
-            let requests = groups
-                .iter()
-                .map(|group| ReadWork(group, only_namespace.map(str::to_owned)));
-            let gathering = self.scatter(requests, groups.get().into(), |_, json: String| {
+            let requests = group_ids.map(|group| ReadWork(group, only_namespace.map(str::to_owned)));
+            let requests_at_once = group_count;
+            let gathering = self.scatter(requests, requests_at_once, |_, json: String| {
                 let Ok(group_report) = serde_json::from_str::<WorkReport>(&json) else {
                     return;
                 };
@@ -179,10 +185,11 @@ struct GroupWork<'a> {
     /// The findings from the indexes that were short enough to read now.
     summary: WorkSummary,
     /// The findings from the last finished scans of the longer indexes.
-    scanned: Vec<HealthFinding>,
-    /// Findings that `summary` or `scanned` may already count.
-    possibly_counted: Vec<HealthFinding>,
-    parents: Vec<(String, HealthFinding)>,
+    background_findings: Vec<HealthFinding>,
+    /// Findings that `summary` or `background_findings` may already count.
+    possible_duplicates: Vec<HealthFinding>,
+    /// The id of each task that another one waits for, with the finding to report if it is gone.
+    findings_if_parent_is_gone: Vec<(String, HealthFinding)>,
     /// Whether a long index has no finished scan yet, so that the totals are unknown.
     awaits_first_scan: bool,
 }
@@ -190,102 +197,133 @@ struct GroupWork<'a> {
 impl GroupWork<'_> {
     fn add_background_scans(&mut self, surveys: &Surveys, group: GroupId, index: WorkIndex) {
         match surveys.findings(group, self.only_namespace, |survey| survey.complete.get(&index)) {
-            Some(findings) => self.scanned.extend(findings),
+            Some(findings) => self.background_findings.extend(findings),
             None => self.awaits_first_scan = true,
         }
 
         if let Some(findings) = surveys.findings(group, self.only_namespace, |survey| survey.partial.get(&index)) {
-            self.possibly_counted.extend(findings);
+            self.possible_duplicates.extend(findings);
         }
     }
 
-    /// Adds the findings of a task from `index`. `is_counted_here` is false if another index entry or a scan counts the
-    /// task.
+    /// Adds the findings of a task from `index`. `is_counted_here` is false if another index entry or a background scan
+    /// may count the task too. Its findings are then set aside, to be merged later without counting twice.
     fn add_task(&mut self, task: &SurveyedTask, index: WorkIndex, context: &OverdueContext, is_counted_here: bool) {
         if self.only_namespace.is_some() && task.namespace() != self.only_namespace {
             return;
         }
 
         let assessment = task.assess(context);
+        // A task with a `period` may wait for parent tasks in other groups. The node that merges the groups' reports
+        // looks those parents up, and reports these findings for the missing ones.
         if index == WorkIndex::Facet(Facet::Label(WITH_PERIOD)) {
-            self.parents.extend(assessment.findings_if_parents_are_gone());
+            self.findings_if_parent_is_gone
+                .extend(assessment.findings_if_parents_are_gone());
         }
 
         for finding in assessment.findings() {
             if is_counted_here {
                 self.summary.add(finding);
             } else {
-                self.possibly_counted.push(finding);
+                self.possible_duplicates.push(finding);
             }
         }
     }
 
-    /// Puts the tasks that the leader has noticed in this minute and the last before all other sightings.
-    fn add_recent_sightings(&mut self, surveys: &Surveys, group: GroupId) {
+    /// Adds the tasks that the leader has noticed in this minute or the previous one, ahead of the other possible
+    /// duplicates.
+    fn add_recently_noticed(&mut self, surveys: &Surveys, group: GroupId) {
         for minute in 0..2 {
             if let Some(mut findings) =
                 surveys.findings(group, self.only_namespace, |survey| survey.sighted.get(minute))
             {
                 findings.retain(|finding| finding.task.is_some());
-                self.possibly_counted.splice(0..0, findings);
+                self.possible_duplicates.splice(0..0, findings);
             }
         }
+    }
+
+    /// Adds the findings for the first `tasks_max` tasks of an index of unfinished work. If the index has more, the
+    /// totals come from the leader's background scans instead.
+    async fn add_index(
+        &mut self,
+        group: &Group,
+        index: WorkIndex,
+        surveys: &Surveys,
+        context: &OverdueContext,
+        tasks_max: usize,
+    ) -> Result<(), StoreError> {
+        let store = group.store();
+        // Read up to and including `now_ms`. While a failed run is being retried, its task may be found only through
+        // the retry's entry in the due index, and that entry can be due right now.
+        let (candidates, next_page) = index.read(store, &IndexPosition::default(), context.now_ms + 1, tasks_max)?;
+        let is_whole_index = next_page.is_none();
+        if !is_whole_index {
+            self.add_background_scans(surveys, group.id(), index);
+        }
+
+        for candidate in candidates {
+            if let Some(task) = SurveyedTask::read(store, candidate.key, context.now_ms).await? {
+                // A task may have several index entries, but counts at only one.
+                let is_counted_here = is_whole_index && index.counts(candidate, &task);
+                self.add_task(&task, index, context, is_counted_here);
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the findings that were set aside into `summary`. Rereads their tasks first, up to `tasks_max` for each of
+    /// the two lists, because they may have been fixed since.
+    async fn recheck_and_merge(
+        &mut self,
+        store: &GroupStore,
+        context: &OverdueContext,
+        tasks_max: usize,
+    ) -> Result<(), StoreError> {
+        let background_findings = std::mem::take(&mut self.background_findings);
+        for finding in refresh(store, context, background_findings, tasks_max).await? {
+            self.summary.add(finding);
+        }
+
+        let possible_duplicates = std::mem::take(&mut self.possible_duplicates);
+        for finding in refresh(store, context, possible_duplicates, tasks_max).await? {
+            // Unlike `add`, this avoids counting the runs of a task that is already in the totals.
+            self.summary.add_sighting(finding);
+        }
+        Ok(())
     }
 }
 
 impl Replicas {
     /// Reports the overdue and failed work in one group, of `only_namespace` or of all namespaces.
     ///
-    /// A short index of unfinished tasks is read now. Of a long one only the first page is read, and the totals come
-    /// from the leader's background scans.
+    /// To bound its cost, this reads only a limited number of tasks from each index. The rest is known from `surveys`,
+    /// the results of the leader's background scans.
     async fn work(&self, group: &Group, only_namespace: Option<&str>) -> Result<WorkReport, Refusal> {
-        let surveys = &self.2;
+        let Self(parts, _, surveys) = self;
         let store = group.store();
-        let tasks_max = FRESH_TASKS.div_ceil(self.count());
+        let group_count = self.count();
+        let tasks_max = DIRECT_READ_TASKS_MAX.div_ceil(group_count);
         let _permit = surveys.readers.acquire(only_namespace.unwrap_or_default(), 1).await;
-        let context = surveys
-            .overdue_context(self.0.clock.wall_ms())
-            .ok_or(Refusal::Unknown)?;
+        let context = surveys.overdue_context(parts.clock.wall_ms()).ok_or(Refusal::Unknown)?;
 
         let mut work = GroupWork {
             only_namespace,
             ..GroupWork::default()
         };
         for index in WorkIndex::ALL {
-            // Read up to and including `now_ms`. While a failed run is being retried, its task may be found only
-            // through the retry's entry in the due index, and that entry can be due right now.
-            let (candidates, next) = index.read(store, &IndexPosition::default(), context.now_ms + 1, tasks_max)?;
-            let is_whole_index = next.is_none();
-            if !is_whole_index {
-                work.add_background_scans(surveys, group.id(), index);
-            }
-
-            for candidate in candidates {
-                if let Some(task) = SurveyedTask::read(store, candidate.key, context.now_ms).await? {
-                    // A task may have several index entries, but counts at only one.
-                    let is_counted_here = is_whole_index && index.counts(candidate, &task);
-                    work.add_task(&task, index, &context, is_counted_here);
-                }
-            }
+            work.add_index(group, index, surveys, &context, tasks_max).await?;
         }
-        work.add_recent_sightings(surveys, group.id());
-
-        // Reread the tasks of earlier findings, which may have been fixed since.
-        let mut summary = work.summary;
-        for finding in refresh(store, &context, work.scanned, tasks_max).await? {
-            summary.add(finding);
-        }
-        for finding in refresh(store, &context, work.possibly_counted, tasks_max).await? {
-            summary.add_sighting(finding);
-        }
-        add_expired_failures(store, only_namespace, &mut summary).await?;
+        work.add_recently_noticed(surveys, group.id());
+        work.recheck_and_merge(store, &context, tasks_max).await?;
+        add_expired_failures(store, only_namespace, &mut work.summary).await?;
 
         tokio::task::yield_now().await;
         Ok(WorkReport {
-            findings: summary.findings(only_namespace),
+            findings: work.summary.findings(only_namespace),
             namespaces: namespaces(store, only_namespace)?,
             unknown_groups: work.awaits_first_scan.into(),
-            parents: work.parents,
+            parents: work.findings_if_parent_is_gone,
         })
     }
 
@@ -294,7 +332,7 @@ impl Replicas {
     async fn close_expired(&self, group: &Group, namespace: &str) -> Result<u64, Refusal> {
         unless_frozen(group)?;
         let mut total = 0;
-        for (row, expired) in alert_rows::<ExpiredFailures>(group.store(), namespace.as_bytes()).await? {
+        for (row, expired) in all_rows_with_prefix::<ExpiredFailures>(group.store(), namespace.as_bytes()).await? {
             // The scan is by prefix, so it also finds namespaces with longer names.
             if row.order == namespace.as_bytes() {
                 self.propose(group, &Op::Alert(Box::new(AlertOp::ResolveExpired(row, expired.count))))
@@ -312,7 +350,8 @@ async fn add_expired_failures(
     only_namespace: Option<&str>,
     summary: &mut WorkSummary,
 ) -> Result<(), StoreError> {
-    for (row, expired) in alert_rows::<ExpiredFailures>(store, only_namespace.unwrap_or_default().as_bytes()).await? {
+    let prefix = only_namespace.unwrap_or_default().as_bytes();
+    for (row, expired) in all_rows_with_prefix::<ExpiredFailures>(store, prefix).await? {
         let mut finding = HealthFinding::new(FindingKind::ExpiredFailures, str::from_utf8(&row.order).ok(), "");
         finding.count = expired.count;
         summary.add(finding);
@@ -348,16 +387,23 @@ fn task_key_of(finding: &HealthFinding) -> Option<TaskKey> {
     Some(id.within(&namespace).key())
 }
 
+/// Returns the first entry of the index of ids at or after `from`, or `None` at its end. If the scan gives up after
+/// skipping many deleted entries, returns the one at which it has stopped.
+fn seek_id(store: &GroupStore, from: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    let any_prefix = "";
+    let rows = store.with_ids_bounded(any_prefix, from, 1)?;
+    let first_id = rows.found.into_iter().next().map(|(id, _)| id);
+    Ok(first_id.or(rows.stopped_at))
+}
+
 /// The namespaces with pending tasks. The index of ids is sorted by namespace, so the search reads only one row per
 /// namespace.
 fn namespaces(store: &GroupStore, only_namespace: Option<&str>) -> Result<BTreeSet<String>, StoreError> {
+    // The index has ids as `namespace/id`, but with an empty name for the default namespace, so add that one here.
     let mut names = vec![only_namespace.unwrap_or(DEFAULT).to_owned()];
     let mut from = Vec::new();
     while only_namespace.is_none() && names.len() < NAMESPACES_MAX {
-        // Read the first id at or after `from`, whatever its prefix.
-        let rows = store.with_ids_bounded("", &from, 1)?;
-        let first_id = rows.found.into_iter().next().map(|(id, _)| id);
-        let Some(id) = first_id.or(rows.stopped_at) else {
+        let Some(id) = seek_id(store, &from)? else {
             break;
         };
 

@@ -144,11 +144,11 @@ pub(super) enum JobsReply {
     Cancelled(Option<u32>),
     /// The sender has won the claim on the job, and is the only worker that may run it. `fence` is its fencing token: a
     /// rising number with which a database can reject writes from earlier winners.
-    Fenced {
+    ClaimWon {
         late: bool,
         fence: u64,
     },
     /// Nothing was done, because the group does not support claims or in-doubt reports until every node is upgraded.
-    Untracked,
+    ClaimsUnsupported,
     Raised,
 }

@@ -20,7 +20,7 @@ use xcron_core::features::periods::list::{list_periods, list_retired};
 use xcron_core::features::periods::needs::{Ancestors, Question, sibling};
 use xcron_core::intent::{Intent, Rejection, Request};
 use xcron_core::release::Feature;
-use xcron_core::secondary_index::{Facet, retired_ledgers};
+use xcron_core::secondary_index::{self, Facet};
 use xcron_core::stored::{decode_state, encode_state};
 use xcron_core::task::{Life, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
@@ -32,6 +32,8 @@ use xcron_types::periods::{PeriodList, PeriodQuery};
 /// Maximum number of retired ledgers (period records kept after a task was deleted or lost its `period`) in one reply.
 /// Each takes up to 40 KB.
 const LEDGERS_AT_ONCE: usize = 32;
+/// A page of retired ledgers is complete once it has this many, even if the client has asked for more.
+const LEDGERS_PER_PAGE: usize = 4 * LEDGERS_AT_ONCE;
 
 requests! { |replicas, group|
     /// Lists a page of a task's periods. The query and the reply are JSON, so that they can gain fields.
@@ -180,16 +182,17 @@ impl Router {
             return Ok((Vec::new(), None));
         }
 
-        let label = retired_ledgers(namespace.as_ref().map(Namespace::as_str));
-        let page_size = limit.min(4 * LEDGERS_AT_ONCE);
+        let index_key = secondary_index::retired_ledgers(namespace.as_ref().map(Namespace::as_str));
+        // The last reply may take the page beyond this size, but never beyond `limit`.
+        let sufficient_size = limit.min(LEDGERS_PER_PAGE);
         let mut ledgers = Vec::new();
         // Read the groups one after the other, until the page is full.
         while cursor.group.0 < self.groups().count().get() {
-            if ledgers.len() >= page_size {
+            if ledgers.len() >= sufficient_size {
                 return Ok((ledgers, Some(cursor)));
             }
 
-            let request = ListRetired(cursor.group, label, cursor.row.clone(), limit - ledgers.len());
+            let request = ListRetired(cursor.group, index_key, cursor.row.clone(), limit - ledgers.len());
             let (json, next_row) = self.call(request).await?;
             let received: Vec<RetiredLedger> = serde_json::from_str(&json).map_err(|_| Failed::Unknown)?;
             ledgers.extend(received);

@@ -134,7 +134,7 @@ impl Replicas {
                 if let Some(start) = self.0.hints.start_op(&group).map(Box::new) {
                     Box::pin(self.propose(&group, &start)).await?;
                 }
-                let mut fences = Box::pin(self.bar(&group, &[(key, request)], |_| true, &mut waits_until)).await;
+                let mut fences = Box::pin(self.set_fences(&group, &[(key, request)], |_| true, &mut waits_until)).await;
                 let decided = self.decide(&group, request, fences.sends(0)).await?;
                 // A delete that is refused must not hold up the fire while it waits for the barrier.
                 let bar = fences.take(0).filter(|_| matches!(decided, Ok(Decision::Propose(..))));

@@ -95,7 +95,7 @@ pub struct FoundRuns {
 
 impl FoundRuns {
     /// Moves `next` back to `position` if that is earlier, because runs from there on may be missing.
-    pub(super) fn stop_at(&mut self, position: Option<Vec<u8>>) {
+    pub(super) fn end_no_later_than(&mut self, position: Option<Vec<u8>>) {
         self.next = self.next.take().into_iter().chain(position).min();
     }
 
@@ -103,7 +103,7 @@ impl FoundRuns {
     pub(super) fn cut(&mut self, limit: usize) {
         self.runs
             .sort_unstable_by(|one, other| one.position.cmp(&other.position));
-        self.stop_at(self.runs.get(limit).map(|run| run.position.clone()));
+        self.end_no_later_than(self.runs.get(limit).map(|run| run.position.clone()));
         if let Some(next) = &self.next {
             self.runs.retain(|run| run.position < *next);
         }

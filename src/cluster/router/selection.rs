@@ -22,7 +22,7 @@ use xcron_types::limits::{LIST_OWN_TASKS_MAX, LIST_TASKS_MAX};
 /// Maximum rows to read in each round of listing a namespace's tasks. A round tries the namespace's id index, and then
 /// the index that all namespaces share. Neither size is known in advance, so growing limits keep the work close to that
 /// of the cheaper index.
-const ROUNDS: [usize; 2] = [PAGE_ROWS_MAX, LIST_OWN_TASKS_MAX];
+const SCAN_SIZES: [usize; 2] = [PAGE_ROWS_MAX, LIST_OWN_TASKS_MAX];
 /// If an index that all namespaces share has at most this many rows in the group, a listing reads that index instead of
 /// the namespace's own tasks, unless the namespace has just as few tasks there.
 const FEW_ROWS: usize = 32;
@@ -63,7 +63,11 @@ pub(super) enum Timeline {
 
 /// Chooses the index to scan when a node of an older release cannot filter by namespace. `None` means scanning all
 /// tasks, which a linearizable read always does.
-pub(super) fn shared_index(namespace: &str, facet: Option<Facet>, consistency: Consistency) -> Option<Facet> {
+pub(super) fn index_for_older_release(
+    namespace: &str,
+    facet: Option<Facet>,
+    consistency: Consistency,
+) -> Option<Facet> {
     match consistency {
         Consistency::Stale => facet.or(facet_of(namespace)),
         Consistency::Linearizable => None,
@@ -81,7 +85,11 @@ fn is_in(state: &TaskState, namespace: &str) -> bool {
 }
 
 /// The keys of all tasks of the namespace in the group. `None` if there are more than `tasks_max`.
-fn namespace_keys(store: &GroupStore, namespace: &str, tasks_max: usize) -> Result<Option<Vec<TaskKey>>, StoreError> {
+fn namespace_keys_if_at_most(
+    store: &GroupStore,
+    namespace: &str,
+    tasks_max: usize,
+) -> Result<Option<Vec<TaskKey>>, StoreError> {
     if store.facet_count(Facet::pending(namespace))?.tasks > tasks_max as u64 {
         return Ok(None);
     }
@@ -92,17 +100,28 @@ fn namespace_keys(store: &GroupStore, namespace: &str, tasks_max: usize) -> Resu
     Ok(is_all.then(|| found.into_iter().map(|(_, key)| key).collect()))
 }
 
-/// Reads a task's state inside a loop. `number` is the loop index, which is used to yield to other async tasks at
-/// regular intervals.
-async fn state_of(store: &GroupStore, number: usize, key: TaskKey) -> Result<Option<TaskState>, StoreError> {
-    if (number + 1).is_multiple_of(STATES_PER_YIELD) {
-        tokio::task::yield_now().await;
+/// Reads task states, and yields to other async tasks at regular intervals.
+struct YieldingReader<'s> {
+    store: &'s GroupStore,
+    reads: usize,
+}
+
+impl<'s> YieldingReader<'s> {
+    fn new(store: &'s GroupStore) -> Self {
+        Self { store, reads: 0 }
     }
-    store.state(key)
+
+    async fn state(&mut self, key: TaskKey) -> Result<Option<TaskState>, StoreError> {
+        self.reads += 1;
+        if self.reads.is_multiple_of(STATES_PER_YIELD) {
+            tokio::task::yield_now().await;
+        }
+        self.store.state(key)
+    }
 }
 
 fn has_few_tasks(store: &GroupStore, namespace: &str) -> Result<bool, StoreError> {
-    Ok(namespace_keys(store, namespace, FEW_ROWS)?.is_some())
+    Ok(namespace_keys_if_at_most(store, namespace, FEW_ROWS)?.is_some())
 }
 
 /// The matching rows, and the cursor at which the scan continues (`None` at the end).
@@ -119,15 +138,16 @@ impl PageOf {
         }
 
         let mut from = self.from.clone();
-        for rows_max in ROUNDS {
-            let (matches, next) = match namespace_keys(store, &self.namespace, rows_max)? {
+        for rows_max in SCAN_SIZES {
+            let (matches, next) = match namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
                 // The namespace is small. Put its tasks into storage order, which the cursor refers to.
                 Some(mut keys) => {
                     keys.retain(|key| key::task(*key)[..] >= from[..]);
                     keys.sort_by_cached_key(|key| key::task(*key));
                     self.read_matching(store, keys, None).await?
                 }
-                None => self.scan_shared_index(store, &from, rows_max).await?,
+                // The namespace has more than `rows_max` tasks, so a scan is likely to meet some.
+                None => self.scan_for_matches(store, &from, rows_max).await?,
             };
 
             // Go on with a larger scan only if this one found nothing, and rows remain.
@@ -160,20 +180,23 @@ impl PageOf {
     /// namespace's, else the table of all task states.
     ///
     /// A facet is a property by which tasks are indexed, such as a label.
-    async fn scan_shared_index(
+    async fn scan_for_matches(
         &self,
         store: &GroupStore,
         from: &[u8],
         rows_max: usize,
     ) -> Result<MatchingRows, StoreError> {
         for facet in [self.facet, facet_of(&self.namespace)].into_iter().flatten() {
-            if let Some(Scanned { mut found, stopped_at }) = store.with_facet_bounded(facet, from, rows_max + 1)? {
-                // The extra row is where the next scan begins.
-                let extra_row = found.split_off(found.len().min(rows_max)).pop();
-                let next = extra_row.map(|(row, _)| row);
-                let keys = found.into_iter().map(|(_, key)| key).collect();
-                return self.read_matching(store, keys, next.or(stopped_at)).await;
-            }
+            let Some(Scanned { mut found, stopped_at }) = store.with_facet_bounded(facet, from, rows_max + 1)? else {
+                // So many tasks have this facet that the store keeps no index for it.
+                continue;
+            };
+
+            // The next scan begins at the extra row, or where this one gave up after skipping many deleted rows.
+            let extra_row = found.split_off(found.len().min(rows_max)).pop();
+            let next = extra_row.map(|(row, _)| row).or(stopped_at);
+            let keys = found.into_iter().map(|(_, key)| key).collect();
+            return self.read_matching(store, keys, next).await;
         }
 
         let (mut states, next) = store.states_bounded(from, rows_max)?;
@@ -190,14 +213,17 @@ impl PageOf {
         next: Option<Vec<u8>>,
     ) -> Result<MatchingRows, StoreError> {
         let mut matches = Vec::new();
-        for (tasks_read, key) in keys.into_iter().enumerate() {
+        let mut reader = YieldingReader::new(store);
+        for key in keys {
             if matches.len() == PAGE_ROWS_MAX {
                 return Ok((matches, Some(key::task(key).to_vec())));
             }
-            let state = state_of(store, tasks_read, key)
-                .await?
-                .filter(|state| self.matches_filter(state));
-            matches.extend(state.map(|state| (key::task(key).to_vec(), key, state)));
+            if let Some(state) = reader.state(key).await?
+                && self.matches_filter(&state)
+            {
+                let storage_key = key::task(key).to_vec();
+                matches.push((storage_key, key, state));
+            }
         }
         Ok((matches, next))
     }
@@ -210,20 +236,21 @@ impl PlacesOf {
         let limit = self.limit.min(LIST_TASKS_MAX);
         let mut from = self.from;
 
-        // Return early if the failure index is empty, as it is in most groups.
+        // Return early if the failure index is empty, as it is in most groups. A namespace with few tasks skips this
+        // look at the index of all namespaces, because reading its own tasks is cheap anyway.
         if self.timeline == Timeline::Failures
             && !has_few_tasks(store, &self.namespace)?
-            && self.scan_shared_index(store, from, 1)? == (Vec::new(), None)
+            && self.scan_all_namespaces(store, from, 1)? == (Vec::new(), None)
         {
             return Ok(Dues::default());
         }
 
         // Start with a small scan: if the namespace owns nearly all tasks, the first rows of the index fill the page.
-        let scan_sizes = [ROUNDS[0].min(limit + 1), ROUNDS[0], ROUNDS[1]];
+        let scan_sizes = [SCAN_SIZES[0].min(limit + 1), SCAN_SIZES[0], SCAN_SIZES[1]];
         let mut dues = Vec::new();
         for rows_max in scan_sizes {
             // If the namespace has no more tasks than the scan would read, read those tasks instead.
-            if let Some(keys) = namespace_keys(store, &self.namespace, rows_max)? {
+            if let Some(keys) = namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
                 dues.extend(self.positions_of(store, keys, from).await?);
                 let known_to = dues.get(limit).copied();
                 dues.truncate(limit);
@@ -231,9 +258,10 @@ impl PlacesOf {
             }
 
             // Otherwise scan the index of all namespaces, and keep this namespace's entries.
-            let (positions, known_to) = self.scan_shared_index(store, from, rows_max)?;
-            for (tasks_read, position) in positions.into_iter().enumerate() {
-                let state = state_of(store, tasks_read, position.key).await?;
+            let (positions, known_to) = self.scan_all_namespaces(store, from, rows_max)?;
+            let mut reader = YieldingReader::new(store);
+            for position in positions {
+                let state = reader.state(position.key).await?;
                 if !state.is_some_and(|state| is_in(&state, &self.namespace)) {
                     continue;
                 }
@@ -263,8 +291,9 @@ impl PlacesOf {
         from: DueCursor,
     ) -> Result<Vec<DueCursor>, StoreError> {
         let mut positions = Vec::new();
-        for (number, key) in keys.into_iter().enumerate() {
-            let state = state_of(store, number, key).await?;
+        let mut reader = YieldingReader::new(store);
+        for key in keys {
+            let state = reader.state(key).await?;
             let Some(state) = state.filter(|state| is_in(state, &self.namespace)) else {
                 continue;
             };
@@ -288,7 +317,7 @@ impl PlacesOf {
 
     /// Scans up to `rows_max` rows of the due index or the failure index (as `self.timeline` selects), which cover all
     /// namespaces. Returns their positions, and the cursor to continue from.
-    fn scan_shared_index(
+    fn scan_all_namespaces(
         &self,
         store: &GroupStore,
         from: DueCursor,

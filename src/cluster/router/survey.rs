@@ -34,7 +34,7 @@ pub enum WorkIndex {
 /// The cursor of a scan through a [`WorkIndex`]. The default value is the start of the index.
 #[derive(Clone, Debug, Default)]
 pub struct IndexPosition {
-    facet: Vec<u8>,
+    row_key: Vec<u8>,
     due: Option<(u64, TaskKey)>,
 }
 
@@ -75,12 +75,10 @@ impl WorkIndex {
         }
     }
 
-    /// Whether the task should be counted at this index entry. A task can have several entries, and only its first
-    /// counts, so that it is not counted twice.
+    /// Whether `task` should be counted at `candidate`, its entry in this index. A task can have entries in several
+    /// indexes, and only its first counts, so that it is not counted twice.
     pub fn counts(self, candidate: WorkCandidate, task: &SurveyedTask) -> bool {
-        let lists_task = |index: &Self| facets_of(&task.state).any(|facet| Self::Facet(facet) == *index);
-        let first_index = Self::ALL.into_iter().find(lists_task).unwrap_or(Self::Due);
-        if first_index != self {
+        if self != first_index_listing(task) {
             return false;
         }
 
@@ -95,10 +93,16 @@ impl WorkIndex {
     }
 }
 
+/// Returns the first of [`WorkIndex::ALL`] that lists the task: one of its secondary indexes, or else the due index.
+fn first_index_listing(task: &SurveyedTask) -> WorkIndex {
+    let lists_task = |index: &WorkIndex| facets_of(&task.state).any(|facet| WorkIndex::Facet(facet) == *index);
+    WorkIndex::ALL.into_iter().find(lists_task).unwrap_or(WorkIndex::Due)
+}
+
 /// Candidates from one index, and the position of the next page, if there is one.
 type CandidatePage = (Vec<WorkCandidate>, Option<IndexPosition>);
 
-/// Reads up to `limit` tasks from a secondary index.
+/// Reads up to `limit` tasks from the secondary index of those that have `facet`, a property such as being paused.
 fn read_facet_index(
     store: &GroupStore,
     facet: Facet,
@@ -106,11 +110,12 @@ fn read_facet_index(
     limit: usize,
 ) -> Result<CandidatePage, StoreError> {
     // Read one extra row, which is where the next page begins.
-    let Some(rows) = store.with_facet_bounded(facet, &from.facet, limit + 1)? else {
+    let Some(rows) = store.with_facet_bounded(facet, &from.row_key, limit + 1)? else {
+        // So many tasks have this facet that the store keeps no index for it. That happens only to callback targets.
         return Ok((Vec::new(), None));
     };
     let next_row = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
-    let next = next_row.map(|row| IndexPosition { facet: row, due: None });
+    let next = next_row.map(|row_key| IndexPosition { row_key, due: None });
 
     let page = rows.found.iter().take(limit);
     let candidates = page.map(|&(_, key)| WorkCandidate { key, timer: None }).collect();
@@ -135,7 +140,7 @@ fn read_due_index(
     let rows = store.dues_bounded((from_ms, from_key), before_ms, limit + 1)?;
     let extra_row = rows.found.get(limit).map(|&(at_ms, key, _)| (at_ms, key));
     let next = extra_row.or(rows.stopped_at).map(|row| IndexPosition {
-        facet: Vec::new(),
+        row_key: Vec::new(),
         due: Some(row),
     });
 

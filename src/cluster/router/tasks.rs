@@ -11,7 +11,7 @@ use crate::router::pages::Rows;
 use crate::router::periods::has_needs;
 use crate::router::reads::{self, ReadPageOf};
 use crate::router::rpc::GroupRequest;
-use crate::router::selection::{PageOf, shared_index};
+use crate::router::selection::{PageOf, index_for_older_release};
 use crate::router::{
     BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, NotDone, Outlook, Page,
     Tasks, Upcoming, calendars,
@@ -49,10 +49,14 @@ impl Tasks for Router {
                 Box::pin(self.check_needs(&request)).await?;
             }
 
+            // This calls the inherent `Router::write`, which finds the leader, and not this trait method.
             let mut result = self.write(&request).await;
             if calendars::lacks_calendar(&result) {
                 Box::pin(
-                    self.check_unknown_calendars(std::slice::from_ref(&request), std::slice::from_mut(&mut result)),
+                    self.make_calendar_errors_retryable(
+                        std::slice::from_ref(&request),
+                        std::slice::from_mut(&mut result),
+                    ),
                 )
                 .await;
             }
@@ -60,7 +64,8 @@ impl Tasks for Router {
         })
     }
 
-    /// Like `write`, for a batch. Returns one result per request.
+    /// Validates the parent tasks that the writes name in `needs`, and sends each write to its group. Returns one
+    /// result per request. An "unknown calendar" rejection becomes retryable if the group may yet receive the calendar.
     fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(async move {
             let parent_checks = if requests.iter().any(has_needs) {
@@ -69,9 +74,10 @@ impl Tasks for Router {
                 Vec::new()
             };
 
+            // This calls the inherent `Router::write_all`. A request whose parent check has failed gets that error.
             let mut results = self.write_all(requests, &parent_checks).await;
             if results.iter().any(calendars::lacks_calendar) {
-                Box::pin(self.check_unknown_calendars(requests, &mut results)).await;
+                Box::pin(self.make_calendar_errors_retryable(requests, &mut results)).await;
             }
             results
         })
@@ -127,8 +133,9 @@ impl Tasks for Router {
     ) -> BoxFuture<'r, CallResult<Page>> {
         // An older release cannot filter by namespace, so its page may have tasks of other namespaces too.
         if !self.supports(Feature::NamespaceLists) {
-            return match shared_index(namespace.as_str(), facet, consistency) {
+            return match index_for_older_release(namespace.as_str(), facet, consistency) {
                 Some(facet) => self.find(FoundBy::Facet(facet), from),
+                // Scan all tasks if no index fits, or for a linearizable read, because `find` may return stale rows.
                 None => self.page(from, consistency),
             };
         }

@@ -1,6 +1,7 @@
 //! The requests that read and edit the directory: the replicated cluster settings, such as tokens, quotas and alert
 //! rules.
 
+use crate::raft::Group;
 use crate::router::call::Router;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
@@ -53,43 +54,51 @@ impl Router {
     }
 }
 
+/// Returns the generation of this node's leadership of the group. Fails if it does not lead.
+fn generation_as_leader(group: &Group) -> Result<u64, Refusal> {
+    let leadership = group.leads().ok_or(Refusal::NotLeader(None))?;
+    Ok(leadership.generation)
+}
+
 impl Replicas {
     /// Commits an edit of the directory (the cluster's settings), and returns `None`. If the edited entry has changed
     /// since revision `seen_revision`, commits nothing and returns the current directory. Without `seen_revision`, the
     /// current revision is assumed.
     async fn edit(&self, edit: &Edit, seen_revision: Option<u64>) -> Result<Option<Directory>, Refusal> {
         // Edits run one at a time. Each waits behind those of its own namespace first, and then competes with the others.
-        let editing = &self.1;
+        let Self(parts, editing, _) = self;
         let queueing = async {
             let turn = editing.turns.take(edit.namespace(), edit).await;
             let recent_edits = editing.log.lock().await;
             (turn, recent_edits)
         };
-        let Ok((_turn, mut recent_edits)) = tokio::time::timeout(self.0.deadline, queueing).await else {
+        let Ok((_turn, mut recent_edits)) = tokio::time::timeout(parts.deadline, queueing).await else {
             return Err(Refusal::Failed("too many pending changes".to_owned()));
         };
 
-        // The revision is current only if this node has led without interruption since before the barrier.
+        // Fail unless this node leads the directory's group.
         let group = self.led(GroupId::DIRECTORY)?;
-        let leadership = group.leads().ok_or(Refusal::NotLeader(None))?;
+        let leader_generation = generation_as_leader(&group)?;
+
+        // The read barrier waits for earlier edits. The revision is then current, unless the leader changed meanwhile.
         self.barrier(&group).await?;
-        let revision = group.store().directory_revision()?;
-        if group
-            .leads()
-            .is_none_or(|current| current.generation != leadership.generation)
-        {
+        let current_revision = group.store().directory_revision()?;
+        if generation_as_leader(&group)? != leader_generation {
             return Err(Refusal::NotLeader(None));
         }
 
         if !edit.passes_freeze() && group.store().directory()?.is_frozen() {
             return Err(Refusal::Frozen);
         }
-        if !recent_edits.admit(edit, seen_revision.unwrap_or(revision), leadership.generation, revision) {
+        let seen_revision = seen_revision.unwrap_or(current_revision);
+        let is_entry_unchanged = recent_edits.admit(edit, seen_revision, leader_generation, current_revision);
+        if !is_entry_unchanged {
             return Ok(Some(group.store().directory()?));
         }
 
         match self.propose(&group, &Op::Edit(edit.clone())).await? {
             Reply::Done => Ok(None),
+            // The edit conflicts with the directory's content, for example because its name is taken.
             _ => Err(Refusal::Rejected(Rejection::Taken)),
         }
     }

@@ -8,7 +8,7 @@ use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use crate::router::rpc::{Route, requests};
 use xcron_core::apply::View;
-use xcron_core::flow::{FlowLedger, Grant, RateLimitSlot, RateLimitSlots};
+use xcron_core::flow::{FlowLedger, Grant, Pace, RateLimitSlot, RateLimitSlots};
 use xcron_core::op::Op;
 use xcron_core::release::Feature;
 use xcron_core::target::Target;
@@ -44,20 +44,26 @@ impl Router {
 }
 
 impl Replicas {
-    /// Grants rate-limit slots, each of which lets one callback of the flow start. If the flow's rate is slow, the slot
-    /// is committed to the Raft log before it is granted, so that the next leader knows when it was used.
+    /// Responds to a node's `demand` for rate-limit slots. Each slot lets it start one callback of `flow`, a set of
+    /// tasks that share rate limits.
+    ///
+    /// If the flow's rate is slow, the slot is committed to the Raft log before it is granted, so that the next leader
+    /// knows when it was used.
     async fn grant(
         &self,
         group: &Group,
         flow: Target,
-        asked: Asked,
+        demand: Asked,
         oldest_due_ms: Option<u64>,
     ) -> Result<Grant, Refusal> {
-        let request = SlotRequest { asked, oldest_due_ms };
+        let request = SlotRequest {
+            asked: demand,
+            oldest_due_ms,
+        };
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
         let leadership_id = (group.id(), lead.generation);
         let clock = self.0.clock.as_ref();
-        if !FlowLedger::needs_record(asked.pace) || !self.0.hints.supports(Feature::FlowTurns) {
+        if !self.must_log_slots(demand.pace) {
             // Grant from memory alone. No slot is recorded, so there is no time since the last one to pass.
             return Ok(self.0.flows.grant(leadership_id, flow, request, None, clock));
         }
@@ -76,12 +82,19 @@ impl Replicas {
         let at_ms = clock.wall_ms() + grant.after_us.div_ceil(1_000);
         let until_ms = at_ms + grant.interval_us / 1_000;
         let slot = RateLimitSlot { flow, at_ms, until_ms };
-        if let Err(refusal) = self.propose(group, &Op::Turn(slot)).await {
+        let record_slot = Op::Turn(slot);
+        if let Err(refusal) = self.propose(group, &record_slot).await {
             // Release the slot, so that the flow does not wait a whole interval for one that was never granted.
             self.0.flows.forget(flow);
             return Err(refusal);
         }
         Ok(grant)
+    }
+
+    /// Whether a flow with these `limits` is slow enough for its slots to be logged, and all nodes can read such
+    /// entries.
+    fn must_log_slots(&self, limits: Pace) -> bool {
+        FlowLedger::needs_record(limits) && self.0.hints.supports(Feature::FlowTurns)
     }
 }
 
@@ -89,7 +102,7 @@ impl Replicas {
 mod tests {
     use super::*;
     use crate::router::rpc::GroupRequest;
-    use xcron_core::flow::{Ask, Pace};
+    use xcron_core::flow::Ask;
 
     #[test]
     fn the_bytes_of_a_request_by_age_are_frozen() {

@@ -150,7 +150,13 @@ fn shuffle(keys: &mut [TaskKey]) {
     keys.sort_unstable_by_key(|key| u128::from_le_bytes(key.0));
 }
 
-/// Returns up to `FORECAST_KEYS_MAX` keys of the namespace's tasks, and whether the list is complete.
+/// The secondary index of a namespace's tasks, which is stored as a label that they all have.
+fn namespace_index(namespace: &str) -> Facet {
+    Facet::Label(secondary_index::namespace(namespace))
+}
+
+/// Returns up to `FORECAST_KEYS_MAX` keys of the namespace's tasks, and whether the list is complete. An incomplete
+/// list serves as a sample, from which the forecast extrapolates.
 async fn task_keys(store: &GroupStore, namespace: &str) -> Result<(Vec<TaskKey>, bool), Refusal> {
     let named_namespace = (namespace != DEFAULT).then_some(namespace);
     let mut keys = Vec::new();
@@ -160,10 +166,7 @@ async fn task_keys(store: &GroupStore, namespace: &str) -> Result<(Vec<TaskKey>,
         // Prefer the namespace's secondary index: its hash order gives a less biased sample than id order. The
         // `default` namespace has no such index.
         let indexed = match named_namespace {
-            Some(name) => {
-                let facet = Facet::Label(secondary_index::namespace(name));
-                store.with_facet_bounded(facet, &from, INDEX_ROWS)?
-            }
+            Some(name) => store.with_facet_bounded(namespace_index(name), &from, INDEX_ROWS)?,
             None => None,
         };
         let rows = match indexed {
@@ -176,6 +179,7 @@ async fn task_keys(store: &GroupStore, namespace: &str) -> Result<(Vec<TaskKey>,
         from = match (rows.found.get(INDEX_ROWS - 1), rows.stopped_at) {
             // The page is full. Appending a zero byte gives the first position after its last row.
             (Some((last, _)), _) => [last, &[0][..]].concat(),
+            // The scan has stopped early, after skipping many deleted rows.
             (None, Some(stopped_at)) => stopped_at,
             (None, None) => return Ok((keys, true)),
         };

@@ -54,7 +54,8 @@ pub(super) fn recurring(store: &GroupStore) -> Result<Option<BTreeSet<TaskKey>>,
 /// whether uncounted runs remain.
 async fn count_cheaply(store: &GroupStore, from_ms: u64) -> Result<(Forecast, bool), Refusal> {
     let day = DayCount::new(from_ms);
-    let first_page = store.dues_bounded(day.next(), day.end_ms(), SMALL_DAY_ROWS)?;
+    let start_of_day = day.next();
+    let first_page = store.dues_bounded(start_of_day, day.end_ms(), SMALL_DAY_ROWS)?;
     let has_many_runs = first_page.found.len() == SMALL_DAY_ROWS || first_page.stopped_at.is_some();
 
     let mut dues = BTreeMap::new();
@@ -78,15 +79,17 @@ async fn count_cheaply(store: &GroupStore, from_ms: u64) -> Result<(Forecast, bo
     Ok((forecast, has_many_runs))
 }
 
-/// Counts the runs that [`count_cheaply`] has left out. Also returns the number of rows read.
+/// Counts a large group's runs in the day that begins at `from_ms`, except those of the recurring tasks that
+/// [`count_cheaply`] has counted. Also returns the number of rows read.
 async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize), Refusal> {
-    // The recurring tasks are already counted, unless there were too many to list.
+    // If the recurring tasks were too many to list, they are counted here. The index has only the next run of each, so
+    // the later runs must then be computed from their schedules.
     let recurring_keys = recurring(store)?;
-    let may_recur = recurring_keys.is_none();
+    let must_expand_schedules = recurring_keys.is_none();
     let counted_tasks = recurring_keys.unwrap_or_default();
 
     let mut rows_read = 0;
-    let forecast = count_dues(store, from_ms, may_recur, |from, end_ms| {
+    let forecast = count_dues(store, from_ms, must_expand_schedules, |from, end_ms| {
         let mut dues = store.dues_bounded(from, end_ms, SCAN_ROWS)?;
         // A scan that stopped early has spent its effort on deleted rows, so charge it as a full page.
         rows_read += if dues.stopped_at.is_some() {
@@ -96,7 +99,7 @@ async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize
         };
 
         // Avoid counting a task twice: relabel the entries of already counted tasks as retries, which the forecast
-        // ignores.
+        // ignores. Removing them would not work, because the scan continues after the last entry that is returned.
         for (.., entry) in dues.found.iter_mut().filter(|(_, key, _)| counted_tasks.contains(key)) {
             entry.kind = xcron_core::apply::TimerKind::Retry;
         }

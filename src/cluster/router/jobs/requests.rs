@@ -49,6 +49,20 @@ requests! { |replicas, group|
     }
 }
 
+impl Router {
+    /// Whether the peers' releases, or a group on this node, show that the cluster supports claims.
+    ///
+    /// A node that has just started may not know its peers' releases. If a local group supports claims, the request
+    /// must go ahead, at worst to fail with a retryable error. Otherwise the worker would start without a claim.
+    fn may_support_claims(&self) -> bool {
+        self.supports(Feature::Tracking)
+            || self
+                .groups()
+                .with_tasks()
+                .any(|group| group.store().has_started_tracking())
+    }
+}
+
 impl JobCalls for Router {
     fn restored_ms(&self) -> u64 {
         let generations = self.groups().with_tasks().map(|group| group.generation());
@@ -73,23 +87,15 @@ impl JobCalls for Router {
         report: StoredReport,
     ) -> BoxFuture<'_, CallResult<Option<ClaimResponse>>> {
         Box::pin(async move {
-            // Check the local groups too, because a node that has just started may not know its peers' releases. If a
-            // local group already supports claims, the receiver must get a retryable error. `Ok(None)` would tell it to
-            // start the job without a claim.
-            let supports_claims = self.supports(Feature::Tracking)
-                || self
-                    .groups()
-                    .with_tasks()
-                    .any(|group| group.store().has_started_tracking());
-            if !supports_claims {
+            if !self.may_support_claims() {
                 return Ok(None);
             }
 
             let (cancel, late, fence) = match self.call(ReportJobBy(sender, ticket, report)).await? {
                 JobsReply::Reported { cancel, late } => (cancel, late, None),
                 // The worker has won the claim, so it gets a fencing token and is not told to cancel.
-                JobsReply::Fenced { late, fence } => (false, late, Some(fence)),
-                JobsReply::Untracked => return Ok(None),
+                JobsReply::ClaimWon { late, fence } => (false, late, Some(fence)),
+                JobsReply::ClaimsUnsupported => return Ok(None),
                 _ => return Err(Failed::Unknown),
             };
             Ok(Some(ClaimResponse::new(ReportResponse { cancel, late }, fence)))

@@ -23,19 +23,43 @@ use xcron_types::jobs::ClaimResponse;
 use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
 
 /// The text that is stored instead of a job's output while the disk is nearly full.
-const NO_ROOM: &str = "[output dropped: the disk was nearly full]";
+const OUTPUT_DROPPED_NOTE: &str = "[output dropped: the disk was nearly full]";
 /// How long a group may pause its runs, waiting for those in flight, before it starts a new leader generation.
 const DRAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 const TOO_MANY_RACES: &str = "too many concurrent updates; retry";
 
+/// Whether a report has a claimant, is in doubt, or is from before a restore. Release 0.2.0 can log none of these.
+fn needs_claim_support(sender: ReportSender) -> bool {
+    sender != ReportSender::default()
+}
+
+fn reply_for_worker(response: &ClaimResponse) -> JobsReply {
+    let ClaimResponse { cancel, late, .. } = *response;
+    match response.fence {
+        Some(fence) => JobsReply::ClaimWon { late, fence },
+        None => JobsReply::Reported { cancel, late },
+    }
+}
+
 impl Replicas {
+    /// Whether every member of the group can apply the [`Op::Tracking`] operations for claims and generations: the
+    /// group has applied such an operation already, or is ready for its first.
+    fn supports_tracking_ops(&self, group: &Group) -> bool {
+        group.store().has_started_tracking() || self.0.hints.must_start_tracking(group)
+    }
+
+    /// Whether the disk is too full to store the output of jobs.
+    pub(super) fn is_disk_nearly_full(&self) -> bool {
+        !self.0.space.takes_more()
+    }
+
     /// Makes the group's generation (its leader's fencing token) at least `minimum`.
     pub(super) async fn raise_generation(&self, group: &Group, minimum: u64) -> Result<JobsReply, Refusal> {
         if group.generation() >= minimum {
             return Ok(JobsReply::Raised);
         }
-        let is_supported = group.store().has_started_tracking() || self.0.hints.must_start_tracking(group);
-        if !is_supported {
+        // During a rolling upgrade, a member may be unable to read the operation below.
+        if !self.supports_tracking_ops(group) {
             return Err(Refusal::Failed(OLDER_RELEASE.into()));
         }
 
@@ -52,7 +76,8 @@ impl Replicas {
         Ok(JobsReply::Raised)
     }
 
-    /// Records a job's claim, heartbeat or result, and returns the reply for its worker.
+    /// Records a worker's report on a job, and returns the reply. A report is a heartbeat, a result, or a claim (a
+    /// request to be the only worker that runs the job).
     ///
     /// Each round decides from the task's current state, and commits the decision. A concurrent change of the task
     /// voids the operation, and the next round decides again.
@@ -63,24 +88,25 @@ impl Replicas {
         ticket: &JobTicket,
         report: &StoredReport,
     ) -> Result<JobsReply, Refusal> {
-        let supports_claims = group.store().has_started_tracking() || self.0.hints.must_start_tracking(group);
-        let is_plain_report = sender == ReportSender::default();
-        if !supports_claims && !is_plain_report {
-            return Ok(JobsReply::Untracked);
+        let supports_claims = self.supports_tracking_ops(group);
+        if needs_claim_support(sender) && !supports_claims {
+            return Ok(JobsReply::ClaimsUnsupported);
         }
 
         // Allow two rounds beyond the retries for conflicts: taking over a job from before a restore needs one, and
         // recording the worker's claim needs another.
         for round in 0..READS_MAX + 2 {
-            if let Some(op) = self.retired_period_op(group, sender, ticket, report)? {
+            // A task that was deleted or has lost its `period` keeps a ledger of its periods, where a result still
+            // counts.
+            if let Some(op) = self.op_for_retired_ledger(group, sender, ticket, report)? {
                 self.propose(group, &op).await?;
             }
 
-            let (op, response) = self.report_op(group, *ticket, sender, report)?;
+            let (op, response) = self.plan_report(group, *ticket, sender, report)?;
             let is_confirmed = match op {
                 Some(op) if supports_claims => self.propose_report(group, op).await?,
-                // A group with an older member can log only the report's content.
-                Some(RuledReport { job: Some(job), .. }) => self.propose_job(group, job).await?,
+                // An older release cannot read the whole operation, so log only the part that changes the job.
+                Some(RuledReport { job: Some(job_op), .. }) => self.propose_job(group, job_op).await?,
                 // With nothing to commit, the first decision may rest on stale state. Catch up, and decide again.
                 _ if round == 0 => {
                     self.barrier(group).await?;
@@ -90,11 +116,7 @@ impl Replicas {
             };
 
             if is_confirmed && let Some(response) = response {
-                let ClaimResponse { cancel, late, .. } = response;
-                return Ok(match response.fence {
-                    Some(fence) => JobsReply::Fenced { late, fence },
-                    None => JobsReply::Reported { cancel, late },
-                });
+                return Ok(reply_for_worker(&response));
             }
         }
         Err(Refusal::Failed(TOO_MANY_RACES.into()))
@@ -102,7 +124,7 @@ impl Replicas {
 
     /// Returns the operation that records a job's result in a retired ledger (the period records that are kept after a
     /// task was deleted or lost its `period`), if the report calls for one.
-    fn retired_period_op(
+    fn op_for_retired_ledger(
         &self,
         group: &Group,
         sender: ReportSender,
@@ -113,7 +135,7 @@ impl Replicas {
         let Some(has_succeeded) = report.has_succeeded else {
             return Ok(None);
         };
-        // A failure that is in doubt may have done its work after all.
+        // A worker flags a failure as in doubt if the work may have been done after all.
         let is_certain = has_succeeded || !sender.is_in_doubt;
         if !is_certain || ticket.fire.trigger.period().is_none() {
             return Ok(None);
@@ -122,6 +144,7 @@ impl Replicas {
         let Some(state) = group.store().state(ticket.key)? else {
             return Ok(None);
         };
+        // The result is `None` unless the task has a retired ledger in which the job's period is unfinished.
         Ok(decide_result(&state, ticket, has_succeeded, self.0.clock.wall_ms()))
     }
 
@@ -137,16 +160,18 @@ impl Replicas {
         Ok(is_done)
     }
 
-    /// Decides a report from the task's current state. Returns the operation to propose, if any, and the response that
-    /// holds once it is applied. Without a response, the caller must decide again.
-    fn report_op(
+    /// Works out how a worker's report changes its job, without changing anything yet. Returns the operation to
+    /// propose, if any, and the response to send once it is applied.
+    ///
+    /// The response is `None` if it depends on the operation's effect, as for a new claim on the job. The caller then
+    /// commits the operation, and calls this again.
+    fn plan_report(
         &self,
         group: &Group,
         ticket: JobTicket,
         sender: ReportSender,
         received: &StoredReport,
     ) -> Result<(Option<RuledReport>, Option<ClaimResponse>), Refusal> {
-        let host = &self.0.jobs;
         let store = group.store();
 
         let (state, task) = match (store.state(ticket.key)?, store.task(ticket.key)?) {
@@ -167,37 +192,50 @@ impl Replicas {
         };
         let view = TaskView { task, state };
 
-        // A final report without output keeps what the job has sent while it ran.
-        let lacks_output = received.has_succeeded.is_some() && received.output.is_empty();
-        let live_output = if lacks_output {
-            self.last_output_of(&view, ticket, sender)
-        } else {
-            None
-        };
-        let mut output = live_output.as_deref().unwrap_or(&received.output);
-        if !output.is_empty() && !self.0.space.takes_more() {
-            // The disk is nearly full, so store a short note instead.
-            output = NO_ROOM;
-        }
-
-        let report = StoredReport {
-            at_ms: self.0.clock.wall_ms(),
-            message: host.redact(&view.task, &received.message, JOB_MESSAGE_BYTES_MAX),
-            output: host.redact(&view.task, output, JOB_OUTPUT_BYTES_MAX),
-            ..*received
-        };
+        let report = self.report_to_store(&view, ticket, sender, received);
 
         let late_report_of = |attempt: AttemptKey| {
             let detail = store.row::<AttemptDetail>(&attempt.row(ticket.key))?;
             Ok(detail.and_then(|detail| detail.late_report))
         };
-        decide_claimed(&view, (ticket, sender), &report, host.defaults(group), late_report_of)
+        let defaults = self.0.jobs.defaults(group);
+        decide_claimed(&view, (ticket, sender), &report, defaults, late_report_of)
             .map(|decided| (decided.op, decided.response))
+    }
+
+    /// Prepares a `received` report for storage: sets its time, and redacts the task's secrets from its texts.
+    fn report_to_store(
+        &self,
+        view: &TaskView,
+        ticket: JobTicket,
+        sender: ReportSender,
+        received: &StoredReport,
+    ) -> StoredReport {
+        // A final report without output keeps what the job has sent while it ran.
+        let is_final = received.has_succeeded.is_some();
+        let live_output = if is_final && received.output.is_empty() {
+            self.last_output_of(view, ticket, sender)
+        } else {
+            None
+        };
+        let mut output = live_output.as_deref().unwrap_or(&received.output);
+        if !output.is_empty() && self.is_disk_nearly_full() {
+            output = OUTPUT_DROPPED_NOTE;
+        }
+
+        StoredReport {
+            at_ms: self.0.clock.wall_ms(),
+            message: self.0.jobs.redact(&view.task, &received.message, JOB_MESSAGE_BYTES_MAX),
+            output: self.0.jobs.redact(&view.task, output, JOB_OUTPUT_BYTES_MAX),
+            ..*received
+        }
     }
 
     /// Cancels runs of a task. Returns the task's revision, or `None` if there is no such run.
     pub(super) async fn cancel_runs(&self, group: &Group, request: &CancelRuns) -> Result<Option<u32>, Refusal> {
+        // Fail if the group is frozen, which stops all writes so that a final backup is complete.
         unless_frozen(group)?;
+        // Wait until this replica has applied every committed write.
         self.barrier(group).await?;
 
         // A concurrent change of the task voids the operation. The task is then read again.
@@ -221,7 +259,7 @@ impl Replicas {
                 self.save_output(group, &view, fires).await?;
             }
             if self.propose_job(group, op).await? {
-                // If the group has been frozen meanwhile, its backup could lack this write, so it is not acknowledged.
+                // This fails if the group has been frozen meanwhile, because its backup could lack the cancellation.
                 return before_freeze(group, Some(view.state.revision));
             }
         }

@@ -40,6 +40,12 @@ impl From<RunningOutput> for LiveOutput {
     }
 }
 
+/// Whether every member of the group can apply the operation that saves output. Release 0.4.0 cannot, and a group
+/// starts to keep the causes of failures only once it is past that release.
+fn supports_saved_output(group: &Group) -> bool {
+    group.store().keeps_causes()
+}
+
 impl Replicas {
     /// Replaces the output that this leader holds in memory for a running job, with the task's secrets redacted.
     ///
@@ -107,8 +113,7 @@ impl Replicas {
         let Some(outputs) = self.0.jobs.live_outputs() else {
             return Ok(());
         };
-        // Save nothing while the group must stay readable by release 0.4.0, or while the disk is nearly full.
-        if !group.store().keeps_causes() || !self.0.space.takes_more() {
+        if !supports_saved_output(group) || self.is_disk_nearly_full() {
             return Ok(());
         }
 

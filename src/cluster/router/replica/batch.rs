@@ -81,7 +81,9 @@ impl Replicas {
         let mut waits_until = None;
         for _ in 0..READS_MAX {
             let is_open = |place: usize| batch.results[place].is_none();
-            let fences = self.bar(&group, &batch.requests, is_open, &mut waits_until).await;
+            let fences = self
+                .set_fences(&group, &batch.requests, is_open, &mut waits_until)
+                .await;
             let (entries, needs_barrier) = batch.decide(self, &group, fences, &mut *spent.lock().await).await;
             let proposed = entries.into_iter().map(async |entry| {
                 let replies = self.propose_barred(&group, entry.ops, entry.fences).await;

@@ -12,6 +12,8 @@ use xcron_types::limits::DELETE_WAIT_MS;
 
 /// How often a delete checks whether the in-flight attempt that it waits for has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
+/// A generation that no leader has. An operation that depends on it is never applied.
+const NO_LEADERSHIP: u64 = 0;
 
 /// The fences (guards that stop the leader from starting a task's callbacks) that one API call holds while its writes
 /// to one Raft group are decided.
@@ -24,6 +26,22 @@ pub(super) struct SendFences {
 }
 
 impl SendFences {
+    /// No fences, because a node may still run release 0.1.0, which cannot read what a fenced write logs.
+    fn unsupported() -> Self {
+        Self {
+            generation: None,
+            fences: Vec::new(),
+        }
+    }
+
+    /// No fences, because none of the writes needs one.
+    fn not_needed() -> Self {
+        Self {
+            generation: Some(NO_LEADERSHIP),
+            fences: Vec::new(),
+        }
+    }
+
     /// For the write at index `place`, returns which of its task's runs may have been sent without being recorded yet.
     /// Returns `None` while the cluster must stay compatible with release 0.1.0.
     pub(super) fn sends(&self, place: usize) -> Option<Sends> {
@@ -45,54 +63,61 @@ fn needs_fence(request: &Request) -> bool {
     )
 }
 
+/// Replaces `fence` with a new one for `task`. Returns whether the fence is set and the task has no attempt in flight.
+fn renew_fence(fence: &mut Option<SendFence>, group: &Group, generation: u64, task: TaskKey) -> bool {
+    // The assignment sets the new fence before it drops the old one, so no attempt can start in between.
+    *fence = group.bar(generation, task);
+    fence.as_ref().is_some_and(|fence| !fence.is_in_flight())
+}
+
+fn has_lost_leadership(group: &Group, generation: u64) -> bool {
+    group.leads().is_none_or(|lead| lead.generation != generation)
+}
+
 impl Replicas {
-    /// Blocks the callbacks of the tasks that `writes` delete or whose failures they mark as resolved, and waits for
-    /// their in-flight attempts. Only the writes whose index satisfies `is_open` count.
+    /// Sets a fence on each task that one of `writes` deletes, or whose failure it marks as resolved, and waits briefly
+    /// for the task's attempts in flight.
     ///
-    /// All writes share the deadline `waits_until`, which is set when the call first has to wait.
+    /// A fence stops this leader from starting the task's callbacks, so that the response can say reliably whether one
+    /// was sent. A fence holds only for one generation (one leader's time in office).
     ///
-    /// The guard that blocks a task's callbacks is a fence. It lets the response say reliably whether a callback was
-    /// sent, and holds only for one generation (one leader's time in office).
-    pub(super) async fn bar(
+    /// `is_pending` says whether the write at an index still lacks a result; the others are ignored. All writes share
+    /// the deadline `waits_until`, which is set when the call first has to wait.
+    pub(super) async fn set_fences(
         &self,
         group: &Group,
         writes: &[(TaskKey, &Request)],
-        is_open: impl Fn(usize) -> bool,
+        is_pending: impl Fn(usize) -> bool,
         waits_until: &mut Option<Duration>,
     ) -> SendFences {
-        let mut fences = Vec::new();
         let mut waiting_writes: Vec<usize> = (0..writes.len())
-            .filter(|&index| needs_fence(writes[index].1) && is_open(index))
+            .filter(|&index| needs_fence(writes[index].1) && is_pending(index))
             .collect();
         if waiting_writes.is_empty() {
-            // Without a fence, it matters only whether there is a generation, and not which.
-            let generation = self.0.hints.supports(Feature::Lifecycle).then_some(0);
-            return SendFences { generation, fences };
-        }
-        // A member of the group may still run release 0.1.0, which cannot read what a fenced write logs.
-        if !self.0.hints.may_record(group) {
-            return SendFences {
-                generation: None,
-                fences,
+            let cluster_supports_fences = self.0.hints.supports(Feature::Lifecycle);
+            return if cluster_supports_fences {
+                SendFences::not_needed()
+            } else {
+                SendFences::unsupported()
             };
         }
+        let group_supports_fences = self.0.hints.may_record(group);
+        if !group_supports_fences {
+            return SendFences::unsupported();
+        }
 
-        // If this node no longer leads, 0 is safe, because no operation with generation 0 is applied.
-        let generation = group.leads().map_or(0, |lead| lead.generation);
+        let generation = group.leads().map_or(NO_LEADERSHIP, |lead| lead.generation);
+        let mut fences = Vec::new();
         fences.resize_with(writes.len(), || None);
 
         let mut is_last_check = false;
         loop {
             waiting_writes.retain(|&index| {
-                // The assignment sets the new fence before it drops the old one, so no attempt can start in between.
-                fences[index] = group.bar(generation, writes[index].0);
-                // Keep waiting if the fence could not be set, or an attempt is still in flight.
-                fences[index].as_ref().is_none_or(SendFence::is_in_flight)
+                let (task, _) = writes[index];
+                let is_idle = renew_fence(&mut fences[index], group, generation, task);
+                !is_idle
             });
-            if waiting_writes.is_empty()
-                || is_last_check
-                || group.leads().is_none_or(|lead| lead.generation != generation)
-            {
+            if waiting_writes.is_empty() || is_last_check || has_lost_leadership(group, generation) {
                 break;
             }
 
@@ -100,8 +125,8 @@ impl Replicas {
             let deadline = *waits_until.get_or_insert(now + Duration::from_millis(DELETE_WAIT_MS));
             is_last_check = now >= deadline;
 
-            // Before the last check, wait for pending proposals: on a slow disk the attempt's result may be among them.
-            // The delete would be committed after them anyway.
+            // Before the last check, wait for pending proposals with a Raft read barrier: on a slow disk the attempt's
+            // result may be among them. The delete would be committed after them anyway.
             if is_last_check && self.barrier(group).await.is_err() {
                 break;
             }

@@ -65,21 +65,26 @@ impl Replicas {
         &self,
         group: &Group,
         request: &Request,
-        sends: Option<Sends>,
+        unrecorded_sends: Option<Sends>,
     ) -> Result<Decided, Refusal> {
-        match steps::quickly(|| decide_with(request, group.store().as_ref(), self.moment(), sends)) {
+        match steps::quickly(|| decide_with(request, group.store().as_ref(), self.moment(), unrecorded_sends)) {
             Some(decided) => Ok(decided),
-            None => Box::pin(self.decide_off_thread(group, request, sends, &mut SearchBudget::default())).await,
+            None => {
+                Box::pin(self.decide_off_thread(group, request, unrecorded_sends, &mut SearchBudget::default())).await
+            }
         }
     }
 
-    /// Decides a write whose due times are expensive to find. The work runs on the search thread, which namespaces
-    /// share fairly. Fails if the batch has used up its search steps or its time to wait for that thread.
+    /// Turns a client's write into a log operation or a response, if its schedule's due times are expensive to find.
+    /// `unrecorded_sends` says which of the task's callbacks may have been sent without showing in its state yet.
+    ///
+    /// The work runs on the search thread, which namespaces share fairly. Fails if the batch has used up its search
+    /// steps or its time to wait for that thread.
     pub(super) async fn decide_off_thread(
         &self,
         group: &Group,
         request: &Request,
-        sends: Option<Sends>,
+        unrecorded_sends: Option<Sends>,
         budget: &mut SearchBudget,
     ) -> Result<Decided, Refusal> {
         let now = self.0.clock.monotonic();
@@ -99,7 +104,7 @@ impl Replicas {
         let request = request.clone();
         let store = group.store().clone();
         let moment = self.moment();
-        let search = move || steps::counted(|| decide_with(&request, store.as_ref(), moment, sends));
+        let search = move || steps::counted(|| decide_with(&request, store.as_ref(), moment, unrecorded_sends));
 
         let (decided, steps_taken) = permit.run(search).await;
         budget.steps += steps_taken;

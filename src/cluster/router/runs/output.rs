@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::router::alerts::alert_rows;
+use crate::router::alerts::alert_rows as all_rows_with_prefix;
 use crate::router::replica::Replicas;
 use crate::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
@@ -54,10 +54,12 @@ async fn keep(group: LedGroup, share: u64) -> Result<Infallible, StoreError> {
 /// Output that explains an open failure (a failed run that still needs attention) is spared, up to half of that limit.
 async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
     let store = group.store();
-    // `alert_rows` reads auxiliary rows of any type. With an empty prefix, it returns the usage of every namespace.
-    for (namespace_key, OutputUsage(bytes)) in alert_rows(store, &[]).await? {
+    let usage_by_namespace = all_rows_with_prefix(store, &[]).await?;
+    for (usage_key, OutputUsage(bytes)) in usage_by_namespace {
+        // The keys of a namespace's output rows all begin with the sort key of its usage row.
+        let namespace_prefix = &usage_key.order;
         let mut surplus_bytes = bytes.saturating_sub(bytes_max);
-        let mut spared = SparedCauses::default();
+        let mut spared = SparedOutputs::default();
         let mut next = Some(Vec::new());
 
         for _ in 0..SCANS_MAX {
@@ -65,7 +67,7 @@ async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
                 Some(from) if surplus_bytes > 0 => from,
                 _ => break,
             };
-            let rows = store.rows_bounded::<KeptOutput>(&namespace_key.order, &from, RUNS_REMOVED_AT_ONCE)?;
+            let rows = store.rows_bounded::<KeptOutput>(namespace_prefix, &from, RUNS_REMOVED_AT_ONCE)?;
             let last_row = rows.found.last();
             next = rows
                 .stopped_at
@@ -81,13 +83,15 @@ async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Chooses the attempts among `rows` that lose their output, until `surplus_bytes` are freed. Output that explains an
-/// open failure goes to `spared` instead, where it may displace older output.
+/// Chooses the attempts among `rows` that lose their output, until `surplus_bytes` are freed.
+///
+/// Output that explains an open failure (a failed run that still needs attention) goes to `spared` instead, where it
+/// may displace older output.
 fn choose_dropped(
     store: &GroupStore,
     rows: Vec<(AuxKey, KeptOutput)>,
     surplus_bytes: &mut u64,
-    spared: &mut SparedCauses,
+    spared: &mut SparedOutputs,
     spared_bytes_max: u64,
 ) -> Result<Vec<(TaskKey, AttemptKey)>, StoreError> {
     let mut dropped = Vec::new();
@@ -116,15 +120,15 @@ fn choose_dropped(
     Ok(dropped)
 }
 
-/// The causes of a namespace's open failures that one round of pruning has passed over.
+/// The outputs that one round of pruning has passed over, because they explain a namespace's open failures.
 #[derive(Default)]
-struct SparedCauses {
+struct SparedOutputs {
     rows: VecDeque<(AuxKey, KeptOutput)>,
     bytes: u64,
 }
 
-impl SparedCauses {
-    /// Spares one more cause. Returns the oldest causes, if they must make room for it.
+impl SparedOutputs {
+    /// Spares one more output. Returns the oldest outputs, if they must make room for it.
     fn add(&mut self, row: AuxKey, kept: KeptOutput, bytes_max: u64) -> Vec<(AuxKey, KeptOutput)> {
         self.rows.push_back((row, kept));
         self.bytes += kept.bytes;

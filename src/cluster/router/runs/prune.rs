@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::raft::Group;
-use crate::router::replica::Replicas;
+use crate::router::replica::{ReplicaParts, Replicas};
 use crate::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
@@ -27,6 +27,8 @@ const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
 const PROPOSAL_DEADLINE: Duration = Duration::from_secs(5);
 /// Number of namespaces whose usage rows are read in one scan.
 const NAMESPACES_AT_ONCE: usize = 256;
+/// Rounds of pruning allowed for each `RUNS_REMOVED_AT_ONCE` runs of a list. A round may remove less than a full batch.
+const ROUNDS_PER_BATCH_MAX: u64 = 4;
 
 /// The operations that pruning needs from a group that this node leads.
 pub(super) trait PrunableGroup {
@@ -66,15 +68,15 @@ impl PrunableGroup for Group {
 
 /// The retention limits for one list of runs. A group has one list per namespace and verdict.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bound {
+pub(super) struct RetentionLimits {
     pub(super) runs: u64,
     pub(super) bytes: u64,
     /// Runs that ended before this time are removed. In milliseconds since the Unix epoch.
     pub(super) since_ms: u64,
 }
 
-impl Bound {
-    pub(super) fn of_group(groups: GroupCount, now_ms: u64) -> Self {
+impl RetentionLimits {
+    pub(super) fn per_group(groups: GroupCount, now_ms: u64) -> Self {
         Self {
             runs: RUNS_KEPT_MAX / u64::from(groups.get()),
             bytes: RUNS_KEPT_BYTES_MAX / u64::from(groups.get()),
@@ -97,31 +99,23 @@ impl Replicas {
     /// Turns on the list of finished runs in each Raft group that this node leads, and keeps removing the runs that
     /// exceed the retention limits. The future never completes; drop it to stop.
     pub async fn keep_runs(self, failure: Failure) {
-        let start = |group| -> LeaderLoop { Box::pin(keep_pruned(self.clone(), group)) };
+        let start = |group| -> LeaderLoop { Box::pin(upgrade_and_prune(self.clone(), group)) };
         supervise("pruning runs", self.groups(), &failure, &start).await;
     }
 }
 
-/// Keeps one group's lists of runs turned on and within their limits, for as long as this node leads the group.
-async fn keep_pruned(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
-    // Poll faster under a test clock, so that a test need not wait a second before its first run.
-    let has_test_clock = parts.clock.frozen().is_some();
-    let poll_interval = if has_test_clock {
-        POLL_INTERVAL / 500
-    } else {
-        POLL_INTERVAL
-    };
+/// Maintains one group for as long as this node leads it. The loop has two duties:
+///
+/// - At every poll, it turns on the features that all members support, which matters after a rolling upgrade.
+/// - Once per `PRUNE_INTERVAL`, it removes the finished runs that exceed the retention limits.
+async fn upgrade_and_prune(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
+    let poll_interval = poll_interval(&parts);
     let mut next_pass = Duration::ZERO;
 
     loop {
         tokio::time::sleep(poll_interval).await;
-        // After an upgrade, switch the group to the newest behaviour that all of its members support.
-        if let Some(upgrade_op) = parts.hints.start_op(&group)
-            && group.may_act()
-        {
-            group.commit(upgrade_op).await;
-        }
-        if parts.clock.monotonic() < next_pass || !group.may_act() || !parts.hints.may_record(&group) {
+        enable_supported_features(&parts, &group).await;
+        if parts.clock.monotonic() < next_pass || !may_prune(&parts, &group) {
             continue;
         }
 
@@ -131,21 +125,49 @@ async fn keep_pruned(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<I
             continue;
         }
 
-        let retention = Bound::of_group(parts.groups.count(), parts.clock.wall_ms());
+        let retention = RetentionLimits::per_group(parts.groups.count(), parts.clock.wall_ms());
         prune(&group, |_| retention).await?;
 
         next_pass = parts.clock.monotonic() + PRUNE_INTERVAL;
-        // The frequent polls serve to notice an upgrade. A group that is past release 0.3.0 sleeps until its next pass.
-        if group.store().has_started_ledgers() {
+        if !needs_frequent_upgrade_checks(&group) {
             tokio::time::sleep(PRUNE_INTERVAL).await;
         }
     }
 }
 
+fn poll_interval(parts: &ReplicaParts) -> Duration {
+    // Poll faster under a test clock, so that a test need not wait a second before its first run.
+    let has_test_clock = parts.clock.frozen().is_some();
+    if has_test_clock {
+        POLL_INTERVAL / 500
+    } else {
+        POLL_INTERVAL
+    }
+}
+
+/// Switches the group to the newest behaviour that all of its members support, unless it has that already.
+async fn enable_supported_features(parts: &ReplicaParts, group: &LedGroup) {
+    if let Some(upgrade_op) = parts.hints.start_op(group)
+        && group.may_act()
+    {
+        group.commit(upgrade_op).await;
+    }
+}
+
+/// Whether this node may act as the group's leader, and all members run a release that has lists of runs.
+fn may_prune(parts: &ReplicaParts, group: &Group) -> bool {
+    group.may_act() && parts.hints.may_record(group)
+}
+
+/// Whether the group still behaves like release 0.3.0 or older. A newer group is checked once per pruning pass.
+fn needs_frequent_upgrade_checks(group: &Group) -> bool {
+    !group.store().has_started_ledgers()
+}
+
 /// Removes the older half of each of the group's lists of runs, to free space on a full disk. Stops early if this node
 /// loses the leadership.
 pub async fn halve_runs(group: &Group) -> Result<(), StoreError> {
-    let half = |list: &ListUsage| Bound {
+    let half = |list: &ListUsage| RetentionLimits {
         runs: list.runs.div_ceil(2),
         bytes: u64::MAX,
         since_ms: 0,
@@ -153,32 +175,27 @@ pub async fn halve_runs(group: &Group) -> Result<(), StoreError> {
     prune(group, half).await
 }
 
-/// Removes the oldest entries from each namespace's lists of runs in this group. `bound_of` gives a list's retention
+/// Removes the oldest entries from each namespace's lists of runs in this group. `limits_of` gives a list's retention
 /// limits.
 pub(super) async fn prune(
     group: &impl PrunableGroup,
-    bound_of: impl Fn(&ListUsage) -> Bound,
+    limits_of: impl Fn(&ListUsage) -> RetentionLimits,
 ) -> Result<(), StoreError> {
     let mut next = Some(Vec::new());
     while let Some(from) = next {
-        let store = group.store();
-        // The empty prefix selects all namespaces. The extra row is where the next page begins.
-        let mut rows = store.rows_bounded::<RunUsage>(&[], &from, NAMESPACES_AT_ONCE + 1)?;
-        next = match rows.found.get(NAMESPACES_AT_ONCE) {
-            Some((first_unread, _)) => Some(key::auxiliary_position(first_unread)),
-            None => rows.stopped_at,
-        };
-        rows.found.truncate(NAMESPACES_AT_ONCE);
+        let page = read_usage_page(group.store(), &from)?;
+        next = page.next;
 
-        for (key, usage) in rows.found {
+        for (key, usage) in page.namespaces {
             let namespace = namespace_of(&key);
             for ((_, verdict), list) in Verdict::ALL.into_iter().zip(usage.lists) {
-                prune_list(group, &namespace, verdict, list, bound_of(&list)).await?;
+                prune_list(group, &namespace, verdict, list, limits_of(&list)).await?;
             }
 
             // The hourly counts have only a limit of age, which does not depend on a list's size.
-            let first_hour = bound_of(&ListUsage::default()).since_ms / HOUR_MS;
-            if usage.hours > 0 && usage.first_hour < first_hour {
+            let first_hour = limits_of(&ListUsage::default()).since_ms / HOUR_MS;
+            let has_hourly_counts = usage.hours > 0;
+            if has_hourly_counts && usage.first_hour < first_hour {
                 prune_counts(group, namespace, first_hour).await?;
             }
         }
@@ -187,29 +204,55 @@ pub(super) async fn prune(
     Ok(())
 }
 
-/// Removes the oldest runs of one list, one log entry at a time, until the list is within `bound`.
+/// The sizes of the lists of runs, for up to `NAMESPACES_AT_ONCE` namespaces.
+struct UsagePage {
+    namespaces: Vec<(AuxKey, RunUsage)>,
+    /// The position of the next page, if there is one.
+    next: Option<Vec<u8>>,
+}
+
+fn read_usage_page(store: &GroupStore, from: &[u8]) -> Result<UsagePage, StoreError> {
+    // The empty prefix selects all namespaces. The extra row is where the next page begins.
+    let rows = store.rows_bounded::<RunUsage>(&[], from, NAMESPACES_AT_ONCE + 1)?;
+    let mut namespaces = rows.found;
+    let next = match namespaces.get(NAMESPACES_AT_ONCE) {
+        Some((first_unread, _)) => Some(key::auxiliary_position(first_unread)),
+        None => rows.stopped_at,
+    };
+    namespaces.truncate(NAMESPACES_AT_ONCE);
+    Ok(UsagePage { namespaces, next })
+}
+
+fn read_list_usage(store: &GroupStore, namespace: &str, verdict: Verdict) -> Result<ListUsage, StoreError> {
+    let usage: Option<RunUsage> = store.row(&RunUsage::key_of(namespace, store.home()))?;
+    Ok(usage.unwrap_or_default().lists[verdict as usize])
+}
+
+/// Removes the oldest runs of one list, one log entry at a time, until the list is within `limits`.
 async fn prune_list(
     group: &impl PrunableGroup,
     namespace: &str,
     verdict: Verdict,
     mut list: ListUsage,
-    bound: Bound,
+    limits: RetentionLimits,
 ) -> Result<(), StoreError> {
     let store = group.store();
+    // Each search adapts this length of time to the density of the runs, and the next search starts from the result.
     let mut search_span_ms = 1;
 
-    // Bound the rounds by the list's current size, so that a list that keeps growing cannot starve the others.
-    let rounds_max = list.runs.div_ceil(RUNS_REMOVED_AT_ONCE as u64) * 4 + 4;
+    // Limit the rounds by the list's current size, so that a list that keeps growing cannot starve the others.
+    let full_batches = list.runs.div_ceil(RUNS_REMOVED_AT_ONCE as u64);
+    let rounds_max = (full_batches + 1) * ROUNDS_PER_BATCH_MAX;
     for _ in 0..rounds_max {
-        let has_expired_runs = list.oldest_ms < bound.since_ms;
-        let surplus = usize::try_from(bound.surplus(&list)).unwrap_or(usize::MAX);
+        let has_expired_runs = list.oldest_ms < limits.since_ms;
+        let surplus = usize::try_from(limits.surplus(&list)).unwrap_or(usize::MAX);
         if list.runs == 0 || (!has_expired_runs && surplus == 0) {
             break;
         }
 
         // Expired runs go first. After them, only as many go as the limits of size demand.
         let (wanted, cutoff_ms) = if has_expired_runs {
-            (RUNS_REMOVED_AT_ONCE, bound.since_ms)
+            (RUNS_REMOVED_AT_ONCE, limits.since_ms)
         } else {
             (surplus.min(RUNS_REMOVED_AT_ONCE), u64::MAX)
         };
@@ -220,7 +263,7 @@ async fn prune_list(
             prefix: RunRow::prefix(namespace, verdict),
             wanted,
         };
-        let (keys, before_ms) = search.find(list.oldest_ms, cutoff_ms, &mut search_span_ms).await?;
+        let (keys, all_removed_before_ms) = search.find(list.oldest_ms, cutoff_ms, &mut search_span_ms).await?;
 
         let remove = RemoveRuns {
             namespace: namespace.to_owned(),
@@ -228,14 +271,13 @@ async fn prune_list(
             // The operation does nothing if another removal has changed this counter meanwhile.
             removals: list.removals,
             keys,
-            before_ms,
+            before_ms: all_removed_before_ms,
         };
         if !group.propose(RunsOp::RemoveRuns(Box::new(remove))).await {
             break;
         }
 
-        let usage: Option<RunUsage> = store.row(&RunUsage::key_of(namespace, store.home()))?;
-        list = usage.unwrap_or_default().lists[verdict as usize];
+        list = read_list_usage(store, namespace, verdict)?;
     }
     Ok(())
 }

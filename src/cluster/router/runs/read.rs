@@ -60,15 +60,17 @@ pub(in crate::router) async fn runs(store: &GroupStore, request: &RunsOf) -> Res
 }
 
 /// Scans up to `rows_max` finished runs with one verdict, and adds those that match the filter to `page`.
+///
+/// The group stores one list of runs for each namespace and verdict. `list_stats` has the size and age of that list.
 async fn add_finished(
     store: &GroupStore,
     request: &RunsOf,
     verdict: Verdict,
-    list: ListUsage,
+    list_stats: ListUsage,
     rows_max: usize,
     page: &mut FoundRuns,
 ) -> Result<(), StoreError> {
-    if list.runs == 0 {
+    if list_stats.runs == 0 {
         return Ok(());
     }
 
@@ -76,15 +78,16 @@ async fn add_finished(
     let RunsOf { selection, from, .. } = request;
     let prefix = RunRow::prefix(&selection.namespace, verdict);
     let first = [&prefix[..], from.max(&RunRow::boundary(selection.until_ms))].concat();
-    let end = [&prefix[..], &RunRow::boundary(selection.since_ms.max(list.oldest_ms))].concat();
+    let since_ms = selection.since_ms.max(list_stats.oldest_ms);
+    let end = [&prefix[..], &RunRow::boundary(since_ms)].concat();
     let mut scanned = store.rows_between::<RunRow>(&first, &end, rows_max + 1)?;
 
     // Positions omit the list's prefix, so that the runs of all verdicts can be merged.
     let position_of = |key: &AuxKey| key::auxiliary_position(key).split_off(prefix.len());
     let unread = scanned.found.split_off(scanned.found.len().min(rows_max));
     // The page must end at the first row that was not examined, or it would have gaps.
-    page.stop_at(unread.first().map(|(key, _)| position_of(key)));
-    page.stop_at(scanned.stopped_at.map(|mut at| at.split_off(prefix.len())));
+    page.end_no_later_than(unread.first().map(|(key, _)| position_of(key)));
+    page.end_no_later_than(scanned.stopped_at.map(|mut at| at.split_off(prefix.len())));
 
     for (key, RunRow { outcome, summary }) in scanned.found {
         if selection.includes(&summary.task, &summary.labels, summary.target) {
@@ -115,15 +118,16 @@ async fn add_in_progress(
         // A cursor begins with the key of its task's state. The first page has an empty cursor.
         let from = request.from.get(..STATE_KEY_BYTES).unwrap_or_default();
         let Some(scanned) = store.with_facet_bounded(facet, from, tasks_max + 1)? else {
+            // The store drops only the indexes of very common callback targets, so this does not happen here.
             return Ok(());
         };
-        page.stop_at(scanned.stopped_at);
+        page.end_no_later_than(scanned.stopped_at);
         scanned.found.into_iter().map(|(_, key)| key).collect()
     };
 
     for (tasks_read, task) in tasks.into_iter().enumerate() {
         if tasks_read == tasks_max || page.runs.len() >= runs_max {
-            page.stop_at(Some(key::task(task).to_vec()));
+            page.end_no_later_than(Some(key::task(task).to_vec()));
             break;
         }
         if (tasks_read + 1).is_multiple_of(STATES_PER_YIELD) {
@@ -153,6 +157,7 @@ fn live_runs(
 
     let candidates: Vec<&LiveFire> = match selection.kind {
         RunKind::Running => state.running_jobs().map(|(live, _)| live).collect(),
+        // A request for finished runs never reaches this function.
         RunKind::Retrying | RunKind::Finished(_) => state.retrying().collect(),
     };
     let task = store.task(key)?;
@@ -173,13 +178,17 @@ fn live_runs(
 
         // A running job shows its latest message, and a retrying run the response to its last attempt.
         let job = state.jobs.get(fire);
-        let number = live.attempts;
+        let last_attempt = AttemptKey {
+            fire,
+            number: live.attempts,
+        };
         let text = match job {
             Some(job) => job.message.clone(),
-            None => excerpt(store.row(&AttemptKey { fire, number }.row(key))?),
+            None => excerpt(store.row(&last_attempt.row(key))?),
         };
         let stage = RunStage::InProgress {
             live: *live,
+            // A run keeps its id when the task is edited, so the revision in the id may be older than the task's.
             revision: state.id_revision(live.fire),
             progress: job.and_then(|job| job.progress),
         };

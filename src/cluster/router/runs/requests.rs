@@ -32,6 +32,19 @@ requests! { |replicas, group|
     }
 }
 
+/// Builds the request to one of `group_count` groups, which together fill a page of `page_size` runs.
+fn share_of_page(selection: &RunSelection, from: Vec<u8>, page_size: usize, group_count: usize) -> RunsOf {
+    // Ask for twice the group's share and a few more, so that one round is usually enough.
+    let runs_to_return = page_size.min(2 * page_size / group_count + PLACES_SPARE);
+    let rows_to_scan = RUN_LIST_ROWS_MAX / group_count;
+    RunsOf {
+        selection: selection.clone(),
+        from,
+        limit: runs_to_return,
+        rows: rows_to_scan,
+    }
+}
+
 impl Router {
     /// Collects one page of runs from the groups, in rounds. Each round asks only the groups that may still have a run
     /// for this page, and each continues from its own cursor.
@@ -41,31 +54,23 @@ impl Router {
         // The groups that may have more runs for this page, each with the position at which it continues.
         let mut cursors: BTreeMap<GroupId, Vec<u8>> = match &selection.task {
             Some(task) => BTreeMap::from([(self.group_of(task), from)]),
-            None => self
-                .groups()
-                .count()
-                .iter()
-                .map(|group| (group, from.clone()))
-                .collect(),
+            None => {
+                let group_ids = self.groups().count().iter();
+                group_ids.map(|group| (group, from.clone())).collect()
+            }
         };
         let mut list = RunList::default();
         let began = self.0.clock.monotonic();
 
         for _ in 0..RUN_LIST_ROUNDS_MAX {
-            // Ask each group for about twice its share of the page, so that one round is usually enough.
             let group_count = cursors.len();
-            let requests = std::mem::take(&mut cursors).into_iter().map(|(group, from)| {
-                let request = RunsOf {
-                    selection: selection.clone(),
-                    from,
-                    limit: limit.min(2 * limit / group_count + PLACES_SPARE),
-                    rows: RUN_LIST_ROWS_MAX / group_count,
-                };
-                ListRuns(group, request)
-            });
+            let requests = std::mem::take(&mut cursors)
+                .into_iter()
+                .map(|(group, from)| ListRuns(group, share_of_page(selection, from, limit, group_count)));
 
             let gather = |group, page: FoundRuns| {
                 list.found.runs.extend(page.runs);
+                // Runs that ended before this time have been pruned from at least one group.
                 list.found.truncated_ms = list.found.truncated_ms.max(page.truncated_ms);
                 if let Some(next) = page.next {
                     cursors.insert(group, next);
@@ -85,7 +90,7 @@ impl Router {
         }
 
         // End the page where the first unfinished group has stopped, so that it has no gaps.
-        list.found.stop_at(cursors.into_values().min());
+        list.found.end_no_later_than(cursors.into_values().min());
         list.found.cut(limit);
         Ok(list)
     }

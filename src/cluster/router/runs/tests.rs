@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use super::prune::{Bound, PrunableGroup, prune};
+use super::prune::{PrunableGroup, RetentionLimits, prune};
 use super::requests::{CountRuns, ListRuns};
 use super::*;
 use crate::router::rpc::GroupRequest;
@@ -23,7 +23,7 @@ use xcron_storage::store::{GroupMeta, GroupStore};
 use xcron_types::id::{GroupCount, GroupId};
 use xcron_types::limits::{RUNS_KEPT_MS, RUNS_REMOVED_AT_ONCE};
 
-const NO_BOUND: Bound = Bound {
+const NO_BOUND: RetentionLimits = RetentionLimits {
     runs: u64::MAX,
     bytes: u64::MAX,
     since_ms: 0,
@@ -86,7 +86,7 @@ impl OneGroup {
         assert!(self.apply([create(&task)].into_iter().chain(runs)));
     }
 
-    async fn prune(&self, bound: Bound) -> Vec<usize> {
+    async fn prune(&self, bound: RetentionLimits) -> Vec<usize> {
         prune(self, |_| bound).await.expect("readable");
         std::mem::take(&mut self.proposed.lock())
     }
@@ -219,7 +219,7 @@ async fn a_list_over_its_count_loses_its_oldest_runs_in_bounded_entries() {
         .collect::<Vec<_>>();
     group.add("a", Failed, ends.clone());
     group.add("b", Delivered, [1]);
-    let entries = group.prune(Bound { runs: 100, ..NO_BOUND }).await;
+    let entries = group.prune(RetentionLimits { runs: 100, ..NO_BOUND }).await;
     assert!(
         entries.len() < 40 && entries.iter().all(|keys| *keys <= RUNS_REMOVED_AT_ONCE),
         "{entries:?}"
@@ -257,7 +257,7 @@ async fn a_list_over_its_bytes_loses_its_oldest_runs() {
         .found
         .remove(0);
     let bytes = 10 * row.bytes(&key);
-    group.prune(Bound { bytes, ..NO_BOUND }).await;
+    group.prune(RetentionLimits { bytes, ..NO_BOUND }).await;
     assert_eq!(group.ends(failed()).await, (1_090..1_100).rev().collect::<Vec<_>>());
 }
 
@@ -266,7 +266,7 @@ async fn runs_and_counts_go_after_a_week_and_leave_nothing() {
     let group = OneGroup::new();
     group.add("a", Failed, [HOUR_MS, 2 * HOUR_MS - 1, 2 * HOUR_MS]);
     group.add("other/a", Delivered, [HOUR_MS]);
-    let at = |hours| Bound::of_group(group.store.groups(), RUNS_KEPT_MS + hours * HOUR_MS);
+    let at = |hours| RetentionLimits::per_group(group.store.groups(), RUNS_KEPT_MS + hours * HOUR_MS);
     assert_eq!(group.prune(at(1)).await, [0; 0]);
     group.prune(at(2)).await;
     assert_eq!(
