@@ -185,7 +185,8 @@ impl Placement {
     fn pass(&mut self) {
         self.moves.log(self.parts.clock.monotonic());
         let view = self.parts.view.borrow().clone();
-        self.passes_stood_down = if view.own().facts.health.stands_down() || self.hand_over.borrow().has_slow_disk {
+        self.passes_stood_down = if view.own().facts.health.has_network_fault() || self.hand_over.borrow().has_slow_disk
+        {
             self.passes_stood_down.saturating_add(1)
         } else {
             0

@@ -108,9 +108,13 @@ async fn run_while_leading(
     let _guard = failure.on_panic(name);
     let mut leadership = group.leadership();
 
+    let has_lost_leadership = async { leadership.wait_for(|current| *current != Some(own)).await.is_ok() };
+
     tokio::select! {
         biased;
-        true = async { leadership.wait_for(|now| *now != Some(own)).await.is_ok() } => return group.id(),
+        // A closed channel gives `false`, which disables this branch and leaves `work` running.
+        true = has_lost_leadership => return group.id(),
+        // `work` is an endless loop, so it can only end with an error.
         Err(error) = work => failure.report(error.to_string()),
     }
 

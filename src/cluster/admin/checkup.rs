@@ -13,7 +13,7 @@ use crate::admin::Cluster;
 use crate::admin::diagnosis::{DISK_SLOW_MS, PeerReading};
 use crate::admin::status::{Answer, Bottlenecks, Request, node_text};
 use crate::admin::vitals::{ProbeState, Vitals};
-use crate::gossip::{ClusterView, Health, Member};
+use crate::gossip::{ClusterView, Member};
 use crate::placement::HandOver;
 use crate::raft::Groups;
 use xcron_core::release::Feature;
@@ -93,7 +93,7 @@ impl Cluster {
             let view = self.0.view.borrow().clone();
             let must_compare = self.must_compare();
             // A successor must know every slow voter before its election, also one that has not stood down yet.
-            let is_any_unfit = view.live().any(|member| member.facts.health >= Health::StoreBehind);
+            let is_any_unfit = view.live().any(|member| member.facts.health.is_unfit_to_lead());
             let polls = self
                 .running_peers(&view)
                 .map(|peer| self.poll_peer(peer, must_compare, is_any_unfit));
@@ -111,7 +111,7 @@ impl Cluster {
             return true;
         }
 
-        let has_symptom = self.health() >= Health::StoreBehind || own.lost_leases > 0;
+        let has_symptom = self.health().is_unfit_to_lead() || own.lost_leases > 0;
         has_symptom && self.0.groups.led_count() > 0
     }
 
@@ -127,9 +127,8 @@ impl Cluster {
     /// `is_any_unfit` means that gossip shows some node as unfit to lead.
     async fn poll_peer(&self, peer: &Member, must_compare: bool, is_any_unfit: bool) {
         let node = peer.facts.node;
-        let supports_vitals = Feature::Recovery.is_read_by(peer.facts.commands);
         let has_symptom = !peer.is_alive || !self.0.routes.links.is_up(peer) || is_any_unfit;
-        let request = if supports_vitals && (must_compare || has_symptom) {
+        let request = if supports_vitals(peer) && (must_compare || has_symptom) {
             Request::Vitals
         } else if must_compare {
             // An older release has no vitals, but its activity includes the duration of its last log sync.
@@ -144,6 +143,7 @@ impl Cluster {
         let response = match answer {
             Some(Answer::Vitals(json)) => serde_json::from_str(&json).ok().map(Response::Vitals),
             Some(Answer::Activity(activity)) => {
+                // That sync may be hours old. Only a change since the previous response proves that it is recent.
                 let previous_response = responses.get(&node).map(|(_, response)| *response);
                 Some(Response::of_sync(activity.sync_us, previous_response, now))
             }
@@ -165,8 +165,8 @@ impl Cluster {
         for peer in self.running_peers(view) {
             let reading = match responses.get(&peer.facts.node) {
                 Some((_, response)) => response.reading(now),
-                None if Feature::Recovery.is_read_by(peer.facts.commands) => PeerReading::Unknown,
-                None => PeerReading::Older { sync_ms: None },
+                None if supports_vitals(peer) => PeerReading::Unknown,
+                None => PeerReading::OlderRelease { sync_ms: None },
             };
             readings.insert(peer.facts.node, reading);
         }
@@ -201,6 +201,12 @@ impl Cluster {
     }
 }
 
+/// Whether the peer's release can respond to [`Request::Vitals`].
+fn supports_vitals(peer: &Member) -> bool {
+    let release = peer.facts.commands;
+    Feature::Recovery.is_read_by(release)
+}
+
 impl Response {
     /// Records the duration of a peer's last log sync. A value that differs from the response `before` proves a new
     /// sync.
@@ -222,7 +228,7 @@ impl Response {
             Self::LastSync { sync_us, changed } => {
                 let is_recent = changed.is_some_and(|at| now < at + RESPONSE_KEPT);
                 let sync_ms = is_recent.then_some(sync_us / 1_000);
-                PeerReading::Older { sync_ms }
+                PeerReading::OlderRelease { sync_ms }
             }
         }
     }
@@ -245,7 +251,7 @@ mod tests {
         ] {
             let now = Duration::from_secs(secs);
             let response = Response::of_sync(sync_us, before, now);
-            assert_eq!(response.reading(now), PeerReading::Older { sync_ms }, "{secs}");
+            assert_eq!(response.reading(now), PeerReading::OlderRelease { sync_ms }, "{secs}");
             before = Some(response);
         }
     }

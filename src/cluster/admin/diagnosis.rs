@@ -33,7 +33,7 @@ pub(super) enum PeerReading {
     /// The peer has not responded recently.
     Unknown,
     /// The peer's release has no vitals. `sync_ms` is the duration of its last log sync, if that sync was recent.
-    Older {
+    OlderRelease {
         sync_ms: Option<u64>,
     },
     Measured(Vitals),
@@ -43,7 +43,7 @@ impl PeerReading {
     fn disk_ms(&self) -> Option<u64> {
         match self {
             Self::Unknown => None,
-            Self::Older { sync_ms } => *sync_ms,
+            Self::OlderRelease { sync_ms } => *sync_ms,
             Self::Measured(vitals) => Some(vitals.disk_worst_ms()),
         }
     }
@@ -55,7 +55,7 @@ pub(super) struct DiskVerdict {
     outlier_samples: u32,
     /// While the disk counts as slow, the latency below which it is well again. The limit is fixed when the fault
     /// begins, so that work does not return merely because the peers have become slow too.
-    well_below_ms: Option<u64>,
+    recovery_threshold_ms: Option<u64>,
 }
 
 impl DiskVerdict {
@@ -64,13 +64,12 @@ impl DiskVerdict {
     /// The disk becomes slow after `OUTLIER_SAMPLES` consecutive samples far above the peers' median latency. It stays
     /// slow until its latency falls below a threshold that is fixed at that moment.
     pub fn observe(&mut self, own: &Vitals, peers: &BTreeMap<NodeId, PeerReading>) -> bool {
-        if self
-            .well_below_ms
-            .is_some_and(|threshold_ms| own.disk_typical_ms >= threshold_ms)
+        if let Some(threshold_ms) = self.recovery_threshold_ms
+            && own.disk_typical_ms >= threshold_ms
         {
             return true;
         }
-        self.well_below_ms = None;
+        self.recovery_threshold_ms = None;
 
         let is_outlier =
             |peer_median_ms: &u64| own.disk_typical_ms >= DISK_SLOW_MS && is_much_slower(own, *peer_median_ms);
@@ -80,12 +79,13 @@ impl DiskVerdict {
         };
 
         self.outlier_samples = self.outlier_samples.saturating_add(1);
-        // A fast latest probe may mean that the fault has just ended, and the median has yet to follow.
-        if self.outlier_samples < OUTLIER_SAMPLES || own.disk_latest_ms < DISK_SLOW_MS {
+        // The typical latency covers several probes, so it stays high for a while after a fault has ended.
+        let may_have_recovered = own.disk_latest_ms < DISK_SLOW_MS;
+        if self.outlier_samples < OUTLIER_SAMPLES || may_have_recovered {
             return false;
         }
 
-        self.well_below_ms = Some(DISK_WELL_MS.max(2 * peer_median_ms));
+        self.recovery_threshold_ms = Some(DISK_WELL_MS.max(2 * peer_median_ms));
         true
     }
 }
@@ -116,8 +116,7 @@ pub(super) fn bottleneck(vitals: &Vitals) -> Option<Bottleneck> {
     }
 }
 
-/// Returns the health report's entry for a slow disk or a starved process. The entry is a note, because the cluster's
-/// status has the warning if the node stands down.
+/// Returns the health report's entry for a slow disk or a severe lack of CPU time, if this node has either.
 pub(super) fn finding(vitals: &Vitals) -> Option<HealthFinding> {
     let (cause, message) = match bottleneck(vitals)? {
         Bottleneck::Disk => (
@@ -135,6 +134,7 @@ pub(super) fn finding(vitals: &Vitals) -> Option<HealthFinding> {
     };
 
     let mut finding = HealthFinding::new(FindingKind::Node, None, message);
+    // A note is enough: if the node gives up its leaderships for this cause, the cluster's status has a warning.
     finding.severity = FindingSeverity::Note;
     finding.cause = Some(cause.to_owned());
     Some(finding)
@@ -154,17 +154,18 @@ pub(super) struct Symptoms {
 impl Symptoms {
     /// Whether `peer` is known to be free of the fault for which this node gives up its leaderships.
     ///
-    /// The peer's gossiped health does not prove that. The peer may not have noticed its fault yet, or may not be
-    /// allowed to stand down.
+    /// Placement also checks the health that the peer gossips. This check covers the faults that gossip can miss,
+    /// because the peer has not noticed its fault yet, or must keep leading in spite of it.
     pub fn may_hand_over_to(&self, peer: NodeId, reading: &PeerReading) -> bool {
         match (self.health, reading) {
+            // This node has no fault at present, so it needs no successor.
             (Health::Healthy | Health::Busy | Health::Returning | Health::Recovering, _) => false,
             (Health::EgressBlocked, _) => self.unblocked_peers.as_ref().is_some_and(|peers| peers.contains(&peer)),
             (Health::StoreBehind, _) if self.has_slow_disk => {
                 reading.disk_ms().is_some_and(|ms| is_much_slower(&self.vitals, ms))
             }
-            // A backlog and a full disk show in gossip at once. For an older release, gossip is all there is.
-            (Health::StoreBehind | Health::DiskReserve, _) | (_, PeerReading::Older { .. }) => true,
+            // Rely on gossip: it shows a backlog or a full disk at once, and an older release has no vitals to compare.
+            (Health::StoreBehind | Health::DiskReserve, _) | (_, PeerReading::OlderRelease { .. }) => true,
             (_, PeerReading::Unknown) => false,
             // Compare rates, because a sound leader also loses the leases of groups whose followers are faulty.
             (Health::LosingLeases, PeerReading::Measured(other)) => other.lost_leases < self.vitals.lost_leases / 2,

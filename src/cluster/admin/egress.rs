@@ -14,8 +14,9 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
 
 use crate::admin::status::{Answer, ForwardedAlert, Request};
-use crate::admin::suspects::{Block, Suspect};
+use crate::admin::suspects::{BlockEvidence, Suspect, SuspectTargets};
 use crate::admin::{Cluster, REPORT_DEADLINE};
+use crate::gossip::Facts;
 use xcron_core::features::alerts::channel::Channel;
 use xcron_core::features::alerts::message::AlertMessage;
 use xcron_core::release::Feature;
@@ -26,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const NAMESPACES_AT_ONCE: usize = 16;
 /// Maximum number of peers that are tried as the witness for one target.
 const WITNESSES_MAX: usize = 4;
-const WITNESS_DEADLINE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// When this node and a peer take turns probing a callback target, each probe may take this long plus twice the
 /// duration of the peer's first probe.
 const ROUND_ALLOWANCE: Duration = Duration::from_millis(250);
@@ -42,11 +43,23 @@ const COOLDOWN: Duration = Duration::from_secs(2);
 /// How long a peer may take to send an alert. Mail servers can be slow.
 const ALERT_DEADLINE: Duration = Duration::from_mins(1);
 
+/// Whether the peer's release can respond to [`Request::Probe`].
+fn supports_probes(peer: &Facts) -> bool {
+    let release = peer.commands;
+    Feature::Zones.is_read_by(release)
+}
+
 impl Cluster {
+    /// Returns the callback targets to which this node has failed to connect, or `None` if it sends no callbacks.
+    pub(super) fn unreachable_targets(&self) -> Option<&SuspectTargets> {
+        self.0.observing.own.suspects()
+    }
+
     /// Probes the targets that this node failed to connect to, and records whether the fault is this node's. Runs until
     /// the future is dropped.
     pub(super) async fn probe_suspects(&self) {
-        let Some(suspects) = self.0.observing.own.suspects() else {
+        let Some(suspects) = self.unreachable_targets() else {
+            // This node sends no callbacks.
             return;
         };
         let mut examinations = FuturesUnordered::new();
@@ -58,9 +71,11 @@ impl Cluster {
                 let has_capacity = busy_namespaces.len() < NAMESPACES_AT_ONCE;
                 if has_capacity && busy_namespaces.insert(suspect.namespace.clone()) {
                     examinations.push(async move {
-                        let proof_of_block = self.examine(&suspect).await;
-                        suspects.conclude(&suspect, proof_of_block.as_ref(), self.0.clock.monotonic());
-                        if proof_of_block.is_none() {
+                        let block_evidence = self.examine(&suspect).await;
+                        suspects.conclude(&suspect, block_evidence.as_ref(), self.0.clock.monotonic());
+                        // With evidence, the target has a time for its next check. Without, the next failed callback
+                        // makes it due again at once, so pause to spare a receiver that is down.
+                        if block_evidence.is_none() {
                             sleep(COOLDOWN).await;
                         }
                         suspect.namespace
@@ -82,32 +97,37 @@ impl Cluster {
     /// only the peer can connect, which means that this node is blocked.
     ///
     /// That peer is the witness. Returns `None` if this node connects after all, or if the probes prove nothing.
-    async fn examine(&self, suspect: &Suspect) -> Option<Block> {
+    async fn examine(&self, suspect: &Suspect) -> Option<BlockEvidence> {
         let Suspect { namespace, origin, .. } = suspect;
-        let earlier_witness = suspect.block.as_ref().map(|block| block.witness);
+        let earlier_witness = suspect.block_evidence.as_ref().map(|block| block.witness);
         let pause = self.probe_pause(namespace);
 
-        let Some((witness, witness_latency)) = self.find_witness(namespace, origin, earlier_witness, pause).await
+        let Some((witness, witness_latency)) = self
+            .find_peer_that_connects(namespace, origin, earlier_witness, pause)
+            .await
         else {
-            // An outage of the target does not end a known block. The node would take its groups back, and fail their
-            // runs once the target has recovered.
+            // No peer has connected, so the target seems down. A block that was proven earlier still stands. Otherwise
+            // this node would regain the leaderships that it gave up, and fail their runs once the target has
+            // recovered.
             let witness = earlier_witness?;
             sleep(pause).await;
-            let is_reached = self.probe(namespace, origin, WITNESS_DEADLINE).await?;
+            if self.can_connect(namespace, origin, PROBE_TIMEOUT).await? {
+                return None;
+            }
             let reached_by = BTreeSet::new();
-            return (!is_reached).then_some(Block { witness, reached_by });
+            return Some(BlockEvidence { witness, reached_by });
         };
 
-        let probe_timeout = ROUND_ALLOWANCE + 2 * witness_latency;
+        let round_timeout = ROUND_ALLOWANCE + 2 * witness_latency;
         // A block that is already proven needs only the last probe below.
         let rounds = if earlier_witness.is_some() { 0 } else { ROUNDS };
         for _ in 0..rounds {
             sleep(pause).await;
-            if self.probe(namespace, origin, probe_timeout).await? {
+            if self.can_connect(namespace, origin, round_timeout).await? {
                 return None;
             }
             sleep(pause).await;
-            if self.probe_from(witness, namespace, origin).await? > probe_timeout {
+            if self.peer_connect_latency(witness, namespace, origin).await? > round_timeout {
                 return None;
             }
         }
@@ -115,41 +135,45 @@ impl Cluster {
         // This node's last probe gets a longer timeout, because its earlier probes may have timed out only because it
         // is further from the target than the peer is.
         sleep(pause).await;
-        let is_reached = self
-            .probe(namespace, origin, probe_timeout.max(WITNESS_DEADLINE))
-            .await?;
-        if is_reached {
+        let last_timeout = round_timeout.max(PROBE_TIMEOUT);
+        if self.can_connect(namespace, origin, last_timeout).await? {
             return None;
         }
 
         let reached_by = self.peers_that_reach(suspect, witness, pause).await;
-        Some(Block { witness, reached_by })
+        Some(BlockEvidence { witness, reached_by })
     }
 
-    /// Returns `witness`, and those other voters of the groups led by this node that can connect to the target too.
+    /// Finds the peers that can connect to `target`, among the voters of the groups that this node leads. The result
+    /// always includes `proven_peer`, which has just connected and is not asked again.
     ///
     /// The probes start `pause` apart, so that the target does not get them all at once.
-    async fn peers_that_reach(&self, suspect: &Suspect, witness: NodeId, pause: Duration) -> BTreeSet<NodeId> {
+    async fn peers_that_reach(&self, target: &Suspect, proven_peer: NodeId, pause: Duration) -> BTreeSet<NodeId> {
         let view = self.0.view.borrow().clone();
         let led_groups = self.0.groups.iter().filter(|group| group.leads().is_some());
         let mut voters: BTreeSet<NodeId> = led_groups.flat_map(|group| group.members().voters()).collect();
-        voters.retain(|node| *node != view.me && *node != witness);
+        voters.retain(|node| *node != view.me && *node != proven_peer);
 
         let mut probes = Vec::new();
         let mut delay = Duration::ZERO;
         for peer in view.live().map(|member| &member.facts) {
-            let supports_probes = Feature::Zones.is_read_by(peer.commands);
-            if voters.contains(&peer.node) && supports_probes {
+            if voters.contains(&peer.node) && supports_probes(peer) {
                 delay += pause;
                 probes.push(async move {
                     sleep(delay).await;
-                    self.probe_from(peer.node, &suspect.namespace, &suspect.origin).await?;
+                    self.peer_connect_latency(peer.node, &target.namespace, &target.origin)
+                        .await?;
                     Some(peer.node)
                 });
             }
         }
 
-        join_all(probes).await.into_iter().flatten().chain([witness]).collect()
+        join_all(probes)
+            .await
+            .into_iter()
+            .flatten()
+            .chain([proven_peer])
+            .collect()
     }
 
     /// Returns the pause between probes that keeps a namespace below its quota of attempts per second, even if all
@@ -162,32 +186,33 @@ impl Cluster {
     }
 
     /// Finds a peer that can connect to `origin`, and returns it with the duration of its probe. Tries
-    /// `earlier_witness` first, and prefers peers in other zones, which are less likely to share this node's fault.
-    async fn find_witness(
+    /// `preferred_peer` first, and then favours other zones, which are less likely to share this node's fault.
+    ///
+    /// Each probe waits for `pause` first, which limits the rate of connections to the target.
+    async fn find_peer_that_connects(
         &self,
         namespace: &str,
         origin: &str,
-        earlier_witness: Option<NodeId>,
+        preferred_peer: Option<NodeId>,
         pause: Duration,
     ) -> Option<(NodeId, Duration)> {
         let view = self.0.view.borrow().clone();
         let mut peers: Vec<_> = view.live().map(|member| &member.facts).collect();
-        // Peers on an older release cannot be asked to probe.
-        peers.retain(|peer| peer.node != view.me && Feature::Zones.is_read_by(peer.commands));
+        peers.retain(|peer| peer.node != view.me && supports_probes(peer));
 
         peers.sort_by_key(|peer| {
-            let is_untried = Some(peer.node) != earlier_witness;
+            let is_preferred = Some(peer.node) == preferred_peer;
             let shares_zone = peer.zone == view.own().facts.zone;
             // The XOR makes different nodes choose different peers, which spreads the load.
             let tie_breaker = peer.node ^ view.me;
             // `false` sorts first, so each of these flags moves a peer back.
-            (is_untried, peer.health.stands_down(), shares_zone, tie_breaker)
+            (!is_preferred, peer.health.has_network_fault(), shares_zone, tie_breaker)
         });
         peers.truncate(WITNESSES_MAX);
 
         for peer in peers {
             sleep(pause).await;
-            if let Some(took) = self.probe_from(peer.node, namespace, origin).await {
+            if let Some(took) = self.peer_connect_latency(peer.node, namespace, origin).await {
                 return Some((peer.node, took));
             }
         }
@@ -196,12 +221,12 @@ impl Cluster {
 
     /// Asks `peer` to probe the target, and returns how long that took. Returns `None` if the probe failed or the peer
     /// gave no result.
-    async fn probe_from(&self, peer: NodeId, namespace: &str, origin: &str) -> Option<Duration> {
+    async fn peer_connect_latency(&self, peer: NodeId, namespace: &str, origin: &str) -> Option<Duration> {
         let request = Request::Probe {
             namespace: namespace.to_owned(),
             origin: origin.to_owned(),
         };
-        let deadline = WITNESS_DEADLINE + REPORT_DEADLINE;
+        let deadline = PROBE_TIMEOUT + REPORT_DEADLINE;
 
         let began = self.0.clock.monotonic();
         match self.0.routes.ask(peer, &request, deadline).await? {
@@ -211,21 +236,21 @@ impl Cluster {
     }
 
     /// Whether this node can connect to `origin` within `deadline`. `None` if it could not or may not try.
-    async fn probe(&self, namespace: &str, origin: &str, deadline: Duration) -> Option<bool> {
+    async fn can_connect(&self, namespace: &str, origin: &str, deadline: Duration) -> Option<bool> {
         timeout(deadline, self.0.observing.own.probe(namespace, origin))
             .await
             .unwrap_or(Some(false))
     }
 
     pub(super) async fn probe_for_peer(&self, namespace: &str, origin: &str) -> Answer {
-        Answer::Probed(self.probe(namespace, origin, WITNESS_DEADLINE).await)
+        Answer::Probed(self.can_connect(namespace, origin, PROBE_TIMEOUT).await)
     }
 
     /// Asks a peer to send an alert, if this node cannot or may not connect to the channel's service. Returns the
     /// service's reply, or `None` if no peer has confirmed sending the alert.
     ///
-    /// This fallback is needed because a blocked node may still lead Raft groups, and so have alerts to send: only a
-    /// limited number of nodes may give up their leaderships.
+    /// Alerts are sent by Raft leaders. A node with a faulty network normally hands its leaderships to its peers, but
+    /// only a limited number of nodes may do so at once. The others need this fallback.
     pub async fn send_alert_through_peer(
         &self,
         key: String,
@@ -241,13 +266,13 @@ impl Cluster {
             _ => channel.target.clone(),
         };
         // If this node can connect, a peer would do no better.
-        if self.probe(&message.namespace, &origin, WITNESS_DEADLINE).await == Some(true) {
+        if self.can_connect(&message.namespace, &origin, PROBE_TIMEOUT).await == Some(true) {
             return None;
         }
 
         // Any peer that can connect will do: none is preferred, and there is no pause between their probes.
         let (peer, _) = self
-            .find_witness(&message.namespace, &origin, None, Duration::ZERO)
+            .find_peer_that_connects(&message.namespace, &origin, None, Duration::ZERO)
             .await?;
         tracing::warn!(channel = key, node = %NodeHex(peer), "cannot connect to an alert channel; sending through another node");
 

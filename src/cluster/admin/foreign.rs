@@ -34,17 +34,18 @@ struct State {
     cluster: Option<u128>,
     /// This node's gossip keys. Cleared once the node belongs to a cluster.
     keys: Vec<[u8; 32]>,
-    stranger: Option<SocketAddr>,
+    /// The last foreign sender from the time before this node had a cluster.
+    sender_before_bootstrap: Option<SocketAddr>,
     /// The cluster id, sender address and monotonic arrival time of the last datagram from another cluster.
-    other: Option<(u128, SocketAddr, Duration)>,
-    log: LogLimit<()>,
+    last_foreign_cluster: Option<(u128, SocketAddr, Duration)>,
+    log_limit: LogLimit<()>,
 }
 
 impl std::fmt::Debug for State {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Leave out `keys`, because they are secret.
         f.debug_struct("State")
-            .field("other", &self.other)
+            .field("other", &self.last_foreign_cluster)
             .finish_non_exhaustive()
     }
 }
@@ -76,7 +77,7 @@ impl ForeignTraffic {
     /// Returns the address of a node whose gossip arrived before this node had a cluster. Nodes that have the same
     /// secret and no cluster yet are ignored, because they were started to join this one.
     pub fn stranger(&self) -> Option<SocketAddr> {
-        self.state.lock().stranger
+        self.state.lock().sender_before_bootstrap
     }
 
     /// Returns a problem message for the cluster's status if another cluster has contacted this node recently.
@@ -85,7 +86,7 @@ impl ForeignTraffic {
     }
 
     pub(super) fn finding(&self) -> Option<ClusterProblem> {
-        let (cluster, from, at) = self.state.lock().other?;
+        let (cluster, from, at) = self.state.lock().last_foreign_cluster?;
         (self.clock.monotonic() < at + PROBLEM_LASTS).then(|| describe(cluster, from))
     }
 
@@ -99,12 +100,13 @@ impl ForeignTraffic {
         match (state.cluster, sender.cluster) {
             // A new node with the same secret was started to join this one.
             (None, None) if sender.has_known_key => {}
-            // Before this node has a cluster, any other sender may belong to a cluster that it has forgotten.
-            (None, _) => state.stranger = Some(from),
+            // This node may be a former member of the sender's cluster that has lost its disk.
+            (None, _) => state.sender_before_bootstrap = Some(from),
             (Some(own), Some(cluster)) if cluster != own => {
                 let now = self.clock.monotonic();
-                state.other = Some((cluster, from, now));
-                if let Some(unlogged) = state.log.line((), now) {
+                state.last_foreign_cluster = Some((cluster, from, now));
+                // All senders share one rate limit, so its key is `()`. `unlogged` counts the suppressed lines.
+                if let Some(unlogged) = state.log_limit.line((), now) {
                     tracing::error!(unlogged, "{}", describe(cluster, from));
                 }
             }

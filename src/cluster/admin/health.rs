@@ -110,6 +110,7 @@ pub(super) fn election_delay(own: Health, view: &ClusterView) -> Duration {
 /// Logs the health changes that matter to an operator. A nearly full disk is logged elsewhere, where free space is
 /// monitored.
 pub(super) fn log_change(before: Health, health: Health, bottleneck: Option<Bottleneck>) {
+    let was_accepting_leaderships = before.takes_leaderships();
     match health {
         Health::StoreBehind | Health::LosingLeases | Health::Stalled if bottleneck == Some(Bottleneck::Cpu) => {
             tracing::warn!(
@@ -123,14 +124,14 @@ pub(super) fn log_change(before: Health, health: Health, bottleneck: Option<Bott
         Health::Stalled => tracing::error!(
             "the store is stalled: not ready, transferring leaderships to healthier voters; check the disk"
         ),
-        Health::StoreBehind if before.takes_leaderships() => tracing::warn!(
+        Health::StoreBehind if was_accepting_leaderships => tracing::warn!(
             "the store is behind: rejecting new tasks, transferring leaderships to healthier voters if there are any"
         ),
-        _ if health.stands_down() => tracing::warn!(
+        _ if health.has_network_fault() => tracing::warn!(
             cause = health.label(),
             "transferring leaderships to other voters; check this node's network"
         ),
-        Health::Healthy if !before.takes_leaderships() => {
+        Health::Healthy if !was_accepting_leaderships => {
             tracing::info!("recovered: accepting leaderships again");
         }
         _ => {}

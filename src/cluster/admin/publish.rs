@@ -1,15 +1,15 @@
 //! The loop that gossips this node's health and its broken links. It also starts a drain (moving all replicas off this
 //! node) if the directory, which holds the replicated cluster settings, lists this node as removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::admin::Cluster;
 use crate::admin::checkup::DiskProbe;
-use crate::admin::diagnosis::{DiskVerdict, Symptoms, bottleneck};
+use crate::admin::diagnosis::{DiskVerdict, PeerReading, Symptoms, bottleneck};
 use crate::admin::health::{HealthMonitor, Sample, election_delay, log_change};
-use crate::admin::stand_down::{Signs, StandDown};
-use crate::admin::status::{fewer_replicas, node_text, starved_node};
+use crate::admin::stand_down::{FaultSigns, StandDown};
+use crate::admin::status::{fewer_replicas, first_node_short_of_cpu, node_text};
 use crate::admin::suspects::SuspectTargets;
 use crate::admin::vitals::SAMPLE_INTERVAL;
 use crate::admin::vitals::{Vitals, VitalsHistory};
@@ -27,12 +27,12 @@ const LATE_ANSWER_KEPT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Monitors {
     store: HealthMonitor,
-    probe: DiskProbe,
+    disk_probe: DiskProbe,
     history: VitalsHistory,
     disk: DiskVerdict,
     stand_down: StandDown,
     /// When the next sample should be taken, on the monotonic clock.
-    due: Option<Duration>,
+    next_sample_at: Option<Duration>,
 }
 
 impl Cluster {
@@ -86,18 +86,18 @@ impl Cluster {
 
         let now = parts.clock.monotonic();
         // The lateness of this sample shows how long the process waits for the CPU.
-        let scheduled_at = monitors.due.replace(now + SAMPLE_INTERVAL).unwrap_or(now);
+        let scheduled_at = monitors.next_sample_at.replace(now + SAMPLE_INTERVAL).unwrap_or(now);
         // A group whose lease was lost may no longer be led, but still belongs in the total.
         let led_groups = parts.groups.led_count().max(lost_leases).max(1);
         let lost_permille = (1_000 * lost_leases / led_groups) as u64;
-        let probe = monitors.probe.poll(&parts.groups);
+        let disk_probe = monitors.disk_probe.poll(&parts.groups);
         let mut vitals = monitors
             .history
-            .observe(probe, now.saturating_sub(scheduled_at), lost_permille);
+            .observe(disk_probe, now.saturating_sub(scheduled_at), lost_permille);
 
-        // A stand-down outlasts its fault, and the health report must name the cause until the end.
+        // A node stays unfit to lead for a while after its fault, and the health report must keep naming the cause.
         vitals.bottleneck = bottleneck(&vitals);
-        if vitals.bottleneck.is_none() && self.health() >= Health::StoreBehind {
+        if vitals.bottleneck.is_none() && self.health().is_unfit_to_lead() {
             vitals.bottleneck = self.own_vitals().and_then(|before| before.bottleneck);
         }
 
@@ -114,31 +114,37 @@ impl Cluster {
     fn diagnose(&self, monitors: &mut Monitors, store_health: Health, view: &ClusterView) -> Symptoms {
         let lost_leases = self.0.groups.take_lost_leases();
         let vitals = self.measure_vitals(monitors, lost_leases);
-        let mut peers = self.peer_readings(view);
-        let suspects = self.0.observing.own.suspects();
-        let unblocked_peers = suspects.and_then(SuspectTargets::unblocked_peers);
+        let peer_vitals = self.peer_readings(view);
+        let unblocked_peers = self.unreachable_targets().and_then(SuspectTargets::unblocked_peers);
 
-        let signs = Signs {
+        let signs = FaultSigns {
             has_lost_lease: lost_leases > 0,
             // The set exists, even if empty, only while this node is cut off from some target.
             is_blocked: unblocked_peers.is_some(),
-            is_disk_slow: monitors.disk.observe(&vitals, &peers),
+            is_disk_slow: monitors.disk.observe(&vitals, &peer_vitals),
         };
         let stand_down_health = monitors.stand_down.observe(signs, view);
         let symptoms = Symptoms {
             // The greater health is the worse one.
             health: store_health.max(stand_down_health),
             vitals,
+            // A node that stands down for its disk reports `StoreBehind`, even for a while after the disk has
+            // recovered.
             has_slow_disk: stand_down_health == Health::StoreBehind,
             unblocked_peers,
         };
 
+        self.publish_successors(&symptoms, peer_vitals);
+        symptoms
+    }
+
+    /// Tells placement which of `peers` are free of this node's fault, and so may take over its leaderships.
+    fn publish_successors(&self, symptoms: &Symptoms, mut peers: BTreeMap<NodeId, PeerReading>) {
         peers.retain(|peer, reading| symptoms.may_hand_over_to(*peer, reading));
         self.checkup().hand_over.send_replace(HandOver {
             has_slow_disk: symptoms.has_slow_disk,
             successors: Some(peers.into_keys().collect()),
         });
-        symptoms
     }
 
     /// Takes one health sample, and updates the metrics and election timing from it. Logs and gossips a change of
@@ -179,10 +185,7 @@ impl Cluster {
     }
 
     pub(super) fn egress_findings(&self) -> Vec<HealthFinding> {
-        self.0
-            .observing
-            .own
-            .suspects()
+        self.unreachable_targets()
             .map(SuspectTargets::findings)
             .unwrap_or_default()
     }
@@ -197,7 +200,7 @@ impl Cluster {
 
         let link_ends: Vec<String> = slow_peers.iter().copied().chain([view.me]).map(node_text).collect();
         // A node that is short of CPU time looks like a slow network, so rule that out first.
-        let advice = match starved_node(&link_ends, &self.bottlenecks(&view)) {
+        let advice = match first_node_short_of_cpu(&link_ends, &self.bottlenecks(&view)) {
             Some(node) => {
                 format!("Node {node} is short of CPU time. Check its CPU limit, other processes and swapping")
             }

@@ -32,23 +32,10 @@ impl Cluster {
     /// voter.
     pub fn contact(&self) -> (usize, usize) {
         let view = self.0.view.borrow().clone();
-        let directory = self.0.directory.borrow().clone().unwrap_or_default();
-        let replaced_by_name = view.successions();
-
-        let mut members: BTreeSet<NodeId> = BTreeSet::new();
-        for member in view.members.values() {
-            let node = member.facts.node;
-            // A new node replaces an old one by taking over its address or its name.
-            let is_replaced = member.successor.is_some() || replaced_by_name.contains_key(&node);
-            let is_retired = is_replaced || member.facts.draining || directory.removed_nodes.contains(&node);
-            if member.facts.cluster.is_some() && (member.is_alive || !is_retired) {
-                members.insert(node);
-            }
-        }
-        // Gossip eventually forgets a dead node, so also count the nodes that are still Raft voters.
-        members.extend(self.0.groups.iter().flat_map(|group| group.members().voters()));
-
+        let members = self.expected_members(&view);
         let reachable = self.reachable();
+
+        // `reachable` also trusts earlier responses, so leave out the nodes that have stopped since.
         let reached = view
             .members
             .values()
@@ -57,6 +44,29 @@ impl Cluster {
             .filter(|node| members.contains(node) && reachable.contains(node))
             .count();
         (reached, members.len())
+    }
+
+    /// Returns the nodes that should be running: all that have joined the cluster and have not left it for good.
+    fn expected_members(&self, view: &ClusterView) -> BTreeSet<NodeId> {
+        let directory = self.0.directory.borrow().clone().unwrap_or_default();
+        let replaced_by_name = view.successions();
+
+        let mut members = BTreeSet::new();
+        for member in view.members.values() {
+            let node = member.facts.node;
+            let has_joined = member.facts.cluster.is_some();
+            // A new node replaces an old one by taking over its address or its name.
+            let is_replaced = member.successor.is_some() || replaced_by_name.contains_key(&node);
+            let is_retired = is_replaced || member.facts.draining || directory.removed_nodes.contains(&node);
+            let has_left_for_good = is_retired && !member.is_alive;
+            if has_joined && !has_left_for_good {
+                members.insert(node);
+            }
+        }
+
+        // Gossip eventually forgets a dead node, so also count the nodes that are still Raft voters.
+        members.extend(self.0.groups.iter().flat_map(|group| group.members().voters()));
+        members
     }
 
     /// Gossips whether this node is halted, which means that it cannot start runs in the groups that it leads.
@@ -71,8 +81,7 @@ impl Cluster {
     }
 }
 
-/// Decides whether a dead node is still a Raft voter that must be replaced. A leader that is known only from gossip
-/// counts too, because it has not reported its group's voters.
+/// Reports whether running nodes have taken over from all dead Raft voters that they could replace.
 fn takeover(status: &ClusterStatus) -> Takeover {
     // Use `responds` instead of gossip, which shows a node as alive for some seconds after its death.
     let running_nodes = || status.nodes.iter().filter(|node| node.responds);
@@ -84,6 +93,8 @@ fn takeover(status: &ClusterStatus) -> Takeover {
         .all_groups()
         .filter(has_spare_node)
         .flat_map(|group| &group.voters);
+    // A group's voters are reported by its leader. If the leader does not respond, the list is empty, and the leader
+    // itself, known from gossip, is the dead voter.
     let silent_leaders = status.all_groups().filter_map(|group| group.gossiped_leader.as_ref());
     let dead_voter = replaceable_voters
         .chain(silent_leaders)
@@ -93,6 +104,7 @@ fn takeover(status: &ClusterStatus) -> Takeover {
         Some(id) => Takeover::Pending(format!(
             "node {id} is not responding and still votes. Restart it, wait until it is replaced, or run 'xcron cluster remove {id}'"
         )),
+        // Only the groups that have a leader could be checked.
         None if status.all_groups().any(GroupStatus::is_leaderless) => Takeover::DoneWhereLed,
         None => Takeover::Done,
     }

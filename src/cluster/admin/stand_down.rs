@@ -29,7 +29,7 @@ const REPEAT_SAMPLES: std::ops::Range<u32> = 4..120;
 
 /// The signs of a fault in one health sample.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Signs {
+pub(super) struct FaultSigns {
     pub has_lost_lease: bool,
     pub is_blocked: bool,
     pub is_disk_slow: bool,
@@ -53,8 +53,8 @@ impl StandDown {
     ///
     /// A fault makes the node stand down (give up its leaderships), unless too many nodes already do. After a backoff
     /// without a fault it is `Returning`, which brings the leaderships back gradually, and then `Healthy`.
-    pub fn observe(&mut self, signs: Signs, view: &ClusterView) -> Health {
-        let Signs {
+    pub fn observe(&mut self, signs: FaultSigns, view: &ClusterView) -> Health {
+        let FaultSigns {
             has_lost_lease,
             is_blocked,
             is_disk_slow,
@@ -68,23 +68,24 @@ impl StandDown {
             .into_iter()
             .find(|(is_present, cause)| *is_present && is_within_limit(*cause, view));
 
+        // Count this sample as calm for now. `restart_in_state` resets the count on a fault or a change of state.
         self.calm_samples = self.calm_samples.saturating_add(1);
         if let Some((_, cause)) = fault {
-            if !self.is_standing_down() {
+            if !self.has_given_up_leaderships() {
                 self.backoff_samples = self.next_backoff();
             }
-            self.enter(cause);
-        } else if self.is_standing_down()
+            self.restart_in_state(cause);
+        } else if self.has_given_up_leaderships()
             && (self.calm_samples >= self.backoff_samples || !is_within_limit(self.health, view))
         {
-            self.enter(Health::Returning);
+            self.restart_in_state(Health::Returning);
         } else if self.health == Health::Returning && self.calm_samples >= RETURNING_SAMPLES {
-            self.enter(Health::Healthy);
+            self.restart_in_state(Health::Healthy);
         }
         self.health
     }
 
-    fn enter(&mut self, health: Health) {
+    fn restart_in_state(&mut self, health: Health) {
         self.health = health;
         self.calm_samples = 0;
     }
@@ -97,13 +98,15 @@ impl StandDown {
         (2 * self.backoff_samples).clamp(BACKOFF_SAMPLES_MIN, BACKOFF_SAMPLES_MAX)
     }
 
-    fn is_standing_down(&self) -> bool {
+    fn has_given_up_leaderships(&self) -> bool {
         self.health > Health::Returning
     }
 
-    /// Records whether this health sample has lost a leader lease, and returns whether that repeats an earlier loss,
-    /// which suggests a faulty network. The earlier loss counts only if its age, in samples, is within
-    /// `REPEAT_SAMPLES`.
+    /// Records whether this node has lost a leader lease since the last health sample, and returns whether that repeats
+    /// an earlier loss, which suggests a faulty network.
+    ///
+    /// The earlier loss counts only if its age, in samples, is within `REPEAT_SAMPLES`. A more recent loss belongs to
+    /// the same outage, noticed by another group, and an older one is unrelated.
     fn keeps_losing_leases(&mut self, has_lost_lease: bool, view: &ClusterView) -> bool {
         // Forget earlier losses when a node starts or dies: a crash or a clean partition explains them, and elections
         // handle those cases.
@@ -114,7 +117,7 @@ impl StandDown {
         }
 
         // The previous loss ages only while the node has leases to lose, and is forgotten once it is too old.
-        let elapsed_samples = u32::from(!self.is_standing_down());
+        let elapsed_samples = u32::from(!self.has_given_up_leaderships());
         let loss_age = self
             .since_lost_lease
             .map(|age| age + elapsed_samples)
@@ -138,7 +141,8 @@ impl StandDown {
 /// lowest ids continue.
 fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
     // Slow disks need no further limit: a disk counts as slow only if half of its peers are much faster.
-    if cause == Health::StoreBehind {
+    let is_for_slow_disk = cause == Health::StoreBehind;
+    if is_for_slow_disk {
         return true;
     }
 
@@ -149,10 +153,7 @@ fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
 
     // Count members that are down too. Otherwise a rolling restart would lower the limit, and make a faulty node take
     // its leaderships back.
-    let members = view
-        .members
-        .values()
-        .filter(|member| member.facts.cluster.is_some() && member.successor.is_none() && !member.facts.draining);
+    let members = view.members.values().filter(|member| is_permanent_member(member));
     let zones: BTreeSet<&String> = members
         .clone()
         .map(|member| &member.facts.zone)
@@ -165,17 +166,22 @@ fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
     is_within_a_third || (zones.len() >= ZONES_MIN && is_one_zone)
 }
 
+/// Whether the node has joined the cluster, and is neither replaced nor leaving.
+fn is_permanent_member(member: &Member) -> bool {
+    member.facts.cluster.is_some() && member.successor.is_none() && !member.facts.draining
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::gossip::testing::view;
 
-    const LOST_LEASE: Signs = Signs {
+    const LOST_LEASE: FaultSigns = FaultSigns {
         has_lost_lease: true,
         is_blocked: false,
         is_disk_slow: false,
     };
-    const BLOCKED: Signs = Signs {
+    const BLOCKED: FaultSigns = FaultSigns {
         has_lost_lease: false,
         is_blocked: true,
         is_disk_slow: false,
@@ -184,7 +190,7 @@ mod tests {
     /// Feeds fault-free samples to `node`, and returns how many it takes to reach `health`.
     fn samples_until(node: &mut StandDown, health: Health) -> Option<u32> {
         let view = view(1, 1..=3);
-        (1..5_000).find(|_| node.observe(Signs::default(), &view) == health)
+        (1..5_000).find(|_| node.observe(FaultSigns::default(), &view) == health)
     }
 
     #[test]
@@ -192,7 +198,7 @@ mod tests {
         for (gap, expected) in [(1, Health::Healthy), (20, Health::LosingLeases), (130, Health::Healthy)] {
             let (mut node, view) = (StandDown::default(), view(1, 1..=3));
             for sample in 0..gap {
-                node.observe(if sample == 0 { LOST_LEASE } else { Signs::default() }, &view);
+                node.observe(if sample == 0 { LOST_LEASE } else { FaultSigns::default() }, &view);
             }
             assert_eq!(node.observe(LOST_LEASE, &view), expected, "{gap}");
         }

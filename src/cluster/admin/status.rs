@@ -23,7 +23,7 @@ use xcron_core::verify::{Integrity, Verified};
 use xcron_types::cluster::NodeAddress;
 use xcron_types::id::{GroupCount, GroupId, NodeHex, NodeId};
 
-pub(super) use causes::{Bottlenecks, starved_node};
+pub(super) use causes::{Bottlenecks, first_node_short_of_cpu};
 pub(super) use problems::of as problems_of;
 pub use warnings::fewer_replicas;
 pub(super) use warnings::removal_warning;

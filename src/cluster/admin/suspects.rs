@@ -29,14 +29,21 @@ pub(super) struct Suspect {
     /// Scheme, host and port. The rest of a URL may be secret.
     pub origin: String,
     /// `None` until probes have shown that this node is blocked.
-    pub block: Option<Block>,
+    pub block_evidence: Option<BlockEvidence>,
     last_failed_at: Duration,
     probe_at: Duration,
 }
 
+impl Suspect {
+    /// Whether probes have shown that a peer could connect to the target while this node could not.
+    fn is_fault_of_this_node(&self) -> bool {
+        self.block_evidence.is_some()
+    }
+}
+
 /// The evidence that this node is at fault, and not the target.
 #[derive(Clone, Debug)]
-pub(super) struct Block {
+pub(super) struct BlockEvidence {
     /// The last peer that could connect while this node could not.
     pub witness: NodeId,
     /// The peers that connected in the latest round of probes. Empty while the target is down for everyone.
@@ -71,7 +78,7 @@ impl SuspectTargets {
             suspects.push(Suspect {
                 namespace: namespace.to_owned(),
                 origin,
-                block: None,
+                block_evidence: None,
                 last_failed_at: now,
                 probe_at: now,
             });
@@ -108,7 +115,7 @@ impl SuspectTargets {
 
     /// Records the result of probing a callback target, unless the target has responded meanwhile. `None` means that
     /// the probes did not show this node to be at fault, and the target is forgotten.
-    pub(super) fn conclude(&self, probed: &Suspect, block: Option<&Block>, now: Duration) {
+    pub(super) fn conclude(&self, probed: &Suspect, block: Option<&BlockEvidence>, now: Duration) {
         if let Some(suspects) = self.by_namespace.lock().get_mut(&probed.namespace) {
             suspects.retain_mut(|suspect| {
                 // Leave other targets alone. A different `probe_at` means that the target was removed and added again.
@@ -116,26 +123,29 @@ impl SuspectTargets {
                     return true;
                 }
 
-                suspect.block = block.cloned();
+                suspect.block_evidence = block.cloned();
                 suspect.probe_at = now + RECHECK_INTERVAL;
                 block.is_some() && now < suspect.last_failed_at + FAILURE_KEPT
             });
         }
     }
 
-    /// Returns the peers that reach every target for which this node is blocked, or `None` if there is no such target.
-    /// A target that is down for everyone rules out no peer, unless all blocked targets are down.
+    /// Returns the peers that can connect to every blocked target, or `None` if no target is blocked.
+    ///
+    /// A callback target is blocked if probes have shown that a peer could connect to it while this node could not.
+    /// The set is empty if all blocked targets have since gone down for everyone.
     pub(super) fn unblocked_peers(&self) -> Option<BTreeSet<NodeId>> {
         let by_namespace = self.by_namespace.lock();
         let blocks = by_namespace
             .values()
             .flatten()
-            .filter_map(|suspect| suspect.block.as_ref());
+            .filter_map(|suspect| suspect.block_evidence.as_ref());
 
         let mut is_blocked = false;
         let mut common_peers: Option<BTreeSet<NodeId>> = None;
         for block in blocks {
             is_blocked = true;
+            // A target that is down for everyone rules out no peer.
             if block.reached_by.is_empty() {
                 continue;
             }
@@ -160,7 +170,7 @@ impl SuspectTargets {
         by_namespace
             .values()
             .flatten()
-            .filter(|suspect| suspect.block.is_some())
+            .filter(|suspect| suspect.is_fault_of_this_node())
             .map(finding)
             .collect()
     }
@@ -173,8 +183,8 @@ mod tests {
     const NOW: Duration = Duration::from_secs(1);
     const URL: &str = "http://shop.test/release?key=secret";
 
-    fn block(reached_by: &[NodeId]) -> Block {
-        Block {
+    fn block(reached_by: &[NodeId]) -> BlockEvidence {
+        BlockEvidence {
             witness: 2,
             reached_by: reached_by.iter().copied().collect(),
         }

@@ -11,7 +11,11 @@ pub use xcron_types::cluster::{ReplicaFinding, ReplicaResult, Verification};
 
 /// Merges the nodes' verification results. Each entry of `nodes` has one node's results and the number of groups that
 /// it has yet to verify.
-pub(super) fn combine(run: u64, group_count: GroupCount, nodes: Vec<(Vec<Verified>, usize)>) -> Verification {
+pub(super) fn combine(
+    verification_id: u64,
+    group_count: GroupCount,
+    nodes: Vec<(Vec<Verified>, usize)>,
+) -> Verification {
     let pending = nodes.iter().map(|(_, pending)| pending).sum();
 
     let mut by_group: BTreeMap<GroupId, Vec<ReplicaFinding>> = BTreeMap::new();
@@ -21,7 +25,8 @@ pub(super) fn combine(run: u64, group_count: GroupCount, nodes: Vec<(Vec<Verifie
             .filter_map(|(node, integrity)| finding(group, node, integrity))
             .collect();
 
-        // A group whose leadership moved during the verification has a result from each leader.
+        // A group whose leadership moved during the verification has a result from each leader. A fault wins over a
+        // clean result, and a clean result over an incomplete one.
         let earlier = by_group.get(&group);
         if earlier.is_none_or(|earlier| precedence(earlier) < precedence(&findings)) {
             by_group.insert(group, findings);
@@ -32,7 +37,7 @@ pub(super) fn combine(run: u64, group_count: GroupCount, nodes: Vec<(Vec<Verifie
         .with_directory()
         .filter(|group| !by_group.contains_key(group));
     Verification {
-        run: format!("{run:016x}"),
+        run: format!("{verification_id:016x}"),
         pending,
         groups: group_count.with_directory().count(),
         intact: by_group.values().filter(|findings| findings.is_empty()).count(),

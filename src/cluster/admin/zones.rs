@@ -11,7 +11,7 @@ use xcron_types::cluster::ClusterProblem;
 use xcron_types::id::NodeId;
 
 /// Installing a replica needs twice its size on disk: once for the snapshot, and once for the tables built from it.
-const INSTALL_FACTOR: u64 = 2;
+const COPIES_DURING_INSTALL: u64 = 2;
 
 /// Returns a sentence that says which zone outages the cluster would survive, given the voters that are running now.
 /// Returns `None` if no node has a zone.
@@ -159,7 +159,8 @@ impl Cluster {
     /// without problems after each node, but replicas move to safer zones only after the last node is upgraded.
     pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<ClusterProblem> {
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
-        if !zones_come_first(&self.0.view.borrow(), &directory) {
+        let all_nodes_support_zones = zones_come_first(&self.0.view.borrow(), &directory);
+        if !all_nodes_support_zones {
             return Vec::new();
         }
 
@@ -228,10 +229,11 @@ impl Cluster {
 
         let mut missing = BTreeMap::new();
         for (node, disk) in disks {
-            let groups = parts.groups.count().iter();
-            let planned_replicas = groups.filter(|group| plan.replicas(*group).contains(&node)).count() as u64;
+            let group_ids = parts.groups.count().iter();
+            let planned_replicas = group_ids.filter(|group| plan.replicas(*group).contains(&node)).count() as u64;
             let incoming_replicas = planned_replicas.saturating_sub(disk.replicas).max(1);
-            let needed_bytes = INSTALL_FACTOR * incoming_replicas * bytes_per_replica;
+            // An incoming replica is on disk both as a snapshot and as the tables built from it.
+            let needed_bytes = COPIES_DURING_INSTALL * incoming_replicas * bytes_per_replica;
             missing.insert(node, needed_bytes.saturating_sub(disk.spare_bytes));
         }
         missing

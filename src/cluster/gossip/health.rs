@@ -66,8 +66,13 @@ impl Health {
         self <= Self::Busy
     }
 
+    /// Whether the node has a fault for which it gives up its leaderships.
+    pub(crate) fn is_unfit_to_lead(self) -> bool {
+        self >= Self::StoreBehind
+    }
+
     /// Whether the node gives up its leaderships because of its network.
-    pub(crate) fn stands_down(self) -> bool {
+    pub(crate) fn has_network_fault(self) -> bool {
         matches!(self, Self::LosingLeases | Self::EgressBlocked)
     }
 

@@ -22,8 +22,10 @@ impl ClusterView {
 
         let mut successions = BTreeMap::new();
         for member in self.members.values() {
+            // A node that never joined the cluster has no replicas to pass on.
+            let has_joined = member.facts.cluster.is_some();
             if !member.is_alive
-                && member.facts.cluster.is_some()
+                && has_joined
                 && let Some(replacement) = self.replacement_of(member)
             {
                 successions.insert(member.facts.node, replacement.facts.node);

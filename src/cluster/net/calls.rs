@@ -178,7 +178,7 @@ impl Calls {
             frames.push(frame.stamped(stamp));
         }
         inner.queued_bytes -= bytes;
-        inner.parts_moved += u64::from(inner.parts.take(stamp, frames).is_some());
+        inner.parts_moved += u64::from(inner.parts.next_frames(stamp, frames).is_some());
     }
 
     /// The handshake has agreed on this version. Ends the calls that the peer cannot take.

@@ -272,7 +272,9 @@ async fn receive<R: AsyncRead + Unpin>(
         if frame.kind == Kind::Part {
             calls.note_part(frame.id);
         }
-        let Some(frame) = incoming.take(frame)? else { continue };
+        let Some(frame) = incoming.reassemble(frame)? else {
+            continue;
+        };
         match calls.answer(frame) {
             Some(asked) => link.offsets.lock().add(asked, local.now(), wall_ms),
             None => local.metrics.refusals.inc("late_answer"),

@@ -89,9 +89,11 @@ impl Outgoing {
         self.empty_part_ids.is_empty() && self.messages.is_empty()
     }
 
-    /// Appends the pending announcements and withdrawals to `frames`, and then the next part of the first message.
-    /// Returns the kind of that part's frame, or `None` if no message is queued.
-    pub(super) fn take(&mut self, stamp: Stamp, frames: &mut Vec<PeerFrame>) -> Option<Kind> {
+    /// Appends the frames to send next to `frames`: all pending empty parts, and then one part of the first queued
+    /// message. Returns the kind of that last frame, or `None` if no message is queued.
+    pub(super) fn next_frames(&mut self, stamp: Stamp, frames: &mut Vec<PeerFrame>) -> Option<Kind> {
+        // An empty part resets a message to zero bytes at the peer. For a new message, that announces that parts will
+        // follow. For a cancelled one, it discards the parts sent so far.
         let empty_part_ids = self.empty_part_ids.drain(..);
         frames.extend(empty_part_ids.map(|id| PeerFrame::bare(Kind::Part, id).stamped(stamp)));
 
@@ -122,10 +124,11 @@ pub(super) struct Incoming {
 
 impl Incoming {
     /// Processes a received frame. Buffers a part and returns `None`; returns any other frame with its complete body.
-    pub(super) fn take(&mut self, frame: PeerFrame) -> Result<Option<PeerFrame>, Breach> {
+    pub(super) fn reassemble(&mut self, frame: PeerFrame) -> Result<Option<PeerFrame>, Breach> {
         let continues_message = frame.id == self.id && !self.body.is_empty();
         match frame.kind {
-            // An empty part announces a message, or withdraws the one that has begun.
+            // An empty part cancels the message that is being received. For any other id, it only tells a waiting
+            // caller that parts will follow, so there is nothing to buffer.
             Kind::Part if frame.body.is_empty() => {
                 if continues_message {
                     self.body = Vec::new();
@@ -174,8 +177,10 @@ mod tests {
     /// Transfers one batch of frames, and returns the messages that it completes.
     fn pass(outgoing: &mut Outgoing, incoming: &mut Incoming) -> Vec<PeerFrame> {
         let mut frames = Vec::new();
-        outgoing.take(Stamp::default(), &mut frames);
-        let whole = frames.into_iter().map(|frame| incoming.take(frame).expect("valid"));
+        outgoing.next_frames(Stamp::default(), &mut frames);
+        let whole = frames
+            .into_iter()
+            .map(|frame| incoming.reassemble(frame).expect("valid"));
         whole.flatten().collect()
     }
 
@@ -212,9 +217,12 @@ mod tests {
         };
         let (mut incoming, body) = (Incoming::default(), Bytes::from(vec![0; PEER_MESSAGE_BYTES_MAX]));
         for _ in 0..PEER_PARTS_BYTES_MAX / body.len() {
-            assert_eq!(incoming.take(part(1, &body)), Ok(None));
+            assert_eq!(incoming.reassemble(part(1, &body)), Ok(None));
         }
-        assert_eq!(incoming.take(part(2, &body)), Err(Breach::Garbage));
-        assert_eq!(incoming.take(part(1, &body.slice(..1))), Err(Breach::TooManyParts));
+        assert_eq!(incoming.reassemble(part(2, &body)), Err(Breach::Garbage));
+        assert_eq!(
+            incoming.reassemble(part(1, &body.slice(..1))),
+            Err(Breach::TooManyParts)
+        );
     }
 }

@@ -155,7 +155,7 @@ impl Requests {
             frames.push(frame.stamped(stamp));
         }
         inner.answer_bytes -= bytes;
-        inner.open -= usize::from(inner.parts.take(stamp, frames) == Some(Kind::Response));
+        inner.open -= usize::from(inner.parts.next_frames(stamp, frames) == Some(Kind::Response));
         drop(inner);
         self.taken.notify_one();
     }

@@ -206,7 +206,9 @@ async fn receive<R: AsyncRead + Unpin>(
     loop {
         let frame = reader.next().await?;
         mark.raise(frame.log);
-        let Some(frame) = incoming.take(frame)? else { continue };
+        let Some(frame) = incoming.reassemble(frame)? else {
+            continue;
+        };
         match frame.kind {
             Kind::Ping => requests.answer(PeerFrame::bare(Kind::Pong, frame.id)),
             Kind::Notice => shared.handler.hear(from, &frame.body),

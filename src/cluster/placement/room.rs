@@ -21,21 +21,21 @@ pub(super) struct RoomCheck {
     pub ask: Option<AskForRoom>,
     has_room: BTreeMap<NodeId, bool>,
     asked: Duration,
-    is_needed: bool,
+    needs_space_reports: bool,
 }
 
 impl RoomCheck {
     /// Discards the cached disk space reports once they are outdated, and fetches new ones if the last placement pass
     /// needed them.
     pub async fn refresh(&mut self, now: Duration) {
-        let is_needed = std::mem::take(&mut self.is_needed);
+        let needs_space_reports = std::mem::take(&mut self.needs_space_reports);
         let Some(ask) = &self.ask else { return };
         if now < self.asked + ANSWER_KEPT {
             return;
         }
 
         self.has_room.clear();
-        if is_needed {
+        if needs_space_reports {
             self.has_room = ask().await;
             self.asked = now;
         }
@@ -44,20 +44,22 @@ impl RoomCheck {
     /// Replaces each node in `planned_nodes` (the nodes planned to hold the group's replicas) that lacks disk space for
     /// a new replica. A current member of the group is preferred as the substitute, so that nothing is copied.
     ///
-    /// Returns whether a replica may be added now, which requires that the next new node is known to have space.
+    /// Returns whether a replica may be added now: the plan has a new node, and the first such node is known to have
+    /// space.
     pub fn adjust(
         &mut self,
         group: GroupId,
         planned_nodes: &mut [NodeId],
-        members: &Members,
-        view: &ClusterView,
-        standing: &Standing,
+        raft_group: &Members,
+        cluster: &ClusterView,
+        node_states: &Standing,
     ) -> bool {
-        let is_new = |node: &NodeId| !members.members.contains_key(node);
+        let is_new = |node: &NodeId| !raft_group.members.contains_key(node);
+        // `None` means that the node has not reported its disk space.
         let has_room = |node: &NodeId| self.has_room.get(node).copied();
-        let zone = |node: &NodeId| view.members.get(node).map(|member| &member.facts.zone);
-        // Have the next refresh ask the nodes for their space. `has_room` is `None` for a node that has not answered.
-        self.is_needed |= planned_nodes.iter().any(is_new);
+        let zone = |node: &NodeId| cluster.members.get(node).map(|member| &member.facts.zone);
+        // Have the next refresh ask the nodes for their space.
+        self.needs_space_reports |= planned_nodes.iter().any(is_new);
 
         for index in 0..planned_nodes.len() {
             let planned = planned_nodes[index];
@@ -66,9 +68,9 @@ impl RoomCheck {
                 continue;
             }
 
-            let candidates = standing
+            let candidates = node_states
                 .alive
-                .difference(&standing.draining)
+                .difference(&node_states.draining)
                 .filter(|node| !planned_nodes.contains(node))
                 .filter(|node| !is_new(node) || has_room(node) == Some(true));
             let substitute = candidates.min_by_key(|node| {
@@ -101,7 +103,7 @@ mod tests {
             ask: Some(Box::new(move || {
                 Box::pin(async move { answer.iter().copied().collect() })
             })),
-            is_needed: true,
+            needs_space_reports: true,
             ..RoomCheck::default()
         };
         check.refresh(ANSWER_KEPT).await;

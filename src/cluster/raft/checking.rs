@@ -55,11 +55,12 @@ impl Groups {
         RaftAnswer::Checking(0)
     }
 
-    /// Returns the result of the check that was started with `after`, or its progress if it does not finish within
-    /// `REPORT_EVERY`.
-    pub(super) async fn check_result(&self, group: GroupId, after: LogId) -> Result<RaftAnswer, String> {
+    /// Returns the result of the integrity check of this node's replica, or its progress if it does not finish within
+    /// `REPORT_EVERY`. A check is identified by `started_after`, the leader's last log entry when it asked for the
+    /// check.
+    pub(super) async fn check_result(&self, group: GroupId, started_after: LogId) -> Result<RaftAnswer, String> {
         let mut progress = match self.0.checks.lock().get(&group) {
-            Some(check) if check.after == after => check.progress.clone(),
+            Some(check) if check.after == started_after => check.progress.clone(),
             _ => return Err("unknown check on this replica".into()),
         };
 

@@ -10,7 +10,7 @@ use xcron_core::verify::Verified;
 use xcron_types::id::GroupId;
 
 /// Maximum number of on-demand verifications whose results are kept.
-const RUNS_MAX: usize = 8;
+const VERIFICATIONS_KEPT: usize = 8;
 
 /// The groups that await an on-demand verification on this node, and the recent results.
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ impl VerifyQueue {
 
         // The verification moves to the back, so that the least recently polled one is evicted.
         verifications.push_back((verification_id, results_by_group));
-        if verifications.len() > RUNS_MAX {
+        if verifications.len() > VERIFICATIONS_KEPT {
             verifications.pop_front();
         }
         (results, waiting)

@@ -32,19 +32,26 @@ impl Groups {
     /// All replicas must check the same state, so the leader marks a log position with a blank entry. A replica that
     /// lags or does not respond gets no verdict.
     pub(super) async fn verify(&self, group: &Group, pace: CheckPace) -> Option<Verified> {
-        let (after, members) = group.with(|replica| Some((replica.verifies_after()?, replica.members())))?;
+        let (last_entry, members) =
+            group.with(|replica| Some((replica.last_entry_if_leading()?, replica.members())))?;
         let nodes = || members.members.keys().copied();
 
         // Ask the replicas to check their rows at the next blank entry, and then append that entry.
         let is_caught_up = |node: &NodeId| members.members[node].lag.is_some_and(|lag| lag <= LAG_MAX);
-        let begin_check = async |node| (node, self.ask(group, node, RaftRequest::Check { after, pace }).await);
+        let begin_check = async |node| {
+            let request = RaftRequest::Check {
+                after: last_entry,
+                pace,
+            };
+            (node, self.ask(group, node, request).await)
+        };
         let first_answers = join_all(nodes().filter(is_caught_up).map(begin_check)).await;
         group.with(Replica::append_blank)?;
 
         let checking = first_answers
             .iter()
             .filter(|(_, answer)| matches!(answer, Some(RaftAnswer::Checking(_))));
-        let await_result = async |node| Some((node, self.await_check(group, node, after).await?));
+        let await_result = async |node| Some((node, self.await_check(group, node, last_entry).await?));
         let results = join_all(checking.map(|(node, _)| await_result(*node))).await;
         let results_by_node = results.into_iter().flatten().collect();
 
@@ -63,13 +70,17 @@ impl Groups {
         })
     }
 
-    /// Polls a replica until its check is done. Returns `None` if it stops responding or makes no progress.
-    async fn await_check(&self, group: &Group, node: NodeId, after: LogId) -> Option<Checked> {
+    /// Polls the replica on `node` until it has checked the integrity of its rows. Returns `None` if it stops
+    /// responding or makes no progress. The check is identified by `started_after`, the leader's last log entry when it
+    /// began.
+    async fn await_check(&self, group: &Group, node: NodeId, started_after: LogId) -> Option<Checked> {
         let mut steps_done = 0;
         let mut without_progress = 0;
 
         while without_progress < REPORTS_WITHOUT_PROGRESS_MAX {
-            match self.ask(group, node, RaftRequest::CheckResult { after }).await? {
+            // The replica holds each request for up to a second, so this loop needs no sleep.
+            let request = RaftRequest::CheckResult { after: started_after };
+            match self.ask(group, node, request).await? {
                 RaftAnswer::Checked(checked) => return Some(checked),
                 RaftAnswer::Checking(steps) if steps != steps_done => {
                     steps_done = steps;
@@ -89,7 +100,7 @@ impl Groups {
         let send = async |(node, integrity): (&NodeId, &Integrity)| {
             if *node == self.node() && is_damaged(node) {
                 // A damaged leader transfers its leadership first, which gives the successor the whole log. Otherwise
-                // this replica, which may no longer lead, could refuse to vote for a successor with a shorter log.
+                // elections could stall: a damaged replica must not lead, yet refuses its vote to any shorter log.
                 let voters = group.members().voters();
                 let mut undamaged_voters = voters.into_iter().filter(|voter| !is_damaged(voter));
                 if let Some(successor) =

@@ -11,7 +11,7 @@ pub(in crate::admin) type Bottlenecks = BTreeMap<String, Bottleneck>;
 
 /// Returns the first of a link's `ends` that is short of CPU time. To its peers, such a node looks like a faulty
 /// network, so the network is blamed only if there is none.
-pub(in crate::admin) fn starved_node<'a>(
+pub(in crate::admin) fn first_node_short_of_cpu<'a>(
     ends: impl IntoIterator<Item = &'a String>,
     bottlenecks: &Bottlenecks,
 ) -> Option<&'a String> {
@@ -38,49 +38,55 @@ fn of_cut_links(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlen
         .nodes
         .iter()
         .filter(|other| other.alive && node.unreachable.contains(&other.id))
-        .map(|other| NodeAddress::new(other.id.clone(), Some(other.peer.clone())))
+        .map(id_and_address)
         .collect();
     if !node.alive || peers.is_empty() {
         return None;
     }
 
+    // A node that is short of CPU time looks like a broken link, so name it as the likely cause.
     let ends = node.unreachable.iter().chain([&node.id]);
     Some(ClusterProblem::LinksCut {
         node: node.id.clone(),
         peers,
-        starved: starved_node(ends, bottlenecks).cloned(),
+        starved: first_node_short_of_cpu(ends, bottlenecks).cloned(),
     })
+}
+
+fn id_and_address(node: &NodeStatus) -> NodeAddress {
+    NodeAddress::new(node.id.clone(), Some(node.peer.clone()))
 }
 
 /// Reports a node that is heard over only one of TCP and UDP.
 ///
 /// `responds` says that the node has answered a call (TCP), and `alive` that its gossip (UDP) arrives.
 fn of_half_silent_node(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlenecks) -> Option<ClusterProblem> {
-    let starved = starved_node([&node.id], bottlenecks).is_some();
+    let is_short_of_cpu = first_node_short_of_cpu([&node.id], bottlenecks).is_some();
     if node.responds && !node.alive {
         return Some(ClusterProblem::GossipMissing {
             node: node.id.clone(),
             address: node.peer.clone(),
-            starved,
+            starved: is_short_of_cpu,
         });
     }
 
-    // A node that only gossips is reported here if it leads a group, and no broken link already explains its silence.
+    // The opposite case, gossip without responses, is reported only for a leader, unless a broken link explains it.
     let is_reported_as_cut = status
         .nodes
         .iter()
         .any(|other| other.alive && other.unreachable.contains(&node.id));
-    if is_reported_as_cut || !leads_by_gossip(status, node) {
+    if is_reported_as_cut || !is_unresponsive_leader(status, node) {
         return None;
     }
     Some(ClusterProblem::LeaderSilent {
         node: node.id.clone(),
         address: node.peer.clone(),
-        starved,
+        starved: is_short_of_cpu,
     })
 }
 
-fn leads_by_gossip(status: &ClusterStatus, node: &NodeStatus) -> bool {
+/// Whether the node claims a group's leadership in gossip, but has not responded to the request for its status.
+fn is_unresponsive_leader(status: &ClusterStatus, node: &NodeStatus) -> bool {
     status
         .all_groups()
         .any(|group| group.gossiped_leader.as_ref() == Some(&node.id))

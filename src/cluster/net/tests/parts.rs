@@ -89,7 +89,7 @@ async fn call_slow_peer(batches: usize) -> Result<usize, CallError> {
         outgoing.push(answer).expect("there is room");
         for _ in 0..batches {
             let mut frames = Vec::new();
-            outgoing.take(frame::Stamp::default(), &mut frames);
+            outgoing.next_frames(frame::Stamp::default(), &mut frames);
             writer.send(&frames).await.expect("sent");
             tokio::time::sleep(DEADLINE / 2).await;
         }
@@ -172,5 +172,5 @@ async fn a_request_is_sent_only_with_its_last_part() {
         "announced, begun, withdrawn"
     );
     let mut incoming = Incoming::default();
-    assert!(frames.into_iter().all(|frame| incoming.take(frame) == Ok(None)));
+    assert!(frames.into_iter().all(|frame| incoming.reassemble(frame) == Ok(None)));
 }

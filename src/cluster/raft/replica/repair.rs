@@ -54,7 +54,7 @@ impl Replica {
 
     /// Returns the id of the last log entry. A verification that starts now checks the replicas at the first blank
     /// entry after it. Returns `None` unless this replica is the acting leader.
-    pub fn verifies_after(&self) -> Option<LogId> {
+    pub fn last_entry_if_leading(&self) -> Option<LogId> {
         self.acting_term().map(|_| self.log().last)
     }
 
