@@ -46,7 +46,7 @@ pub(crate) async fn change_token(visit: Arc<Visit>) -> PageResult {
     let mut created = None;
     let mut secrets = Vec::new();
     if let Some(name) = visit.fields.given("sign_with") {
-        secrets = visit.scoped(visit.api.get_secret(name)).await?.secrets;
+        secrets = visit.in_namespace(visit.api.get_secret(name)).await?.secrets;
     } else {
         // The token's namespace is in the form field `only`, because `namespace` already selects the page's namespace.
         let mut pairs = visit.fields.among(&["name", "scope", "expires_in"]);

@@ -38,8 +38,8 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 /// Renders the alerts page. `tested` is the result of a test message that was just sent.
 async fn show(visit: &Visit, tested: Option<ChannelTest>) -> PageResult {
     let (channels, rules) = try_join(
-        visit.scoped(visit.api.list_channels()).into_future(),
-        visit.scoped(visit.api.list_alert_rules()).into_future(),
+        visit.in_namespace(visit.api.list_channels()).into_future(),
+        visit.in_namespace(visit.api.list_alert_rules()).into_future(),
     )
     .await?;
     let messages = latest_messages(visit, &rules.alerts).await;
@@ -61,7 +61,11 @@ async fn latest_messages(visit: &Visit, rules: &[AlertRule]) -> Option<Vec<Liste
         .iter()
         .filter(|rule| selected_name.is_none_or(|name| name == rule.name))
         .take(RULES_READ)
-        .map(|rule| visit.scoped(visit.api.list_alert_messages(&rule.name)).into_future())
+        .map(|rule| {
+            visit
+                .in_namespace(visit.api.list_alert_messages(&rule.name))
+                .into_future()
+        })
         .collect();
 
     let mut messages = Vec::new();
@@ -76,14 +80,14 @@ async fn latest_messages(visit: &Visit, rules: &[AlertRule]) -> Option<Vec<Liste
 
 pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
     if let Some(name) = visit.fields.given("test") {
-        let result = visit.scoped(visit.api.test_channel(name)).await?;
+        let result = visit.in_namespace(visit.api.test_channel(name)).await?;
         return show(&visit, Some(result)).await;
     }
 
     let name = visit.fields.get("name");
     match visit.fields.get("do") {
-        "delete-channel" => visit.scoped(visit.api.delete_channel(name)).await?,
-        "delete-rule" => visit.scoped(visit.api.delete_alert(name)).await?,
+        "delete-channel" => visit.in_namespace(visit.api.delete_channel(name)).await?,
+        "delete-rule" => visit.in_namespace(visit.api.delete_alert(name)).await?,
         _ => return Err(visit.unknown_action()),
     };
     Ok(visit.go("/alerts?done=remove"))

@@ -93,7 +93,7 @@ fn row(visit: &Visit, finding: &HealthFinding, other_runs: u64, runs: &[Run]) ->
     let (advice, remedy) = suggested_action(visit, finding, other_runs, other_namespace);
     let mut row = Finding::new(severity(finding), text, advice, remedy);
 
-    // The recent runs, and the buttons of a task, exist only for the visitor's own namespace.
+    // The recent runs, and the link to a task, exist only for the visitor's own namespace.
     let mut quote = None;
     if let Some(namespace) = other_namespace {
         row.what = visit.t("Namespace {}: {}").with(namespace).with(&row.what).into();
@@ -102,6 +102,8 @@ fn row(visit: &Visit, finding: &HealthFinding, other_runs: u64, runs: &[Run]) ->
             .iter()
             .find(|run| run.task == *task && run.reason == finding.reason);
         quote = run.and_then(|run| run.excerpt.as_ref());
+
+        // Setting `task` links the row to the task's page. A row that suggests a command may be about a deleted task.
         if matches!(row.remedy, Remedy::Page(_)) {
             row.task = Some(task.clone());
         }
@@ -131,13 +133,14 @@ fn severity(finding: &HealthFinding) -> Severity {
     }
 }
 
-/// Words a finding in the visitor's language and time zone.
+/// Words a finding in the visitor's language and time zone. `other_runs` counts the runs of other tasks that have no
+/// row of their own in the overview, and that this text must therefore mention.
 fn description(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> String {
     let name = finding.name.as_deref().unwrap_or_default();
 
     match finding.kind {
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
-            about_work(visit, finding, other_runs)
+            describe_unfinished_runs(visit, finding, other_runs)
         }
         FindingKind::ExpiredFailures => {
             let text = visit.t("Failed runs whose tasks have expired unresolved: {}");
@@ -150,7 +153,7 @@ fn description(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> Strin
         }
         FindingKind::Flow => visit.t("{} is not responding to callbacks.").with(name).into(),
         FindingKind::NoAlertRule => about_rules(visit, finding),
-        _ => visit.times.in_text(&finding.text(visit.locale.0)),
+        _ => visit.times.localize_timestamps(&finding.text(visit.locale.0)),
     }
 }
 
@@ -166,17 +169,18 @@ fn suggested_action(
     let name = finding.name.as_deref().unwrap_or_default();
     let task = finding.task.as_deref().unwrap_or_default();
     let cause = finding.cause.as_deref();
-    let command = || Remedy::Pattern(finding.command.clone().unwrap_or_default());
+    // `Remedy::Pattern` displays a shell command in which the visitor may have to fill in placeholders.
+    let show_command = || Remedy::Pattern(finding.command.clone().unwrap_or_default());
 
     let (label, path) = match finding.kind {
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
             // "retired" means that the task was deleted or has lost its `period`, so no page shows its periods.
             if cause == Some("retired") {
-                return (visit.t("To list its periods:"), command());
+                return (visit.t("To list its periods:"), show_command());
             }
-            link_for_work(visit, finding, other_runs)
+            link_to_unfinished_runs(visit, finding, other_runs)
         }
-        FindingKind::ExpiredFailures => return (visit.t("Once the work is done, run:"), command()),
+        FindingKind::ExpiredFailures => return (visit.t("Once the work is done, run:"), show_command()),
         FindingKind::Channel if !name.is_empty() => (visit.t("Check the channel"), "/alerts".to_owned()),
         FindingKind::Calendar => (visit.t("Add holidays"), format!("/calendars/{}", encoded(name))),
         FindingKind::Flow if cause == Some("paused") => {
@@ -198,9 +202,9 @@ fn suggested_action(
     (label, Remedy::Page(link))
 }
 
-/// Returns the label and the path of the most specific page that covers all unfinished runs of a row. `other_runs`
-/// counts those that belong to other tasks than the one in `finding`.
-fn link_for_work(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> (Phrase<'static>, String) {
+/// Returns the label and the path of the most specific page that shows all unfinished runs of a health finding.
+/// `other_runs` counts the runs of further tasks that the overview reports together with it.
+fn link_to_unfinished_runs(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> (Phrase<'static>, String) {
     if other_runs > 0 {
         if finding.kind == FindingKind::OpenFailures {
             return (visit.t("Review and retry"), "/failed".to_owned());
@@ -211,9 +215,11 @@ fn link_for_work(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> (Ph
     }
 
     let task_page = format!("/tasks/{}", encoded(finding.task.as_deref().unwrap_or_default()));
-    let is_single_run = finding.reason.is_some() && finding.periods.is_empty() && finding.count == 1;
+
+    // A run's own page explains the finding only if an attempt has gone wrong, which `reason` then describes.
+    let is_single_failed_run = finding.reason.is_some() && finding.periods.is_empty() && finding.count == 1;
     match &finding.fire_id {
-        Some(run) if is_single_run => (visit.t("See why"), format!("{task_page}/runs/{run}")),
+        Some(run) if is_single_failed_run => (visit.t("See why"), format!("{task_page}/runs/{run}")),
         Some(_) => (visit.t("See why"), task_page),
         None => (visit.t("View all"), "/runs".to_owned()),
     }
@@ -248,7 +254,7 @@ fn cause_text(visit: &Visit, finding: &HealthFinding) -> String {
 
 /// Describes a task's overdue, failed or retrying runs in the visitor's language. `other_runs` counts the runs of other
 /// tasks that share the row.
-fn about_work(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> String {
+fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> String {
     let task = finding.name.as_ref().or(finding.task.as_ref());
     let (Some(task), Some(since)) = (task, finding.since) else {
         return finding.message.clone();

@@ -49,7 +49,7 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
         let has_typed_count = visit.fields.is("typed", visit.fields.get("count"));
         if !is_irreversible || has_typed_count {
             bulk.confirm = Some(confirmation_token.to_owned());
-            let operation = visit.scoped(visit.api.bulk(&bulk)).await?;
+            let operation = visit.in_namespace(visit.api.bulk(&bulk)).await?;
             return Ok(visit.go(format!("/operations/{}", operation.id)));
         }
         visit.fail(PageError::bad_request(visit.t("Type the number of tasks to confirm.")));
@@ -57,18 +57,18 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
 
     let page = Confirm {
         v: &visit,
-        dry_run: visit.scoped(visit.api.bulk_preview(&bulk)).await?,
+        dry_run: visit.in_namespace(visit.api.bulk_preview(&bulk)).await?,
         is_irreversible,
     };
     Ok(visit.show(visit.t("Confirm the bulk action"), &page))
 }
 
 pub(crate) async fn progress(visit: Arc<Visit>) -> PageResult {
-    let operation = visit.scoped(visit.api.get_operation(&visit.id)).await?;
+    let operation = visit.in_namespace(visit.api.get_operation(&visit.id)).await?;
     Ok(visit.show(visit.t("Bulk operation"), &Progress { v: &visit, operation }))
 }
 
 pub(crate) async fn cancel(visit: Arc<Visit>) -> PageResult {
-    visit.scoped(visit.api.cancel_operation(&visit.id)).await?;
+    visit.in_namespace(visit.api.cancel_operation(&visit.id)).await?;
     Ok(visit.go(format!("/operations/{}", encoded(&visit.id))))
 }

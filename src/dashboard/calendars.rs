@@ -65,7 +65,7 @@ fn next_holiday(visit: &Visit, calendar: &Calendar) -> Option<Date> {
 }
 
 pub(crate) async fn list(visit: Arc<Visit>) -> PageResult {
-    let list = visit.scoped(visit.api.list_calendars()).await?.calendars;
+    let list = visit.in_namespace(visit.api.list_calendars()).await?.calendars;
     Ok(visit.show(visit.t("Calendars"), &Calendars { v: &visit, list }))
 }
 
@@ -73,11 +73,11 @@ pub(crate) async fn list(visit: Arc<Visit>) -> PageResult {
 pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
     let name = visit.fields.get("name");
     if visit.fields.is("do", "delete-calendar") {
-        visit.scoped(visit.api.delete_calendar(name)).await?;
+        visit.in_namespace(visit.api.delete_calendar(name)).await?;
         return Ok(visit.go("/calendars?done=remove"));
     }
 
-    let existing = visit.scoped(visit.api.list_calendars()).await?.calendars;
+    let existing = visit.in_namespace(visit.api.list_calendars()).await?.calendars;
     if existing.iter().any(|calendar| calendar.name == name) {
         return Err(PageError::new(
             StatusCode::CONFLICT,
@@ -86,7 +86,7 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
     }
 
     visit
-        .scoped(visit.api.put_calendar(name, &CalendarDefinition::default()))
+        .in_namespace(visit.api.put_calendar(name, &CalendarDefinition::default()))
         .await?;
     Ok(crate::frame::redirect(&path(&visit, name, "")))
 }
@@ -94,7 +94,7 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
 impl<'a> CalendarPage<'a> {
     /// Loads the calendar, and applies a submitted form to a draft of it.
     async fn read(visit: &'a Visit) -> Result<Self, PageError> {
-        let stored = visit.scoped(visit.api.get_calendar(&visit.id)).await?;
+        let stored = visit.in_namespace(visit.api.get_calendar(&visit.id)).await?;
         let year = visit.fields.get("year").parse().unwrap_or(visit.times.today().year());
         let year = year.clamp(YEARS.0, YEARS.1);
 
@@ -189,7 +189,9 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     // The field `compared` holds the checksum of the draft whose effect the visitor was last shown.
     let is_reviewed = visit.fields.is("compared", &page.checksum());
     if visit.fields.is("do", "save") && is_reviewed {
-        let saved = visit.scoped(visit.api.put_calendar(&visit.id, &page.draft)).await?;
+        let saved = visit
+            .in_namespace(visit.api.put_calendar(&visit.id, &page.draft))
+            .await?;
         // Select the success message. "partly" means that some Raft groups have not confirmed the change yet.
         let notice = if saved.unconfirmed_groups.is_empty() {
             "edit"
@@ -197,11 +199,11 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
             "partly"
         };
         let year_page = path(&visit, &visit.id, &format!("?year={}", page.year));
-        return Ok(visit.done(notice, &year_page));
+        return Ok(visit.redirect_with_success(notice, &year_page));
     }
 
     page.effect = visit
-        .scoped(visit.api.preview_calendar(&visit.id, &page.draft))
+        .in_namespace(visit.api.preview_calendar(&visit.id, &page.draft))
         .await?
         .effect;
     Ok(page.show())

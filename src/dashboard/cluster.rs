@@ -56,7 +56,12 @@ impl ClusterPage<'_> {
     }
 
     fn disk(&self, node: &NodeStatus) -> Option<&NodeDisk> {
-        self.v.activity.as_ref()?.nodes.iter().find(|disk| disk.id == node.id)
+        self.v
+            .cluster_activity
+            .as_ref()?
+            .nodes
+            .iter()
+            .find(|disk| disk.id == node.id)
     }
 
     /// The class with the colour of the group's leader.

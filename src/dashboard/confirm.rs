@@ -27,7 +27,7 @@ struct Question<'a> {
     button: Phrase<'a>,
     is_destructive: bool,
     /// The URL to which the confirmation form is posted, with `fields` as its hidden inputs.
-    action: String,
+    submit_url: String,
     fields: Vec<(&'a str, &'a str)>,
     /// The page to show after the action. `None` leaves the choice to the action's handler.
     then: Option<String>,
@@ -52,7 +52,7 @@ impl ManualRun {
     async fn of(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let latest_failure = failed::of_task(visit, &task.id).await?.pop();
         let oldest_waiting = failed::waiting_runs(visit, &task.id).await?.pop();
-        let request = visit.scoped(visit.api.get_request(&task.id, None)).await.ok();
+        let request = visit.in_namespace(visit.api.get_request(&task.id, None)).await.ok();
 
         let times = visit.times.of(&task.definition.schedule);
         let label_and_link = |fire_id: Option<&str>, due_at: Timestamp| {
@@ -85,10 +85,10 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 }
 
 /// Builds the confirmation page for an action on a task. `subject` is the task's id, optionally followed by a space and
-/// a run id or a period, as in `settle 2027-03-02`.
+/// a run id or a period, as in `my-task 2027-03-02`.
 async fn about_task<'a>(visit: &'a Visit, action: &'a str, subject: &'a str) -> Result<Question<'a>, PageError> {
-    let (id, fire_id) = subject.split_once(' ').unwrap_or((subject, ""));
-    let task = visit.scoped(visit.api.tasks().get(id)).await?;
+    let (id, run_or_period) = subject.split_once(' ').unwrap_or((subject, ""));
+    let task = visit.in_namespace(visit.api.tasks().get(id)).await?;
     let has_period = task.definition.period.is_some();
 
     let (title, effect, button) = wording(visit, action, &task)?;
@@ -118,9 +118,9 @@ async fn about_task<'a>(visit: &'a Visit, action: &'a str, subject: &'a str) -> 
         effect,
         button,
         is_destructive: matches!(action, "delete" | "cancel-run"),
-        action: visit.task(id, ""),
+        submit_url: visit.task_url(id),
         run: manual_run,
-        fields: vec![("do", action), ("fire_id", fire_id)],
+        fields: vec![("do", action), ("fire_id", run_or_period)],
         then: next_page,
     })
 }
@@ -233,7 +233,7 @@ fn about_setting<'a>(visit: &'a Visit, action: &'a str, name: &'a str) -> Option
         effect,
         button,
         is_destructive: action != "pause-flow",
-        action: visit.to(path),
+        submit_url: visit.to(path),
         fields,
         then: None,
         run: None,

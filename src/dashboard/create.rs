@@ -47,7 +47,7 @@ pub(crate) struct Review {
 
 /// Builds an empty task form. `edited` is the task being edited, if any; its calendar is always among the choices.
 pub(crate) async fn empty_form(visit: &Visit, edited: Option<&TaskInfo>) -> Form {
-    let list = visit.scoped(visit.api.list_calendars()).await.unwrap_or_default();
+    let list = visit.in_namespace(visit.api.list_calendars()).await.unwrap_or_default();
     let task_calendar = edited.and_then(|task| task.definition.schedule.calendar.as_ref()?.name.as_deref());
 
     let mut names: Vec<&str> = list.calendars.iter().map(|calendar| calendar.name.as_str()).collect();
@@ -64,18 +64,26 @@ async fn submitted_form(visit: &Visit) -> Form {
     let mut form = empty_form(visit, None).await;
     form.read(visit);
 
-    // `suggest` fills only empty fields. Without a `kind`, a `value` is read as a delay.
+    // Without a `kind`, a `value` is read as a delay.
     let value = visit.fields.get("value");
-    form.suggest("kind", if value.is_empty() { "cron" } else { "after" });
+    form.set_if_empty("kind", if value.is_empty() { "cron" } else { "after" });
     let kind = form.get("kind").to_owned();
-    form.suggest(&kind, value);
+    form.set_if_empty(&kind, value);
 
     // Defaults apply only to a fresh form, so that the visitor can clear them.
-    if !visit.is_post && form.get(&kind).is_empty() {
-        form.suggest("timezone", visit.times.browser_name());
+    if visit.is_post {
+        return form;
     }
-    if !visit.is_post && kind != "fixed_delay" && visit.host.supports_persistent_retry() {
-        form.suggest("retry", "persistent");
+
+    // A link that supplies a schedule must mean the same in every browser, so it gets no default time zone.
+    let has_schedule = !form.get(&kind).is_empty();
+    if !has_schedule {
+        form.set_if_empty("timezone", visit.times.browser_name());
+    }
+
+    // With a fixed delay, the next run waits for the previous one, so days of retries would stall the task.
+    if kind != "fixed_delay" && visit.server.supports_persistent_retry() {
+        form.set_if_empty("retry", "persistent");
     }
     form
 }
@@ -97,10 +105,11 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
         // The form comes back with a warning, whose button sends `create-anyway`.
         "create" if task_form::unfilled_placeholder(&form).is_some() => None,
         "create" | "create-anyway" => {
-            let json = form.json(&visit, |_| true)?;
+            // The form's JSON replaces the empty `TaskSpec` as the request's body.
+            let json = form.to_json(&visit)?;
             let request = visit.api.tasks().create(&TaskSpec::default()).json(json);
-            let task = visit.keyed(request).await?;
-            return Ok(redirect(&visit.task(&task.id, "?done=create")));
+            let task = visit.idempotent(request).await?;
+            return Ok(redirect(&visit.task_url_with(&task.id, "?done=create")));
         }
         _ => return Err(visit.unknown_action()),
     };
@@ -124,19 +133,24 @@ pub(crate) async fn test(visit: &Visit, form: &Form, id: Option<&str>) -> Result
             || (has_placeholders && (path.starts_with("schedule.") || path.starts_with("period.")))
     };
 
-    let json = with_id(&form.json(visit, is_wanted)?, id);
+    let json = with_id(&form.json_of_paths(visit, is_wanted)?, id);
     let request = visit.api.tasks().test_callback(&TestCallRequest::default()).json(json);
-    Ok(visit.scoped(request).await?)
+    Ok(visit.in_namespace(request).await?)
 }
 
+/// Fetches the upcoming runs of the schedule in the form. Also returns whether the first run is in a crowded second:
+/// one in which so many other tasks are due that it may start late.
 async fn preview(visit: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, bool), PageError> {
-    let json = with_id(&form.json(visit, |path| path.starts_with("schedule."))?, id);
+    let json = with_id(&form.json_of_paths(visit, |path| path.starts_with("schedule."))?, id);
     let request = visit
         .api
         .tasks()
         .preview_schedule(&PreviewRequest::default())
         .json(json);
-    let preview = visit.scoped(request).param("language", visit.locale.tag()).await?;
+    let preview = visit
+        .in_namespace(request)
+        .param("language", visit.locale.tag())
+        .await?;
 
     // Jitter moves a run out of a crowded second anyway.
     let is_crowded = match preview.next.first() {
@@ -156,7 +170,7 @@ async fn is_crowded_second(visit: &Visit, at: Timestamp) -> bool {
     };
 
     let request = visit
-        .scoped(visit.api.tasks().list().query(&same_second))
+        .in_namespace(visit.api.tasks().list().query(&same_second))
         .page_size(CROWD);
     let tasks = list::tasks(request, None, CROWD).await;
     tasks.is_ok_and(|tasks| tasks.entries.len() >= CROWD)

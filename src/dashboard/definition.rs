@@ -130,7 +130,7 @@ impl DefinitionText {
         } else {
             ""
         };
-        let url = format!("{}/v1{}", v.origin, v.task(&v.id, ""));
+        let url = format!("{}/v1{}", v.origin, v.task_url(&v.id));
         format!("curl -X PUT {}{token} -d {}", quoted(&url), quoted(&self.0))
     }
 

@@ -38,12 +38,12 @@ async fn stored_form(v: &Visit, task: &TaskInfo) -> Form {
         DefinitionText::of_task(task).as_str(),
         &v.times.in_zone(zone_of(schedule)),
     );
-    form.suggest("kind", kind_of(schedule));
+    form.set_if_empty("kind", kind_of(schedule));
     form
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let task = v.scoped(v.api.tasks().get(&v.id)).await?;
+    let task = v.in_namespace(v.api.tasks().get(&v.id)).await?;
     if is_text(&v) {
         let stored = DefinitionText::of_task(&task).indented();
         let text = v.fields.given("text").unwrap_or(&stored);
@@ -66,12 +66,12 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 }
 
 fn show(v: &Visit, task: &TaskInfo, page: &impl Template) -> axum::response::Response {
-    v.show_in(section_of(task), v.t("Edit {}").with(title_of(task)), page)
+    v.show_in_section(section_of(task), v.t("Edit {}").with(title_of(task)), page)
 }
 
 pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let task = v.scoped(v.api.tasks().get(&v.id)).await?;
-    let saved = || Ok(redirect(&v.task(&v.id, "?done=edit")));
+    let task = v.in_namespace(v.api.tasks().get(&v.id)).await?;
+    let saved = || Ok(redirect(&v.task_url_with(&v.id, "?done=edit")));
     let parse = |text: &str| {
         DefinitionText::parse(text).map_err(|error| PageError::bad_request(v.t("Invalid JSON: {}").with(error)))
     };
@@ -93,13 +93,13 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
     }
     // Both sides pass through the form, so a value that it shows in another way is no change.
     let mut form = stored_form(&v, &task).await;
-    let before = parse(&form.json(&v, |_| true)?)?;
+    let before = parse(&form.to_json(&v)?)?;
     form.read(&v);
     let (mut tested, mut review) = (None, None);
     match v.fields.get("do") {
         "preview" => {}
         "test" => tested = Some(test(&v, &form, Some(&v.id)).await?),
-        _ => match save(&v, &task, &before, &parse(&form.json(&v, |_| true)?)?).await? {
+        _ => match save(&v, &task, &before, &parse(&form.to_json(&v)?)?).await? {
             None => return saved(),
             unsaved => review = unsaved,
         },
@@ -146,7 +146,9 @@ async fn save(
         let detail = v.t("A null in the body can be saved only by replacing the task, which would restart its delay.");
         return Err(PageError::bad_request(detail));
     };
-    let request = v.scoped(request).if_match(v.fields.number("revision").unwrap_or(0));
+    let request = v
+        .in_namespace(request)
+        .if_match(v.fields.number("revision").unwrap_or(0));
     let checksum = crc32fast::hash(after.as_str().as_bytes()).to_string();
     if v.fields.is("do", "save") && v.fields.is("compared", &checksum) {
         request.await?;

@@ -63,7 +63,9 @@ impl Failures {
         page_token: Option<&str>,
         page_size: usize,
     ) -> Result<Self, PageError> {
-        let request = visit.scoped(visit.api.list_open_failures(filter)).page_size(page_size);
+        let request = visit
+            .in_namespace(visit.api.list_open_failures(filter))
+            .page_size(page_size);
         // The API can return empty pages, so read on until there is at least one entry.
         let mut list = list::read(request, page_token, 1).await?;
         list.entries.retain(|fire| !fire.outcome.redriving);
@@ -78,7 +80,7 @@ impl Failures {
             };
             // Ignore errors: the failures are still worth showing without response excerpts.
             latest_runs = visit
-                .scoped(visit.api.list_runs(&filter))
+                .in_namespace(visit.api.list_runs(&filter))
                 .await
                 .unwrap_or_default()
                 .runs;
@@ -116,7 +118,7 @@ impl Failures {
     }
 
     /// An excerpt of the receiver's response in the latest run that matches `is_wanted`. Empty if there is none.
-    pub(crate) fn quote(&self, is_wanted: impl Fn(&Run) -> bool) -> String {
+    pub(crate) fn response_excerpt(&self, is_wanted: impl Fn(&Run) -> bool) -> String {
         let run = self.latest.iter().find(|run| is_wanted(run));
         run.and_then(|run| run.excerpt.as_ref())
             .map(excerpt)
@@ -138,7 +140,7 @@ impl Failures {
 
         let mut groups = Vec::new();
         for ((target, reason), fires) in by_cause {
-            let quote = self.quote(|run| fires.iter().any(|fire| fire.outcome.fire_id == run.fire_id));
+            let quote = self.response_excerpt(|run| fires.iter().any(|fire| fire.outcome.fire_id == run.fire_id));
             groups.push(Group {
                 target,
                 reason,
@@ -165,7 +167,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         .await
         .map_err(|error| visit.fail(error))
         .ok();
-    Ok(visit.show_in("/runs", visit.t("Failed runs"), &Failed { v: &visit, failures }))
+    Ok(visit.show_in_section("/runs", visit.t("Failed runs"), &Failed { v: &visit, failures }))
 }
 
 /// Retries the runs selected in the form fields `fire` and `group`. A group includes only the runs that had already
@@ -201,7 +203,9 @@ pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
         return Err(PageError::bad_request(visit.t("Select the runs to retry.")));
     }
 
-    let response = visit.keyed(visit.api.redrive(&request(&selected))).await?;
+    let response = visit
+        .idempotent(visit.api.redrive(&request_for_runs(&selected)))
+        .await?;
 
     // Return to the first page of the list, with the counts for its result message.
     let path = visit.here_without(&["page_token"]);
@@ -213,7 +217,7 @@ pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
 /// The open failures of one task, oldest first.
 pub(crate) async fn of_task(visit: &Visit, id: &str) -> Result<Vec<TrackedOutcome>, PageError> {
     let page = visit
-        .scoped(visit.api.list_open_failures(&FailedFilter::default()))
+        .in_namespace(visit.api.list_open_failures(&FailedFilter::default()))
         .param("task", id)
         .await?;
     Ok(page.fires.into_iter().map(|fire| fire.outcome).collect())
@@ -231,7 +235,11 @@ pub(crate) fn has_scheduled_run(retrying: &[RetryingRun]) -> bool {
 
 /// The runs of one task that are waiting for their next attempt, newest first.
 pub(crate) async fn waiting_runs(visit: &Visit, id: &str) -> Result<Vec<FireInProgress>, PageError> {
-    let mut runs = visit.scoped(visit.api.list_fires(id)).page_size(1).await?.in_progress;
+    let mut runs = visit
+        .in_namespace(visit.api.list_fires(id))
+        .page_size(1)
+        .await?
+        .in_progress;
     runs.retain(is_waiting);
     Ok(runs)
 }
@@ -245,12 +253,12 @@ pub(crate) fn waits_in_doubt(run: &FireInProgress, retrying: &[RetryingRun]) -> 
 }
 
 /// Whether this entry is only a count of failures that are too old to retry, rather than a single run.
-pub(crate) fn is_count(failure: &TrackedOutcome) -> bool {
+pub(crate) fn is_summary_of_old_failures(failure: &TrackedOutcome) -> bool {
     failure.verdict == Verdict::Failed && failure.attempts == 0 && failure.period.is_none()
 }
 
 /// Turns the first refusal, if any, into a page error.
-pub(crate) fn accepted(refused: &[RefusedFire]) -> Result<(), PageError> {
+pub(crate) fn fail_if_refused(refused: &[RefusedFire]) -> Result<(), PageError> {
     let Some(first) = refused.first() else {
         return Ok(());
     };
@@ -259,7 +267,7 @@ pub(crate) fn accepted(refused: &[RefusedFire]) -> Result<(), PageError> {
 }
 
 /// Builds the request to retry these runs, each given as a task id and a `webhook-id`.
-pub(crate) fn request(runs: &[(&str, &str)]) -> RedriveRequest {
+pub(crate) fn request_for_runs(runs: &[(&str, &str)]) -> RedriveRequest {
     let fire = |&(task, fire_id): &(&str, &str)| FireRef {
         task: task.to_owned(),
         fire_id: fire_id.to_owned(),

@@ -140,7 +140,7 @@ pub(crate) fn of_cluster(v: &Visit, cluster: &NamedStatus) -> Vec<Finding> {
 
 /// Words a problem in the visitor's language and time zone.
 pub(crate) fn problem_text(v: &Visit, problem: &ClusterProblem) -> String {
-    v.times.in_text(&problem.text(v.locale.0))
+    v.times.localize_timestamps(&problem.text(v.locale.0))
 }
 
 fn of_node(v: &Visit, node: &NodeStatus) -> Option<Finding> {

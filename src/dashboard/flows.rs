@@ -42,7 +42,7 @@ impl Flows<'_> {
 
 /// Fetches the flows with their current activity, sorted with paused and failing ones first.
 pub(crate) async fn list(visit: &Visit) -> Result<Vec<MeasuredFlow>, PageError> {
-    let request = visit.scoped(visit.api.list_flows().decode_as::<MeasuredFlows>());
+    let request = visit.in_namespace(visit.api.list_flows().decode_as::<MeasuredFlows>());
     let mut flows = request.param("activity", true).await?.flows;
 
     let is_failing = |flow: &MeasuredFlow| flow.activity.as_ref().is_some_and(|activity| activity.failing);
@@ -64,6 +64,6 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
         "resume" => visit.api.resume_flow(name),
         _ => return Err(visit.unknown_action()),
     };
-    visit.scoped(request).await?;
+    visit.in_namespace(request).await?;
     Ok(visit.go("/flows?done=edit"))
 }

@@ -31,7 +31,7 @@ struct ForecastPage<'a> {
 /// Shows the runs that are due in the next 24 hours. The parameter `at` selects one bar of the chart; without it, the
 /// whole day is selected.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
-    let forecast = visit.scoped(visit.api.forecast()).param("cached", true).await?;
+    let forecast = visit.in_namespace(visit.api.forecast()).param("cached", true).await?;
     let from_ms = forecast.from.as_millis();
     let chosen = match instant_ms(visit.fields.get("at")) {
         Some(at_ms) => at_ms..at_ms + BAR_MS,
@@ -43,7 +43,8 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         forecast,
         chosen,
     };
-    Ok(visit.show_in("/", visit.t("Next 24 hours"), &page))
+    let overview_section = "/";
+    Ok(visit.show_in_section(overview_section, visit.t("Next 24 hours"), &page))
 }
 
 /// Selects the run counts within `span_ms` from `minutes`, which has one count per minute of the forecast.

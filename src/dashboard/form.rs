@@ -15,7 +15,7 @@ use xcron_types::text::escaped_except;
 
 /// The option that means "not a preset": the JSON value is then an object built from other fields, as in a custom retry
 /// policy.
-pub(crate) const CUSTOM: &str = "custom";
+pub(crate) const CUSTOM_OPTION: &str = "custom";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -27,16 +27,16 @@ pub(crate) enum Kind {
     Json,
     /// A selection of exactly one option.
     Choice,
-    /// Like `Choice`, but the selected value also decides which other fields apply (see `Field::only`).
-    Switch,
+    /// Like `Choice`, but the selected value also decides which other fields apply: see [`Field::only_if_selected`].
+    ControllingChoice,
     /// A selection of any number of options, sent as a JSON array.
     Choices,
     /// A text field of comma-separated words, sent as a JSON array.
     List,
     /// A text area with a name and a value on each line, separated by this character. Sent as a JSON object.
     Pairs(char),
-    /// A field with no visible input, which is sent as `true` whenever its `only` condition holds.
-    Implied,
+    /// A field with no visible input, which is sent as `true` whenever its `shown_if_selected` condition holds.
+    HiddenTrue,
 }
 
 pub(crate) struct Field {
@@ -45,12 +45,16 @@ pub(crate) struct Field {
     path: &'static str,
     pub(crate) kind: Kind,
     pub(crate) label: Phrase<'static>,
+    /// The placeholder that an empty text input shows.
     pub(crate) example: &'static str,
+    /// The API's default, if a selection represents it by the option with the empty value.
+    default_value: &'static str,
     pub(crate) help: String,
     /// The selectable options, as pairs of value and label.
     pub(crate) options: Vec<(String, String)>,
-    /// The field applies only while a `Switch` field has one of these space-separated values. Empty means always.
-    pub(crate) only: &'static str,
+    /// The field applies only while a `ControllingChoice` field has one of these space-separated values. Empty means
+    /// always.
+    pub(crate) shown_if_selected: &'static str,
     pub(crate) is_wide: bool,
     pub(crate) value: String,
     /// The validation error to show for this field.
@@ -67,18 +71,19 @@ pub(crate) struct Section {
 pub(crate) struct Form(pub(crate) Vec<Section>);
 
 impl Field {
-    /// Creates an empty field. `name` identifies it in the HTML form, and `path` is the place of its value in the JSON
-    /// object, such as `callback.url`. With an empty `path`, the value is not sent to the API.
-    pub(crate) fn new(name: &'static str, path: &'static str, kind: Kind, label: Phrase<'static>) -> Self {
+    /// Creates an empty field that always applies. `name` identifies it in the HTML form. Its value goes into the JSON
+    /// object under the same name, unless [`Self::json_path`] sets another place.
+    pub(crate) fn new(name: &'static str, kind: Kind, label: Phrase<'static>) -> Self {
         Self {
             name,
-            path,
+            path: name,
             kind,
             label,
             example: "",
+            default_value: "",
             help: String::new(),
             options: Vec::new(),
-            only: "",
+            shown_if_selected: "",
             is_wide: matches!(
                 kind,
                 Kind::LongText | Kind::Json | Kind::Pairs(_) | Kind::Choices | Kind::Flag
@@ -86,6 +91,15 @@ impl Field {
             value: String::new(),
             error: None,
         }
+    }
+
+    /// Sets the place of the value in the JSON object, such as `callback.url`.
+    pub(crate) fn json_path(self, path: &'static str) -> Self {
+        Self { path, ..self }
+    }
+
+    pub(crate) fn omit_from_json(self) -> Self {
+        self.json_path("")
     }
 
     pub(crate) fn example(self, example: &'static str) -> Self {
@@ -99,9 +113,12 @@ impl Field {
         }
     }
 
-    /// Makes the field apply only while a `Switch` field has one of these space-separated values.
-    pub(crate) fn only_if_selected(self, only: &'static str) -> Self {
-        Self { only, ..self }
+    /// Makes the field apply only while a `ControllingChoice` field has one of these space-separated values.
+    pub(crate) fn only_if_selected(self, shown_if_selected: &'static str) -> Self {
+        Self {
+            shown_if_selected,
+            ..self
+        }
     }
 
     pub(crate) fn wide(self) -> Self {
@@ -111,6 +128,20 @@ impl Field {
     pub(crate) fn option(mut self, value: &str, label: impl Into<String>) -> Self {
         self.options.push((value.to_owned(), label.into()));
         self
+    }
+
+    /// Adds the option that omits the field from the JSON object.
+    pub(crate) fn unset_option(self, label: impl Into<String>) -> Self {
+        self.option("", label)
+    }
+
+    /// Like [`Self::unset_option`], but the option is also selected if the stored object spells out `default_value`.
+    pub(crate) fn default_option(self, default_value: &'static str, label: impl Into<String>) -> Self {
+        Self { default_value, ..self }.unset_option(label)
+    }
+
+    pub(crate) fn always_and_never_options(self, visit: &Visit) -> Self {
+        self.option("true", visit.t("Always")).option("false", visit.t("Never"))
     }
 
     /// Adds options whose labels are the same as their values.
@@ -139,11 +170,11 @@ impl Field {
             (Kind::Choice, Value::Bool(_)) => unquoted(&value),
             (_, Value::Null | Value::Bool(false)) => String::new(),
             (Kind::Pairs(separator), Value::Object(pairs)) => pairs_to_text(pairs, separator),
-            // Other fields show the members of this object, as for a custom retry policy.
-            (_, Value::Object(_)) => CUSTOM.to_owned(),
+            // An object instead of a preset's name selects "Custom". Separate fields show the object's members.
+            (_, Value::Object(_)) => CUSTOM_OPTION.to_owned(),
             (_, Value::Array(items)) => items.iter().map(unquoted).collect::<Vec<_>>().join(", "),
             (Kind::Time, _) => match unquoted(&value).parse::<Timestamp>() {
-                Ok(at) => times.typed(at),
+                Ok(at) => times.format_for_input(at),
                 Err(_) => unquoted(&value),
             },
             _ => unquoted(&value),
@@ -154,8 +185,8 @@ impl Field {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         self.value = escaped_except(text.trim(), allowed_controls).into_owned();
 
-        // In a selection, `example` holds the default value, which the option with the empty value represents.
-        if !self.options.is_empty() && self.value == self.example {
+        // A selection represents the API's default by the option with the empty value.
+        if self.value == self.default_value {
             self.value.clear();
         }
     }
@@ -163,16 +194,16 @@ impl Field {
     /// Converts the field's input to JSON text, or to `None` if it should be omitted. Most validation is left to the
     /// API.
     fn json(&self, visit: &Visit) -> Result<Option<String>, PageError> {
-        // An `Implied` field has no input, so it is sent although it is empty.
-        let is_blank = self.value.is_empty() && self.kind != Kind::Implied;
-        let is_set_by_other_fields = self.kind == Kind::Switch && self.value == CUSTOM;
+        // A `HiddenTrue` field has no input, so it is sent although it is empty.
+        let is_blank = self.value.is_empty() && self.kind != Kind::HiddenTrue;
+        let is_set_by_other_fields = self.kind == Kind::ControllingChoice && self.value == CUSTOM_OPTION;
         if is_blank || is_set_by_other_fields {
             return Ok(None);
         }
 
         let quoted = || Value::from(self.value.as_str()).to_string();
         let json = match self.kind {
-            Kind::Implied | Kind::Flag => "true".to_owned(),
+            Kind::HiddenTrue | Kind::Flag => "true".to_owned(),
             // A choice between default, true and false is sent as a boolean, not as a string.
             Kind::Choice if self.options.iter().map(|(value, _)| value).eq(["", "true", "false"]) => {
                 (self.value == "true").to_string()
@@ -190,7 +221,7 @@ impl Field {
             },
             Kind::Choices | Kind::List => self.words().collect::<Value>().to_string(),
             Kind::Pairs(separator) => pairs_to_json(visit, &self.value, separator)?,
-            Kind::Text | Kind::LongText | Kind::Time | Kind::Choice | Kind::Switch => quoted(),
+            Kind::Text | Kind::LongText | Kind::Time | Kind::Choice | Kind::ControllingChoice => quoted(),
         };
         Ok(Some(json))
     }
@@ -267,7 +298,7 @@ impl Form {
     }
 
     /// Sets the named field to `value` if the field is empty.
-    pub(crate) fn suggest(&mut self, name: &str, value: &str) {
+    pub(crate) fn set_if_empty(&mut self, name: &str, value: &str) {
         if let Some(field) = self
             .fields_mut()
             .find(|field| field.name == name && field.value.is_empty())
@@ -301,8 +332,13 @@ impl Form {
         }
     }
 
-    /// Builds the JSON object from the fields whose `only` condition holds and whose path passes `is_wanted`.
-    pub(crate) fn json(&self, visit: &Visit, is_wanted: impl Fn(&str) -> bool) -> Result<String, PageError> {
+    /// Builds the JSON object from all fields that apply with the current selections.
+    pub(crate) fn to_json(&self, visit: &Visit) -> Result<String, PageError> {
+        self.json_of_paths(visit, |_| true)
+    }
+
+    /// Like [`Self::to_json`], but includes only the fields whose path passes `is_wanted`.
+    pub(crate) fn json_of_paths(&self, visit: &Visit, is_wanted: impl Fn(&str) -> bool) -> Result<String, PageError> {
         let mut values = Vec::new();
         for field in self.fields() {
             if field.path.is_empty() || !is_wanted(field.path) || !self.applies(field) {
@@ -315,13 +351,13 @@ impl Form {
         Ok(nested(values))
     }
 
-    /// Whether the field's `only` condition holds.
+    /// Whether the field's `shown_if_selected` condition holds.
     fn applies(&self, field: &Field) -> bool {
-        if field.only.is_empty() {
+        if field.shown_if_selected.is_empty() {
             return true;
         }
-        let mut switches = self.fields().filter(|other| other.kind == Kind::Switch);
-        switches.any(|switch| field.only.split(' ').any(|value| switch.value == value))
+        let mut choices = self.fields().filter(|other| other.kind == Kind::ControllingChoice);
+        choices.any(|choice| field.shown_if_selected.split(' ').any(|value| choice.value == value))
     }
 
     #[cfg(test)]

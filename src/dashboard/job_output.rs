@@ -25,6 +25,7 @@ impl JobOutput {
             ..Self::default()
         };
 
+        // Without this scope, the API has already removed the output from the reports, so explain why there is none.
         if !visit.may(Scope::Write) {
             if is_running || attempt.report.is_some() {
                 output.notice = Some(visit.t("A job's output requires the scope write."));
@@ -36,7 +37,7 @@ impl JobOutput {
     }
 
     async fn add_live_text(&mut self, visit: &Visit, attempt: &Attempt) {
-        let listed = visit.scoped(visit.api.get_live_output(&visit.id)).await;
+        let listed = visit.in_namespace(visit.api.get_live_output(&visit.id)).await;
         let mut jobs = listed.into_iter().flat_map(|list| list.jobs);
 
         match jobs.find(|job| job.fire_id == visit.run && job.attempt == attempt.attempt) {

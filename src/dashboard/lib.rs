@@ -62,16 +62,18 @@ pub use frame::{cookie, not_ready};
 pub use host::{ACCEPTS_RECENT, Host};
 pub use login::TOKEN_COOKIE;
 
-type HostOf = Arc<dyn Fn(&Request) -> Box<dyn Host> + Send + Sync>;
+/// Creates the [`Host`] through which the page for one request uses the server.
+type ServerForRequest = Arc<dyn Fn(&Request) -> Box<dyn Host> + Send + Sync>;
 
 /// The routes of all pages except [`home`]. `host_of` is called once for each request.
 pub fn routes<H: Host>(host_of: impl Fn(&Request) -> H + Send + Sync + 'static) -> Router {
     pages(Arc::new(move |request| Box::new(host_of(request))))
 }
 
-/// Builds the router. This function is not generic, so that the pages are compiled in this crate and not in the
-/// server's.
-fn pages(host_of: HostOf) -> Router {
+/// Builds the router. `server_for` gives each request its access to the server that embeds the dashboard.
+///
+/// This function is not generic, so that the pages are compiled in this crate and not in the server's.
+fn pages(server_for: ServerForRequest) -> Router {
     Router::new()
         .route("/forecast", plain(forecast::page))
         .route("/schedules", plain(tasks::schedules))
@@ -103,9 +105,10 @@ fn pages(host_of: HostOf) -> Router {
         .route("/login", with_form(login::page, login::log_in))
         .route("/logout", with_form(login::page, login::log_out))
         .route("/language", with_form(login::page, login::set_language))
+        // The time zone selector is on every page, so this path only has to show an error in submitting it.
         .route("/times", with_form(login::failure, login::set_times))
         .route(ASSETS_PATH, get(asset))
-        .with_state(host_of)
+        .with_state(server_for)
 }
 
 /// Renders the overview at `/`. The server routes this path itself, because only browsers get HTML there.
@@ -117,29 +120,31 @@ fn boxed_home(host: Box<dyn Host>, request: Request) -> BoxFuture<'static, Respo
     Box::pin(async move { show(Visit::new(host, request).await, overview::page).await })
 }
 
-fn plain<P: Future<Output = PageResult> + Send + 'static>(page: fn(Arc<Visit>) -> P) -> MethodRouter<HostOf> {
-    get(move |State(host_of): State<HostOf>, request| async move {
-        show(Visit::new(host_of(&request), request).await, page).await
+fn plain<P: Future<Output = PageResult> + Send + 'static>(page: fn(Arc<Visit>) -> P) -> MethodRouter<ServerForRequest> {
+    get(move |State(server_for): State<ServerForRequest>, request| async move {
+        show(Visit::new(server_for(&request), request).await, page).await
     })
 }
 
 /// Routes GET to `page` and POST to `submit`. If `submit` fails, the page is shown again with the error and the
 /// visitor's input.
-fn with_form<P, S>(page: fn(Arc<Visit>) -> P, submit: fn(Arc<Visit>) -> S) -> MethodRouter<HostOf>
+fn with_form<P, S>(page: fn(Arc<Visit>) -> P, submit: fn(Arc<Visit>) -> S) -> MethodRouter<ServerForRequest>
 where
     P: Future<Output = PageResult> + Send + 'static,
     S: Future<Output = PageResult> + Send + 'static,
 {
-    plain(page).merge(post(move |State(host_of): State<HostOf>, request| async move {
-        let visit = Visit::new(host_of(&request), request).await;
-        if visit.error().is_none() {
-            match submit(visit.clone()).await {
-                Ok(response) => return response,
-                Err(error) => visit.fail(error),
+    plain(page).merge(post(
+        move |State(server_for): State<ServerForRequest>, request| async move {
+            let visit = Visit::new(server_for(&request), request).await;
+            if visit.error().is_none() {
+                match submit(visit.clone()).await {
+                    Ok(response) => return response,
+                    Err(error) => visit.fail(error),
+                }
             }
-        }
-        show(visit, page).await
-    }))
+            show(visit, page).await
+        },
+    ))
 }
 
 async fn show<P: Future<Output = PageResult>>(visit: Arc<Visit>, page: fn(Arc<Visit>) -> P) -> Response {

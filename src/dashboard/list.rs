@@ -65,6 +65,14 @@ pub(crate) async fn read<P: Page + Send + 'static>(
     read_with(request, token, wanted_entries, identity).await
 }
 
+/// Like [`read`], but begins at the list's first page.
+pub(crate) async fn read_from_start<P: Page + Send + 'static>(
+    request: Request<P>,
+    wanted_entries: usize,
+) -> Result<List<P::Item>, PageError> {
+    read(request, None, wanted_entries).await
+}
+
 /// Like [`read`] for tasks, but keeps only the URL of each callback. Lists do not show callback bodies, which would
 /// take most of the memory.
 pub(crate) async fn tasks(

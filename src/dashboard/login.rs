@@ -65,7 +65,7 @@ pub(crate) async fn set_times(v: Arc<Visit>) -> PageResult {
 /// Sets a cookie, and returns to the page that had the form.
 fn back_with(v: &Visit, cookie: &str) -> Response {
     let mut response = redirect(v.back().unwrap_or("/"));
-    let secure = if v.host.is_secure() { "; Secure" } else { "" };
+    let secure = if v.server.is_secure() { "; Secure" } else { "" };
     let cookie = HeaderValue::try_from(format!("{cookie}; Path=/; HttpOnly; SameSite=Lax{secure}"));
     response
         .headers_mut()

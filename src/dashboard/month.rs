@@ -36,13 +36,13 @@ pub(crate) const WEEK: [(&str, Weekday); 7] = [
 
 pub(crate) struct Month {
     pub(crate) times: Times,
-    pub(crate) first: Date,
+    pub(crate) first_day: Date,
     /// The date in the parameter `day`, for which the visitor wants to know whether the task runs.
     pub(crate) asked: Option<Date>,
     pub(crate) calendar: Option<Calendar>,
     days: BTreeMap<Date, Day>,
     /// The due time of the first run after this month, if there is one.
-    first_later_run: Option<Timestamp>,
+    first_run_after_last_day: Option<Timestamp>,
     /// The error, if any, that kept some of the month's runs from being loaded.
     pub(crate) error: Option<String>,
 }
@@ -108,11 +108,11 @@ impl Month {
 
         let mut month = Self {
             times,
-            first: first_day,
+            first_day,
             asked: asked_day,
             calendar: None,
             days: BTreeMap::new(),
-            first_later_run: None,
+            first_run_after_last_day: None,
             error: None,
         };
 
@@ -127,21 +127,23 @@ impl Month {
         if let Some(rule) = &task.definition.schedule.calendar
             && let Some(name) = &rule.name
         {
-            self.calendar = Some(visit.scoped(visit.api.get_calendar(name)).await?);
+            self.calendar = Some(visit.in_namespace(visit.api.get_calendar(name)).await?);
         }
-        self.add_past(visit, task).await?;
-        self.add_coming(visit, task).await
+        self.add_past_runs(visit, task).await?;
+        self.add_upcoming_runs(visit, task).await
     }
 
     /// Counts the runs in the latest page of the task's history, by day and by verdict.
-    async fn add_past(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
-        if self.first > self.times.today() {
+    async fn add_past_runs(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
+        if self.first_day > self.times.today() {
             return Ok(());
         }
 
-        let request = visit.scoped(visit.api.list_fires(&task.id)).page_size(HISTORY_RUNS);
+        let request = visit
+            .in_namespace(visit.api.list_fires(&task.id))
+            .page_size(HISTORY_RUNS);
         // The API can return empty pages, so read on until there is at least one entry.
-        let history = list::read(request, None, 1).await?;
+        let history = list::read_from_start(request, 1).await?;
 
         let mut counted_ids = Vec::new();
         let mut oldest_date = None;
@@ -181,11 +183,11 @@ impl Month {
 
     /// Adds the upcoming runs: the task's stored next run, which a user may have moved, and then the scheduled runs
     /// after it.
-    async fn add_coming(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
+    async fn add_upcoming_runs(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         let Some(next) = task.next_due_at else { return Ok(()) };
         let schedule = &task.definition.schedule;
-        let month_end = self.times.start_of(self.shifted(1));
-        self.add_coming_run(next, month_end);
+        let month_end = self.times.start_of(self.first_day_after_months(1));
+        self.record_upcoming_run(next, month_end);
 
         // The extra run is `next`, which was just added. `runs_left` is `None` for a schedule without a limit.
         let runs_used = task.counts.delivered + task.counts.failed + 1;
@@ -196,20 +198,21 @@ impl Month {
         let start = if runs_left.is_some() {
             next
         } else {
-            self.times.start_of(self.first)
+            self.times.start_of(self.first_day)
         };
         let mut from = start.max(Timestamp::from_millis(next.as_millis() + 1));
 
-        // Fetch due times in batches, each starting just after the last known one, until one lies beyond the month.
+        // Fetch due times in batches, each starting just after the last known one, until `record_upcoming_run`
+        // meets one beyond the month.
         for _ in 0..PREVIEWS_MAX {
-            if self.first_later_run.is_some() || runs_left == Some(0) {
+            if self.first_run_after_last_day.is_some() || runs_left == Some(0) {
                 return Ok(());
             }
 
             let batch_size = runs_left.map_or(PREVIEW_RUNS, |runs_left| runs_left.min(PREVIEW_RUNS));
             let runs = preview(visit, task, from, batch_size).await?;
             for at in &runs {
-                self.add_coming_run(*at, month_end);
+                self.record_upcoming_run(*at, month_end);
             }
 
             let last = match runs.last() {
@@ -233,9 +236,10 @@ impl Month {
         ))
     }
 
-    fn add_coming_run(&mut self, at: Timestamp, end: Timestamp) {
+    /// Adds a run to its day. Of the runs from the month's `end` on, only the first is remembered.
+    fn record_upcoming_run(&mut self, at: Timestamp, end: Timestamp) {
         if at >= end {
-            self.first_later_run.get_or_insert(at);
+            self.first_run_after_last_day.get_or_insert(at);
         } else {
             let date = self.times.zoned(at).date();
             self.days.entry(date).or_default().coming.push(at);
@@ -243,8 +247,8 @@ impl Month {
     }
 
     /// The first day of the month that is `months` away from the displayed one.
-    pub(crate) fn shifted(&self, months: i8) -> Date {
-        self.first.saturating_add(Span::new().months(months))
+    pub(crate) fn first_day_after_months(&self, months: i8) -> Date {
+        self.first_day.saturating_add(Span::new().months(months))
     }
 
     pub(crate) fn day(&self, date: impl Arg<Date>) -> Day {
@@ -309,7 +313,7 @@ impl Month {
         };
 
         let next_in_month = self.days.range(date..).find_map(|(_, day)| day.coming.first().copied());
-        let next_run_text = match next_in_month.or(self.first_later_run) {
+        let next_run_text = match next_in_month.or(self.first_run_after_last_day) {
             Some(at) => visit
                 .t("The next one after that is on {}.")
                 .with(self.times.absolute(at))
@@ -322,7 +326,7 @@ impl Month {
     /// The calendar's `valid_until` date, if the displayed month extends beyond it.
     pub(crate) fn expired(&self) -> Option<Date> {
         let last_day = self.calendar.as_ref()?.definition.valid_until?.0;
-        (last_day < self.first.last_of_month()).then_some(last_day)
+        (last_day < self.first_day.last_of_month()).then_some(last_day)
     }
 }
 
@@ -338,13 +342,13 @@ async fn preview(visit: &Visit, task: &TaskInfo, from: Timestamp, count: u64) ->
     let request = PreviewRequest::new(remaining_schedule(task, from))
         .with_count(Bounded(count))
         .with_id(&task.id);
-    match visit.scoped(visit.api.tasks().preview_schedule(&request)).await {
+    match visit.in_namespace(visit.api.tasks().preview_schedule(&request)).await {
         Ok(preview) => Ok(preview.next.into_iter().map(|run| run.at).collect()),
         // The API rejects a schedule that has no further runs.
         Err(error)
             if error
                 .problem()
-                .is_some_and(|problem| visit.host.is_end_of_schedule(problem)) =>
+                .is_some_and(|problem| visit.server.is_end_of_schedule(problem)) =>
         {
             Ok(Vec::new())
         }
@@ -373,9 +377,10 @@ fn remaining_schedule(task: &TaskInfo, from: Timestamp) -> Schedule {
     let start = schedule.start_at.and_then(ScheduleTime::timestamp).unwrap_or(from);
     schedule.start_at = Some(start.max(from).into());
 
-    // The caller applies this limit, because past runs count towards it.
+    // A preview would count `max_runs` from zero. The caller enforces it instead, and counts past runs too.
     schedule.max_runs = None;
-    // The month shows due times, and a preview would refuse a jitter that exceeds a later gap.
+    // The caller wants due times, which jitter does not change. A preview would refuse a jitter that is longer than the
+    // gap between two of these runs.
     schedule.jitter = None;
     schedule
 }

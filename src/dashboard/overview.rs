@@ -52,7 +52,7 @@ impl Reader<'_> {
     async fn read<T, E>(&self, reading: impl IntoFuture<Output = Result<T, E>>) -> Option<T> {
         let is_leaderless = self
             .v
-            .activity
+            .cluster_activity
             .iter()
             .any(|activity| activity.groups_without_leader > 0);
         let read = timeout(
@@ -85,14 +85,14 @@ impl Reader<'_> {
         };
         let request = self
             .v
-            .scoped(self.v.api.tasks().list().query(&filter))
+            .in_namespace(self.v.api.tasks().list().query(&filter))
             .page_size(2 * SCHEDULES);
         self.list(list::tasks(request, None, SCHEDULES)).await
     }
 
     /// The first tasks with this health. An order reads several groups at once, but only so many tasks.
     async fn with_health(&self, health: &str, count: usize) -> Option<List<TaskInfo>> {
-        let request = self.v.scoped(self.v.api.tasks().list());
+        let request = self.v.in_namespace(self.v.api.tasks().list());
         let request = request.param("health", health).page_size(count);
         self.list(async {
             match list::tasks(request.clone().param("order", "name"), None, count).await {
@@ -111,7 +111,12 @@ impl Reader<'_> {
         let report = timeout(READ_TIMEOUT, request).await.ok()?.ok()?;
         let mut runs = Vec::new();
         if report.findings.iter().any(|finding| finding.task.is_some()) {
-            let latest = |name, value| self.read(v.scoped(v.api.list_runs(&RunFilter::default())).param(name, value));
+            let latest = |name, value| {
+                self.read(
+                    v.in_namespace(v.api.list_runs(&RunFilter::default()))
+                        .param(name, value),
+                )
+            };
             let (failed, retrying) = join(latest("verdict", "failed"), latest("status", "retrying")).await;
             runs.extend(retrying.into_iter().chain(failed).flat_map(|page| page.runs));
         }
@@ -170,7 +175,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         v.sees_cluster().then_some(())?;
         v.api.cluster_with_names().param("cached", true).await.ok()
     };
-    let stats = v.scoped(v.api.stats(&StatsQuery::default())).param("step", "30m");
+    let stats = v.in_namespace(v.api.stats(&StatsQuery::default())).param("step", "30m");
     let (cluster, (stats, running), upcoming, health) = Box::pin(join4(
         cluster,
         join(reader.read(stats), reader.with_health("running", JOBS)),
@@ -221,7 +226,7 @@ async fn check_namespace(v: &Visit) -> Result<(), PageError> {
     if v.fields.given("namespace").is_none() {
         return Ok(());
     }
-    match timeout(READ_TIMEOUT, v.scoped(v.api.list_flows())).await {
+    match timeout(READ_TIMEOUT, v.in_namespace(v.api.list_flows())).await {
         Ok(Err(error)) => Some(PageError::from(error)).filter(|error| error.status.is_client_error()),
         _ => None,
     }

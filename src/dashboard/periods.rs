@@ -37,18 +37,21 @@ pub(crate) struct PeriodRow {
 impl Periods {
     /// Loads the selected month: by default that of the most urgent unfinished period, or else that of yesterday.
     pub(crate) async fn read(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
-        let unclosed = read_unclosed(visit, &task.id).await?;
-
-        let most_urgent = unclosed.first().map(|period| period.period.as_str());
-        let selected = visit.fields.given("month").or(most_urgent).and_then(date_of_label);
+        let unclosed = read_unfinished_by_urgency(visit, &task.id).await?;
+        let most_urgent_label = unclosed.first().map(|status| status.period.as_str());
+        let selected = visit
+            .fields
+            .given("month")
+            .or(most_urgent_label)
+            .and_then(date_of_label);
         let yesterday = visit.times.today().saturating_sub(1.day());
         let month = selected.unwrap_or(yesterday).first_of_month();
 
         // Show one row for this task, and one for each task that is connected to it by dependencies.
         let mut reads = Vec::new();
         for member in pipeline(visit, task).await? {
-            if let Some(period) = member.definition.period {
-                reads.push(PeriodRow::read(visit, member.id, period.unit.into(), month));
+            if let Some(period_settings) = member.definition.period {
+                reads.push(PeriodRow::read(visit, member.id, period_settings.unit.into(), month));
             }
         }
         let rows = try_join_all(reads).await?;
@@ -56,7 +59,7 @@ impl Periods {
         Ok(Self { unclosed, month, rows })
     }
 
-    pub(crate) fn shifted(&self, months: i8) -> Date {
+    pub(crate) fn first_day_after_months(&self, months: i8) -> Date {
         self.month.saturating_add(Span::new().months(months))
     }
 
@@ -81,7 +84,7 @@ impl PeriodRow {
     async fn read(visit: &Visit, task: String, unit: PeriodUnit, month: Date) -> Result<Self, PageError> {
         // Periods are listed newest first, and a date serves as the token of the page that begins there.
         let last_day = month.last_of_month().to_string();
-        let request = visit.scoped(visit.api.list_periods(&task, &PeriodQuery::default()));
+        let request = visit.in_namespace(visit.api.list_periods(&task, &PeriodQuery::default()));
         let list = request.page_size(31).page_token(&last_day).await?;
         Ok(Self { task, unit, list })
     }
@@ -107,7 +110,7 @@ impl PeriodRow {
 
 /// Returns the task and those connected to it through `needs` in either direction, with parents before their children.
 async fn pipeline(visit: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
-    let request = visit.scoped(visit.api.tasks().list()).param("with_period", true);
+    let request = visit.in_namespace(visit.api.tasks().list()).param("with_period", true);
     let mut others = request.page_size(TASKS_READ).await?.tasks;
     others.retain(|other| other.id != task.id);
 
@@ -148,7 +151,7 @@ fn parents_first(mut remaining: Vec<TaskInfo>) -> Vec<TaskInfo> {
 }
 
 /// Fetches a task's unfinished periods: failed and missed ones before the others, and oldest first within each.
-async fn read_unclosed(visit: &Visit, task: &str) -> Result<Vec<PeriodStatus>, PageError> {
+async fn read_unfinished_by_urgency(visit: &Visit, task: &str) -> Result<Vec<PeriodStatus>, PageError> {
     let mut query = PeriodQuery::default();
     query.state = vec![
         PeriodState::Waiting,
@@ -156,7 +159,9 @@ async fn read_unclosed(visit: &Visit, task: &str) -> Result<Vec<PeriodStatus>, P
         PeriodState::Failed,
         PeriodState::Missed,
     ];
-    let request = visit.scoped(visit.api.list_periods(task, &query)).page_size(1_000);
+    let request = visit
+        .in_namespace(visit.api.list_periods(task, &query))
+        .page_size(1_000);
 
     // The API lists the newest period first. `is_open` means failed or missed, and the sort is stable.
     let mut periods = request.await?.periods;
@@ -186,8 +191,10 @@ impl Visit {
     /// task's page.
     pub(crate) fn period_page(&self, task: &str, period: &PeriodStatus) -> String {
         match (&period.fire_id, period.state) {
-            (Some(id), PeriodState::Succeeded | PeriodState::Failed) => self.task(task, &format!("/runs/{id}")),
-            _ => self.task(task, "") + "#periods",
+            (Some(id), PeriodState::Succeeded | PeriodState::Failed) => {
+                self.task_url_with(task, &format!("/runs/{id}"))
+            }
+            _ => self.task_url(task) + "#periods",
         }
     }
 }

@@ -40,17 +40,18 @@ struct Tally {
     failed: u64,
     in_doubt: u64,
     paused: u64,
-    before_since: u64,
+    failed_before_range: u64,
     not_retryable: u64,
-    unconfirmed: u64,
+    refused_or_unconfirmed: u64,
     /// How often a group could not be read.
-    unread: u64,
+    unreadable_groups: u64,
     samples: Vec<RetriedRun>,
     next_page_token: Option<String>,
 }
 
 impl Tally {
-    /// Reads the totals that the previous submission has put into the form.
+    /// Reads the run counts of a bulk retry so far. A bulk retry takes several submissions of a form, and each passes
+    /// its totals to the next in hidden fields.
     fn carried_over(visit: &Visit) -> Self {
         let count = |name| u64::from(visit.fields.number(name).unwrap_or(0));
         Self {
@@ -58,10 +59,10 @@ impl Tally {
             failed: count("failed"),
             in_doubt: count("in_doubt"),
             paused: count("paused"),
-            before_since: count("before_since"),
+            failed_before_range: count("before_since"),
             not_retryable: count("not_retryable"),
-            unconfirmed: count("unconfirmed"),
-            unread: count("unread"),
+            refused_or_unconfirmed: count("unconfirmed"),
+            unreadable_groups: count("unread"),
             samples: Vec::new(),
             next_page_token: visit.fields.given("page_token").map(str::to_owned),
         }
@@ -73,24 +74,25 @@ impl Tally {
 
     /// Whether the search has reached its end, and every group has responded.
     fn is_complete(&self) -> bool {
-        self.next_page_token.is_none() && self.unread == 0
+        self.next_page_token.is_none() && self.unreadable_groups == 0
     }
 
     /// Sends the request for the next few pages, and adds their runs.
     async fn advance(&mut self, visit: &Visit, mut request: RetryRunsRequest) -> Result<(), PageError> {
         for _ in 0..PAGES_MAX {
             request.page_token.clone_from(&self.next_page_token);
-            self.add(visit.keyed(visit.api.retry_runs(&request)).await?);
+            self.add(visit.idempotent(visit.api.retry_runs(&request)).await?);
 
             // Each group that does not respond takes seconds, so report the first one at once.
-            if self.next_page_token.is_none() || self.unread > 0 {
+            if self.next_page_token.is_none() || self.unreadable_groups > 0 {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Adds one page of the API's response to the totals.
+    /// Adds one page of a bulk retry's response to the totals: the runs that were retried, those that were left out,
+    /// and the errors.
     fn add(&mut self, page: RetryRunsResponse) {
         for run in page.fires {
             if run.waiting {
@@ -107,13 +109,13 @@ impl Tally {
             match run.cause {
                 OmissionCause::InDoubt => self.in_doubt += 1,
                 OmissionCause::Paused => self.paused += 1,
-                OmissionCause::BeforeSince => self.before_since += 1,
+                OmissionCause::BeforeSince => self.failed_before_range += 1,
                 _ => self.not_retryable += 1,
             }
         }
 
-        self.unconfirmed += page.refused.len() as u64;
-        self.unread += page.incomplete.len() as u64;
+        self.refused_or_unconfirmed += page.refused.len() as u64;
+        self.unreadable_groups += page.incomplete.len() as u64;
         self.next_page_token = page.next_page_token;
     }
 }
@@ -137,14 +139,14 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         v: &visit,
         tally: Tally::default(),
         // The end is exclusive, so add a millisecond to include the present moment.
-        until: Timestamp::from_millis(visit.host.now_ms() + 1),
+        until: Timestamp::from_millis(visit.server.now_ms() + 1),
     };
 
     // After an error the page still shows the filters, so that they can be corrected.
     if let Err(error) = page.dry_run().await {
         visit.fail(error);
     }
-    Ok(visit.show_in("/runs", visit.t("Retry unfinished runs"), &page))
+    Ok(visit.show_in_section("/runs", visit.t("Retry unfinished runs"), &page))
 }
 
 impl Preview<'_> {
@@ -168,7 +170,7 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     if let Err(error) = tally.advance(&visit, request).await {
         visit.fail(error);
     }
-    Ok(visit.show_in(
+    Ok(visit.show_in_section(
         "/runs",
         visit.t("Retry unfinished runs"),
         &Progress { v: &visit, tally },

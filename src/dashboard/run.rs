@@ -28,6 +28,8 @@ use xcron_types::v1::{Delivery, TaskInfo};
 /// Page size for searching a task's history. `PAGES_MAX` such pages cover the largest history that a task can keep.
 const PAGE_SIZE: usize = 250;
 const PAGES_MAX: usize = 40;
+/// How many of a task's latest entries in the list of all runs are searched for a run that has no history.
+const LISTED_RUNS_SEARCHED: usize = 4 * PAGE_SIZE;
 /// Maximum number of attempts shown; older ones are omitted. A run can exceed it through repeated manual retries.
 const ATTEMPTS_SHOWN: usize = 20;
 
@@ -81,8 +83,9 @@ async fn find(visit: &Visit) -> Result<RunHistory, PageError> {
     // Also search the open failures, which can be older than the retained history.
     let mut failures = failed::of_task(visit, &visit.id).await?.into_iter();
     if let Some(failure) = failures.find(|failure| failure.fire_id.as_ref() == Some(&visit.run)) {
-        // An entry that only counts failures too old to retry replaces the outcome. Any other only fills a gap.
-        if failed::is_count(&failure) {
+        if failed::is_summary_of_old_failures(&failure) {
+            // A task with too many failures merges the oldest into one summary. Only that summary, and not the
+            // history, shows that the run can no longer be retried.
             history.outcome = Some(failure);
         } else if history.outcome.is_none() {
             if history.attempts.is_empty() {
@@ -103,7 +106,7 @@ async fn search_history(visit: &Visit) -> Result<RunHistory, PageError> {
     let mut history = RunHistory::default();
     let mut unsent_retries = Vec::new();
     let mut request = visit
-        .scoped(visit.api.list_fires(&visit.id))
+        .in_namespace(visit.api.list_fires(&visit.id))
         .decode_as::<FirePage<TrackedOutcome>>()
         .page_size(PAGE_SIZE);
 
@@ -121,18 +124,20 @@ async fn search_history(visit: &Visit) -> Result<RunHistory, PageError> {
             }
         }
 
-        for fire in page.fires {
-            let is_original = fire.outcome.trigger != Trigger::Redrive;
-            if !is_original && fire.outcome.fire_id.is_none() {
+        for entry in page.fires {
+            let is_original = entry.outcome.trigger != Trigger::Redrive;
+            if !is_original && entry.outcome.fire_id.is_none() {
                 // A retry that ended before its first attempt has no id, so it is matched by due time below.
-                unsent_retries.push(fire.outcome.clone());
+                unsent_retries.push(entry.outcome.clone());
             }
-            if !is_requested_run(visit, fire.outcome.fire_id.as_deref(), fire.outcome.due_at) {
+            if !is_requested_run(visit, entry.outcome.fire_id.as_deref(), entry.outcome.due_at) {
                 continue;
             }
 
-            let retry = unsent_retries.iter().find(|retry| retry.due_at == fire.outcome.due_at);
-            history.add_earlier(retry.cloned().unwrap_or(fire.outcome), fire.log);
+            // An unsent retry is newer than this entry, so its outcome is the run's latest.
+            let unsent_retry = unsent_retries.iter().find(|retry| retry.due_at == entry.outcome.due_at);
+            let latest_outcome = unsent_retry.cloned().unwrap_or(entry.outcome);
+            history.add_earlier(latest_outcome, entry.log);
             if is_original {
                 return Ok(history);
             }
@@ -163,11 +168,11 @@ impl RunHistory {
 /// stays usable for retrying or resolving the failure.
 async fn attempts_of_open_failure(visit: &Visit) -> Vec<Attempt> {
     match visit
-        .scoped(visit.api.list_fires(&visit.id))
+        .in_namespace(visit.api.list_fires(&visit.id))
         .param("open_failure", &visit.run)
         .await
     {
-        Ok(page) => page.fires.into_iter().flat_map(|fire| fire.log).collect(),
+        Ok(page) => page.fires.into_iter().flat_map(|entry| entry.log).collect(),
         Err(error) => {
             visit.fail(error.into());
             Vec::new()
@@ -178,27 +183,27 @@ async fn attempts_of_open_failure(visit: &Visit) -> Vec<Attempt> {
 /// Shows one run. If its task or its history is gone, falls back on the run's entry in the list of all runs.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     let (task, history) = join(
-        visit.scoped(visit.api.tasks().get(&visit.id)).into_future(),
+        visit.in_namespace(visit.api.tasks().get(&visit.id)).into_future(),
         find(&visit),
     )
     .await;
     let (task, history) = match (task.map_err(PageError::from), history) {
         (Ok(task), Ok(history)) => (task, history),
         (Err(error), _) | (_, Err(error)) if error.status == StatusCode::NOT_FOUND => {
-            return reduced_page(&visit).await;
+            return page_without_history(&visit).await;
         }
         (Err(error), _) | (_, Err(error)) => return Err(error),
     };
     let (due_at, trigger) = match (&history.open, &history.outcome) {
         (Some(in_progress), _) => (in_progress.due_at, in_progress.trigger),
         (None, Some(outcome)) => (outcome.due_at, outcome.trigger),
-        (None, None) => return reduced_page(&visit).await,
+        (None, None) => return page_without_history(&visit).await,
     };
 
     // A callback with placeholders differs from run to run, so fetch this run's request.
     let request = if task.definition.callback.template == Some(true) {
         visit
-            .scoped(visit.api.get_request(&visit.id, Some(&visit.run)))
+            .in_namespace(visit.api.get_request(&visit.id, Some(&visit.run)))
             .await
             .ok()
     } else {
@@ -220,22 +225,27 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         output,
         request,
     };
-    Ok(visit.show_in("/runs", title, &page))
+    Ok(visit.show_in_section("/runs", title, &page))
 }
 
-async fn reduced_page(visit: &Visit) -> PageResult {
+/// Shows the little that the list of all runs knows about a run. This is the fallback if the run's task was deleted, or
+/// the run has left the task's history.
+async fn page_without_history(visit: &Visit) -> PageResult {
     let filter = RunFilter {
         task: Some(visit.id.clone()),
         ..RunFilter::default()
     };
-    let request = visit.scoped(visit.api.list_runs(&filter)).page_size(PAGE_SIZE);
-    let mut runs = list::read(request, None, 4 * PAGE_SIZE).await?.entries.into_iter();
+    let request = visit.in_namespace(visit.api.list_runs(&filter)).page_size(PAGE_SIZE);
+    let mut runs = list::read_from_start(request, LISTED_RUNS_SEARCHED)
+        .await?
+        .entries
+        .into_iter();
 
     let Some(run) = runs.find(|run| is_requested_run(visit, run.fire_id.as_deref(), run.due_at)) else {
         let detail = visit.t("This run is not in the history of task {}.").with(&visit.id);
         return Err(PageError::new(StatusCode::NOT_FOUND, detail));
     };
-    Ok(visit.show_in(
+    Ok(visit.show_in_section(
         "/runs",
         visit.t("Run of {}").with(&visit.id),
         &ListedRun { v: visit, run },
@@ -244,10 +254,10 @@ async fn reduced_page(visit: &Visit) -> PageResult {
 
 pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
     let response = visit
-        .keyed(visit.api.redrive(&failed::request(&[(&visit.id, &visit.run)])))
+        .idempotent(visit.api.redrive(&failed::request_for_runs(&[(&visit.id, &visit.run)])))
         .await?;
-    failed::accepted(&response.refused)?;
-    Ok(visit.done("retry", &visit.here_without(&[])))
+    failed::fail_if_refused(&response.refused)?;
+    Ok(visit.redirect_with_success("retry", &visit.here_without(&[])))
 }
 
 impl RunPage<'_> {
@@ -304,7 +314,8 @@ impl RunPage<'_> {
     }
 
     fn can_retry(&self) -> bool {
-        self.is_between_attempts() || (self.is_open() && !self.outcome().is_some_and(failed::is_count))
+        self.is_between_attempts()
+            || (self.is_open() && !self.outcome().is_some_and(failed::is_summary_of_old_failures))
     }
 
     fn resolved(&self, resolution: &FailureResolution) -> Phrase<'static> {

@@ -97,11 +97,12 @@ async fn read_page(visit: &Visit, filter: &RunFilter, range: &TimeRange) -> Resu
         filter.since = Some(range.since);
     }
 
-    let request = visit.scoped(visit.api.list_runs(&filter)).page_size(ROWS);
+    let request = visit.in_namespace(visit.api.list_runs(&filter)).page_size(ROWS);
     list::read(request, visit.fields.given("page_token"), ROWS).await
 }
 
-/// Fetches the first few runs with `status`, if the page shows the latest runs of every status and verdict.
+/// Fetches the first few running or retrying runs, to show above the finished ones. Returns none if the visitor is
+/// looking at older runs, or has filtered by status or verdict.
 async fn read_in_progress(
     visit: &Visit,
     filter: &RunFilter,
@@ -115,9 +116,9 @@ async fn read_in_progress(
 
     let mut filter = filter.clone();
     filter.status = Some(status);
-    let request = visit.scoped(visit.api.list_runs(&filter)).page_size(OPEN_ROWS);
+    let request = visit.in_namespace(visit.api.list_runs(&filter)).page_size(OPEN_ROWS);
 
-    let mut runs = list::read(request, None, OPEN_ROWS).await?.entries;
+    let mut runs = list::read_from_start(request, OPEN_ROWS).await?.entries;
     runs.truncate(OPEN_ROWS);
     Ok(runs)
 }
@@ -127,7 +128,7 @@ async fn read_stats(visit: &Visit, filter: &RunFilter, range: &TimeRange) -> Opt
         return None;
     }
     visit
-        .scoped(visit.api.stats(&range.stats(visit.times.now())))
+        .in_namespace(visit.api.stats(&range.stats(visit.times.now())))
         .await
         .ok()
 }

@@ -25,7 +25,7 @@ const ROWS: usize = 10;
 ///
 /// Names have no index, but the first three filters do, so a stuck timer is found even among millions. The last filter
 /// covers healthy timers too, and scans only until the list request reaches its time limit.
-const KEY_SCOPES: [(&str, &str); 4] = [
+const TIMER_SUBSETS: [(&str, &str); 4] = [
     ("health", "retrying"),
     ("failed", "true"),
     ("status", "paused"),
@@ -56,25 +56,26 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     let is_timer_key = !timers.entries.is_empty();
     if !is_timer_key && let Some((name, value)) = text.split_once('=') {
         return Ok(redirect(
-            &visit.tasks("label", format!("{}={}", name.trim(), value.trim())),
+            &visit.task_list_url("label", format!("{}={}", name.trim(), value.trim())),
         ));
     }
 
-    // Search concurrently for a task with this id, for recurring tasks, and for timers by id prefix and by text.
+    // Search concurrently for a task with this id, for recurring tasks, and for timers by id prefix and by name.
+    // Names have no index, so the search by name is made within subsets of the timers, such as the failed ones.
     let schedule_filters = [("kind", "periodic"), ("search", text)];
-    let key_searches = KEY_SCOPES.map(async |scope| {
-        let filters = [scope, ("kind", "one_shot"), ("search", text)];
+    let name_searches = TIMER_SUBSETS.map(async |subset_filter| {
+        let filters = [subset_filter, ("kind", "one_shot"), ("search", text)];
         rows(&visit, &filters, None, ROWS).await
     });
-    let (names_task, schedules, by_prefix, by_key) = join4(
+    let (names_task, schedules, by_prefix, by_name) = join4(
         is_task_id(&visit, text),
         rows(&visit, &schedule_filters, None, ROWS),
         timers_by_id_prefix(&visit, text),
-        join_all(key_searches),
+        join_all(name_searches),
     )
     .await;
     if names_task && !is_timer_key {
-        return Ok(redirect(&visit.task(text, "")));
+        return Ok(redirect(&visit.task_url(text)));
     }
 
     let schedules = schedules?;
@@ -89,7 +90,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     let all_timers = visit.to(format!("/timers?{filter}={}", encoded(text)));
 
     add_distinct(&mut timers.entries, by_prefix.entries);
-    for matches in by_key {
+    for matches in by_name {
         add_distinct(&mut timers.entries, matches?.entries);
     }
 
@@ -104,7 +105,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 }
 
 async fn is_task_id(visit: &Visit, text: &str) -> bool {
-    TaskId::parse(text).is_ok() && visit.scoped(visit.api.tasks().get(text)).await.is_ok()
+    TaskId::parse(text).is_ok() && visit.in_namespace(visit.api.tasks().get(text)).await.is_ok()
 }
 
 /// Searches all one-shot tasks by id only, because names are not indexed, and there may be millions of tasks.

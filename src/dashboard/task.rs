@@ -157,9 +157,9 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         due: visit.instant("due")?,
     };
     let task_request = visit
-        .scoped(visit.api.tasks().get(&visit.id))
+        .in_namespace(visit.api.tasks().get(&visit.id))
         .param("describe", visit.locale.tag());
-    let explain_request = visit.scoped(visit.api.explain_task(&visit.id, &query));
+    let explain_request = visit.in_namespace(visit.api.explain_task(&visit.id, &query));
     let responses = try_join3(
         task_request.clone().into_future().err_into::<PageError>(),
         explain_request.into_future().err_into(),
@@ -187,12 +187,12 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         Err(error) => return Err(error),
     };
 
-    Ok(visit.show_in(section_of(&page.task), title_of(&page.task), &page))
+    Ok(visit.show_in_section(section_of(&page.task), title_of(&page.task), &page))
 }
 
 async fn read_history(visit: &Visit) -> Result<FirePage<TrackedOutcome>, PageError> {
     let mut request = visit
-        .scoped(visit.api.list_fires(&visit.id))
+        .in_namespace(visit.api.list_fires(&visit.id))
         .page_size(HISTORY_ROWS)
         .decode_as::<FirePage<TrackedOutcome>>();
     if let Some(token) = visit.fields.given("page_token") {
@@ -204,7 +204,7 @@ async fn read_history(visit: &Visit) -> Result<FirePage<TrackedOutcome>, PageErr
 /// Builds the 404 message for a deleted task, which says when it was deleted and whether its callback was sent. `None`
 /// if no deletion is known.
 async fn deleted(visit: &Visit) -> Option<PageError> {
-    let deletion = visit.scoped(visit.api.get_deletion(&visit.id)).await.ok()?;
+    let deletion = visit.in_namespace(visit.api.get_deletion(&visit.id)).await.ok()?;
     let text = match deletion.fired {
         Some(Fired::No) => visit.t("Task {} was deleted at {}. The delete came first: its callback was not sent."),
         Some(Fired::Yes) => visit.t("Task {} was deleted at {}. Its callback came first: it had already been sent."),
@@ -217,53 +217,55 @@ async fn deleted(visit: &Visit) -> Option<PageError> {
 
 /// Handles the action buttons on a task's page and in the rows of task lists.
 pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
-    // `keyed` adds the form's idempotency key, so that submitting it twice acts once. `done` redirects with a message.
     let action = visit.fields.get("do");
     match action {
-        "run" => visit.keyed(visit.api.tasks().run(&visit.id)).raw().await?,
+        "run" => visit.idempotent(visit.api.tasks().run(&visit.id)).raw().await?,
         "pause" => {
             let mut pause = PauseRequest::default();
             pause.until = visit.instant("until")?;
             pause.note = visit.fields.given("note").map(str::to_owned);
 
-            visit.keyed(visit.api.tasks().pause(&visit.id, &pause)).raw().await?
+            visit
+                .idempotent(visit.api.tasks().pause(&visit.id, &pause))
+                .raw()
+                .await?
         }
         "cancel-run" => {
             visit
-                .keyed(visit.api.cancel_run(&visit.id, &visit.fields.parse()?))
+                .idempotent(visit.api.cancel_run(&visit.id, &visit.fields.parse()?))
                 .raw()
                 .await?
         }
         "resolve" => {
-            let runs = failed::request(&[(&visit.id, visit.fields.get("fire_id"))]);
+            let runs = failed::request_for_runs(&[(&visit.id, visit.fields.get("fire_id"))]);
             let request = ResolveRequest::new(runs, visit.fields.get("note"));
-            let response = visit.keyed(visit.api.resolve_fires(&request)).await?;
-            failed::accepted(&response.refused)?;
-            return Ok(visit.done(action, &visit.task(&visit.id, "")));
+            let response = visit.idempotent(visit.api.resolve_fires(&request)).await?;
+            failed::fail_if_refused(&response.refused)?;
+            return Ok(visit.redirect_with_success(action, &visit.task_url(&visit.id)));
         }
         "retry" => {
             let mut run = RunPeriod::default();
             run.period = Some(visit.fields.get("period").to_owned());
-            visit.keyed(visit.api.run_period(&visit.id, &run)).raw().await?
+            visit.idempotent(visit.api.run_period(&visit.id, &run)).raw().await?
         }
         "retry-waiting" => return retry_waiting(&visit).await,
         "resolve-period" => {
             // The confirmation form carries the period's label in the field for a run's id.
             let period = visit.fields.get("fire_id");
             let request = visit.api.resolve_period(&visit.id, period, visit.fields.get("note"));
-            visit.keyed(request).await?;
-            return Ok(visit.done("resolve", &visit.task(&visit.id, "")));
+            visit.idempotent(request).await?;
+            return Ok(visit.redirect_with_success("resolve", &visit.task_url(&visit.id)));
         }
-        "resume" => visit.keyed(visit.api.tasks().resume(&visit.id)).raw().await?,
-        "skip-next" => visit.keyed(visit.api.tasks().skip_next(&visit.id)).raw().await?,
+        "resume" => visit.idempotent(visit.api.tasks().resume(&visit.id)).raw().await?,
+        "skip-next" => visit.idempotent(visit.api.tasks().skip_next(&visit.id)).raw().await?,
         "delete" => {
-            visit.keyed(visit.api.tasks().delete(&visit.id)).await?;
-            return Ok(visit.done(action, &visit.to("/tasks")));
+            visit.idempotent(visit.api.tasks().delete(&visit.id)).await?;
+            return Ok(visit.redirect_with_success(action, &visit.to("/tasks")));
         }
         _ => return Err(visit.unknown_action()),
     };
 
-    Ok(visit.done(action, &visit.task(&visit.id, "")))
+    Ok(visit.redirect_with_success(action, &visit.task_url(&visit.id)))
 }
 
 /// Makes the next attempt of the task's waiting runs now. If one is in doubt (its work may already be done), shows that
@@ -277,7 +279,7 @@ async fn retry_waiting(visit: &Visit) -> PageResult {
         ));
     }
 
-    let task = visit.scoped(visit.api.tasks().get(&visit.id)).await?;
+    let task = visit.in_namespace(visit.api.tasks().get(&visit.id)).await?;
     if let Some(run) = waiting.iter().find(|run| failed::waits_in_doubt(run, &task.retrying)) {
         return Ok(redirect(&visit.run_page(&visit.id, Some(&run.fire_id), run.due_at)));
     }
@@ -287,7 +289,9 @@ async fn retry_waiting(visit: &Visit) -> PageResult {
         .rev()
         .map(|run| (visit.id.as_str(), run.fire_id.as_str()))
         .collect();
-    let response = visit.keyed(visit.api.redrive(&failed::request(&oldest_first))).await?;
-    failed::accepted(&response.refused)?;
-    Ok(visit.done("retry", &visit.task(&visit.id, "")))
+    let response = visit
+        .idempotent(visit.api.redrive(&failed::request_for_runs(&oldest_first)))
+        .await?;
+    failed::fail_if_refused(&response.refused)?;
+    Ok(visit.redirect_with_success("retry", &visit.task_url(&visit.id)))
 }

@@ -1,26 +1,20 @@
 //! The fields of the form that creates or edits a task. Each setting in a task's definition has one field.
 
-use crate::form::{CUSTOM, Field, Form, Kind, Section};
+use crate::form::{CUSTOM_OPTION, Field, Form, Kind, Section};
 use crate::visit::Visit;
 use xcron_types::v1::Schedule;
 
 const RECURRING: &str = "cron every any";
 const RECURRING_OR_FIXED_DELAY: &str = "cron every any fixed_delay";
-const BY_CRON: &str = "cron any";
+const TYPES_WITH_CRON: &str = "cron any";
 
 /// Builds the empty task form. `calendars` are the calendar names to offer.
 pub(crate) fn form(visit: &Visit, calendars: &[&str], is_new: bool) -> Form {
-    let mut task_fields = vec![Field::new("name", "name", Kind::Text, visit.t("Name"))];
+    let mut task_fields = vec![Field::new("name", Kind::Text, visit.t("Name"))];
     let mut other_fields = organization(visit);
     if is_new {
-        task_fields
-            .push(Field::new("id", "id", Kind::Text, visit.t("ID")).help(visit.t("Generated if you leave it empty.")));
-        other_fields.push(Field::new(
-            "paused",
-            "paused",
-            Kind::Flag,
-            visit.t("Create the task paused"),
-        ));
+        task_fields.push(Field::new("id", Kind::Text, visit.t("ID")).help(visit.t("Generated if you leave it empty.")));
+        other_fields.push(Field::new("paused", Kind::Flag, visit.t("Create the task paused")));
     }
 
     Form(vec![
@@ -75,7 +69,8 @@ pub(crate) fn kind_of(schedule: &Schedule) -> &'static str {
 /// The fields that say when a task runs. The selected type decides which of the others are shown.
 fn schedule(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
     vec![
-        Field::new("kind", "", Kind::Switch, visit.t("Type"))
+        Field::new("kind", Kind::ControllingChoice, visit.t("Type"))
+            .omit_from_json()
             .option("cron", visit.t("On a cron expression"))
             .option("every", visit.t("At an interval"))
             .option("fixed_delay", visit.t("With a fixed delay"))
@@ -83,57 +78,60 @@ fn schedule(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
             .option("after", visit.t("Once, after a delay"))
             .option("any", visit.t("On several schedules"))
             .option("manual", visit.t("Only when run by hand")),
-        Field::new("cron", "schedule.cron", Kind::Text, visit.t("Cron expression"))
+        Field::new("cron", Kind::Text, visit.t("Cron expression"))
+            .json_path("schedule.cron")
             .example("0 1 * * *")
             .help(visit.t("Minute, hour, day, month, weekday."))
             .only_if_selected("cron"),
-        Field::new("every", "schedule.every", Kind::Text, visit.t("Interval"))
+        Field::new("every", Kind::Text, visit.t("Interval"))
+            .json_path("schedule.every")
             .example("1h")
             .only_if_selected("every"),
-        Field::new("fixed_delay", "schedule.every", Kind::Text, visit.t("Fixed delay"))
+        Field::new("fixed_delay", Kind::Text, visit.t("Fixed delay"))
+            .json_path("schedule.every")
             .example("5s")
             .help(visit.t("Counts from the end of the previous run."))
             .only_if_selected("fixed_delay"),
-        Field::new(
-            "is_fixed_delay",
-            "schedule.fixed_delay",
-            Kind::Implied,
-            visit.t("Fixed delay"),
-        )
-        .only_if_selected("fixed_delay"),
-        Field::new("at", "schedule.at", Kind::Time, visit.t("Time"))
+        Field::new("is_fixed_delay", Kind::HiddenTrue, visit.t("Fixed delay"))
+            .json_path("schedule.fixed_delay")
+            .only_if_selected("fixed_delay"),
+        Field::new("at", Kind::Time, visit.t("Time"))
+            .json_path("schedule.at")
             .example("2100-01-01 08:00:00")
             .only_if_selected("at"),
-        Field::new("after", "schedule.after", Kind::Text, visit.t("Delay"))
+        Field::new("after", Kind::Text, visit.t("Delay"))
+            .json_path("schedule.after")
             .example("30m")
             .only_if_selected("after"),
-        Field::new("any", "schedule.any", Kind::Json, visit.t("Schedules (JSON)"))
+        Field::new("any", Kind::Json, visit.t("Schedules (JSON)"))
+            .json_path("schedule.any")
             .example(r#"[{"cron": "0 1 * * MON-FRI"}, {"cron": "0 1 1 * *"}]"#)
             .only_if_selected("any"),
-        Field::new("manual", "schedule.manual", Kind::Implied, visit.t("Type")).only_if_selected("manual"),
-        Field::new("timezone", "schedule.timezone", Kind::Text, visit.t("Time zone")).example("UTC"),
-        Field::new("calendar", "schedule.calendar.name", Kind::Choice, visit.t("Calendar"))
-            .option("", visit.t("None"))
+        Field::new("manual", Kind::HiddenTrue, visit.t("Type"))
+            .json_path("schedule.manual")
+            .only_if_selected("manual"),
+        Field::new("timezone", Kind::Text, visit.t("Time zone"))
+            .json_path("schedule.timezone")
+            .example("UTC"),
+        Field::new("calendar", Kind::Choice, visit.t("Calendar"))
+            .json_path("schedule.calendar.name")
+            .unset_option(visit.t("None"))
             .options(calendars.iter().copied())
-            .only_if_selected(BY_CRON),
-        Field::new(
-            "on_holiday",
-            "schedule.calendar.on_holiday",
-            Kind::Choice,
-            visit.t("On days off"),
-        )
-        .example("skip")
-        .option("", visit.t("Do not run"))
-        .option("next", visit.t("Move to the next business day"))
-        .option("previous", visit.t("Move to the previous business day"))
-        .only_if_selected(BY_CRON),
+            .only_if_selected(TYPES_WITH_CRON),
+        Field::new("on_holiday", Kind::Choice, visit.t("On days off"))
+            .json_path("schedule.calendar.on_holiday")
+            .default_option("skip", visit.t("Do not run"))
+            .option("next", visit.t("Move to the next business day"))
+            .option("previous", visit.t("Move to the previous business day"))
+            .only_if_selected(TYPES_WITH_CRON),
         period(visit),
     ]
 }
 
 fn period(visit: &Visit) -> Field {
-    Field::new("period", "period.unit", Kind::Choice, visit.t("Run once for each"))
-        .option("", visit.t("Due time"))
+    Field::new("period", Kind::Choice, visit.t("Run once for each"))
+        .json_path("period.unit")
+        .unset_option(visit.t("Due time"))
         .option("day", visit.t("Day"))
         .option("business_day", visit.t("Business day"))
         .option("week", visit.t("Week"))
@@ -145,95 +143,75 @@ fn period(visit: &Visit) -> Field {
 /// The fields that refine `period`, and that name the tasks to wait for.
 fn periods(visit: &Visit) -> Vec<Field> {
     vec![
-        Field::new("needs", "needs.tasks", Kind::List, visit.t("Wait for these tasks"))
+        Field::new("needs", Kind::List, visit.t("Wait for these tasks"))
+            .json_path("needs.tasks")
             .help(visit.t("Their IDs, separated by commas.")),
-        Field::new(
-            "alert_after",
-            "needs.alert_after",
-            Kind::Text,
-            visit.t("Alert after waiting for"),
-        )
-        .example("1h"),
-        Field::new("offset", "period.offset", Kind::Number, visit.t("Period offset"))
+        Field::new("alert_after", Kind::Text, visit.t("Alert after waiting for"))
+            .json_path("needs.alert_after")
+            .example("1h"),
+        Field::new("offset", Kind::Number, visit.t("Period offset"))
+            .json_path("period.offset")
             .example("-1")
             .help(visit.t("-1 is the previous period, and 0 the current one.")),
-        Field::new("first", "period.first", Kind::Text, visit.t("First period")).example("2027-03-02"),
-        Field::new(
-            "catch_up",
-            "period.catch_up",
-            Kind::Number,
-            visit.t("Periods to catch up"),
-        )
-        .example("31"),
+        Field::new("first", Kind::Text, visit.t("First period"))
+            .json_path("period.first")
+            .example("2027-03-02"),
+        Field::new("catch_up", Kind::Number, visit.t("Periods to catch up"))
+            .json_path("period.catch_up")
+            .example("31"),
         Field::new(
             "in_order",
-            "period.in_order",
             Kind::Flag,
             visit.t("A period waits until all earlier ones are done"),
-        ),
+        )
+        .json_path("period.in_order"),
     ]
 }
 
 /// The less common schedule fields, and the policies for overlapping and missed runs.
 fn schedule_options(visit: &Visit) -> Vec<Field> {
     vec![
-        Field::new("jitter", "schedule.jitter", Kind::Text, visit.t("Jitter"))
+        Field::new("jitter", Kind::Text, visit.t("Jitter"))
+            .json_path("schedule.jitter")
             .help(visit.t("Delays each run by up to this long, such as 30s.")),
-        Field::new("dialect", "schedule.dialect", Kind::Choice, visit.t("Cron dialect"))
-            .example("linux")
-            .option("", "Linux")
+        Field::new("dialect", Kind::Choice, visit.t("Cron dialect"))
+            .json_path("schedule.dialect")
+            .default_option("linux", "Linux")
             .option("quartz", "Quartz, XXL-JOB")
             .option("spring", "Spring")
             .option("aws", "AWS")
-            .only_if_selected(BY_CRON),
-        Field::new(
-            "business_day",
-            "schedule.calendar.business_day",
-            Kind::Number,
-            visit.t("Business day of the month"),
-        )
-        .help(visit.t("1 is the first, and -1 the last. Needs a calendar."))
-        .only_if_selected(BY_CRON),
-        Field::new(
-            "anchor",
-            "schedule.anchor",
-            Kind::Time,
-            visit.t("Align the interval to"),
-        )
-        .only_if_selected("every"),
-        Field::new("start_at", "schedule.start_at", Kind::Time, visit.t("No runs before"))
+            .only_if_selected(TYPES_WITH_CRON),
+        Field::new("business_day", Kind::Number, visit.t("Business day of the month"))
+            .json_path("schedule.calendar.business_day")
+            .help(visit.t("1 is the first, and -1 the last. Needs a calendar."))
+            .only_if_selected(TYPES_WITH_CRON),
+        Field::new("anchor", Kind::Time, visit.t("Align the interval to"))
+            .json_path("schedule.anchor")
+            .only_if_selected("every"),
+        Field::new("start_at", Kind::Time, visit.t("No runs before"))
+            .json_path("schedule.start_at")
             .only_if_selected(RECURRING_OR_FIXED_DELAY),
-        Field::new("end_at", "schedule.end_at", Kind::Time, visit.t("No runs from")).only_if_selected(RECURRING),
-        Field::new(
-            "max_runs",
-            "schedule.max_runs",
-            Kind::Number,
-            visit.t("Maximum number of runs"),
-        )
-        .only_if_selected(RECURRING_OR_FIXED_DELAY),
-        Field::new(
-            "overlap",
-            "overlap",
-            Kind::Choice,
-            visit.t("If the previous run is not done"),
-        )
-        .option("", visit.t("Default"))
-        .option("queue_one", visit.t("Wait for it"))
-        .option("skip", visit.t("Skip the new run"))
-        .option("allow", visit.t("Start anyway")),
-        Field::new("misfire", "misfire.policy", Kind::Choice, visit.t("Missed runs"))
-            .example("latest")
-            .option("", visit.t("Run the latest"))
+        Field::new("end_at", Kind::Time, visit.t("No runs from"))
+            .json_path("schedule.end_at")
+            .only_if_selected(RECURRING),
+        Field::new("max_runs", Kind::Number, visit.t("Maximum number of runs"))
+            .json_path("schedule.max_runs")
+            .only_if_selected(RECURRING_OR_FIXED_DELAY),
+        Field::new("overlap", Kind::Choice, visit.t("If the previous run is not done"))
+            .unset_option(visit.t("Default"))
+            .option("queue_one", visit.t("Wait for it"))
+            .option("skip", visit.t("Skip the new run"))
+            .option("allow", visit.t("Start anyway")),
+        Field::new("misfire", Kind::Choice, visit.t("Missed runs"))
+            .json_path("misfire.policy")
+            .default_option("latest", visit.t("Run the latest"))
             .option("all", visit.t("Run all"))
             .option("skip", visit.t("Skip all")),
-        Field::new(
-            "grace",
-            "misfire.grace",
-            Kind::Text,
-            visit.t("Skip a run that is later than"),
-        )
-        .example("1h"),
-        Field::new("exclude", "schedule.exclude", Kind::Json, visit.t("Exclusions (JSON)"))
+        Field::new("grace", Kind::Text, visit.t("Skip a run that is later than"))
+            .json_path("misfire.grace")
+            .example("1h"),
+        Field::new("exclude", Kind::Json, visit.t("Exclusions (JSON)"))
+            .json_path("schedule.exclude")
             .example(r#"[{"cron": "* * * * SAT,SUN"}]"#)
             .only_if_selected(RECURRING),
     ]
@@ -241,11 +219,15 @@ fn schedule_options(visit: &Visit) -> Vec<Field> {
 
 fn callback(visit: &Visit) -> Vec<Field> {
     vec![
-        Field::new("url", "callback.url", Kind::Text, visit.t("URL"))
+        Field::new("url", Kind::Text, visit.t("URL"))
+            .json_path("callback.url")
             .example("https://api.example/clearing")
             .wide(),
-        Field::new("body", "callback.body", Kind::Json, visit.t("JSON body")).example("{}"),
-        Field::new("headers", "callback.headers", Kind::Pairs(':'), visit.t("Headers"))
+        Field::new("body", Kind::Json, visit.t("JSON body"))
+            .json_path("callback.body")
+            .example("{}"),
+        Field::new("headers", Kind::Pairs(':'), visit.t("Headers"))
+            .json_path("callback.headers")
             .example("x-api-key: …")
             .help(visit.t("One on each line. *** keeps a stored secret.")),
     ]
@@ -254,102 +236,74 @@ fn callback(visit: &Visit) -> Vec<Field> {
 /// The less common fields of the callback's request.
 fn request_options(visit: &Visit) -> Vec<Field> {
     vec![
-        Field::new("method", "callback.method", Kind::Choice, visit.t("Method"))
-            .example("POST")
-            .option("", "POST")
+        Field::new("method", Kind::Choice, visit.t("Method"))
+            .json_path("callback.method")
+            .default_option("POST", "POST")
             .options(["PUT", "PATCH", "DELETE", "GET", "HEAD"]),
-        Field::new("timeout", "callback.timeout", Kind::Text, visit.t("Timeout")).example("10s"),
-        Field::new("sign_with", "callback.sign_with", Kind::Text, visit.t("Signing secret"))
+        Field::new("timeout", Kind::Text, visit.t("Timeout"))
+            .json_path("callback.timeout")
+            .example("10s"),
+        Field::new("sign_with", Kind::Text, visit.t("Signing secret"))
+            .json_path("callback.sign_with")
             .help(visit.t("Its name, such as billing.")),
-        Field::new(
-            "secret_headers",
-            "callback.secret_headers",
-            Kind::List,
-            visit.t("Further secret headers"),
-        )
-        .help(visit.t("Their names, separated by commas.")),
-        Field::new(
-            "content_type",
-            "callback.content_type",
-            Kind::Text,
-            visit.t("Content type"),
-        )
-        .example("application/json"),
-        Field::new("batch", "callback.batch.max", Kind::Number, visit.t("Runs per request"))
+        Field::new("secret_headers", Kind::List, visit.t("Further secret headers"))
+            .json_path("callback.secret_headers")
+            .help(visit.t("Their names, separated by commas.")),
+        Field::new("content_type", Kind::Text, visit.t("Content type"))
+            .json_path("callback.content_type")
+            .example("application/json"),
+        Field::new("batch", Kind::Number, visit.t("Runs per request"))
+            .json_path("callback.batch.max")
             .help(visit.t("Turns on batch delivery.")),
         Field::new(
             "template",
-            "callback.template",
             Kind::Flag,
             visit.t("Replace placeholders in the URL, headers and body"),
-        ),
-        Field::new(
-            "body_text",
-            "callback.body_text",
-            Kind::LongText,
-            visit.t("Text body, instead of JSON"),
-        ),
+        )
+        .json_path("callback.template"),
+        Field::new("body_text", Kind::LongText, visit.t("Text body, instead of JSON")).json_path("callback.body_text"),
         Field::new(
             "body_base64",
-            "callback.body_base64",
             Kind::LongText,
             visit.t("Binary body in base64, instead of JSON"),
-        ),
+        )
+        .json_path("callback.body_base64"),
     ]
 }
 
 /// The fields that decide which responses mean success, which are kept, and who hears of the result.
 fn responses(visit: &Visit) -> Vec<Field> {
     vec![
-        Field::new(
-            "success",
-            "callback.success",
-            Kind::List,
-            visit.t("Statuses that mean success"),
-        )
-        .example("2xx, 409"),
-        Field::new("capture", "callback.capture", Kind::Choice, visit.t("Keep responses"))
-            .option("", visit.t("Default"))
+        Field::new("success", Kind::List, visit.t("Statuses that mean success"))
+            .json_path("callback.success")
+            .example("2xx, 409"),
+        Field::new("capture", Kind::Choice, visit.t("Keep responses"))
+            .json_path("callback.capture")
+            .unset_option(visit.t("Default"))
             .option("failures", visit.t("Of failed attempts"))
             .option("always", visit.t("Always"))
             .option("never", visit.t("Never")),
-        Field::new(
-            "success_pointer",
-            "callback.success_if.pointer",
-            Kind::Text,
-            visit.t("Check this field of the body"),
-        )
-        .example("/code"),
-        Field::new(
-            "success_in",
-            "callback.success_if.in",
-            Kind::Json,
-            visit.t("Values that mean success (JSON)"),
-        )
-        .example(r#"[0, "ok"]"#),
-        Field::new(
-            "result_url",
-            "callback.on_result.url",
-            Kind::Text,
-            visit.t("URL for result notifications"),
-        )
-        .wide(),
-        Field::new(
-            "result_when",
-            "callback.on_result.when",
-            Kind::Choices,
-            visit.t("Notify it of these results"),
-        )
-        .option("delivered", visit.t("Succeeded"))
-        .option("failed", visit.t("Failed"))
-        .option("skipped", visit.t("Skipped")),
+        Field::new("success_pointer", Kind::Text, visit.t("Check this field of the body"))
+            .json_path("callback.success_if.pointer")
+            .example("/code"),
+        Field::new("success_in", Kind::Json, visit.t("Values that mean success (JSON)"))
+            .json_path("callback.success_if.in")
+            .example(r#"[0, "ok"]"#),
+        Field::new("result_url", Kind::Text, visit.t("URL for result notifications"))
+            .json_path("callback.on_result.url")
+            .wide(),
+        Field::new("result_when", Kind::Choices, visit.t("Notify it of these results"))
+            .json_path("callback.on_result.when")
+            .option("delivered", visit.t("Succeeded"))
+            .option("failed", visit.t("Failed"))
+            .option("skipped", visit.t("Skipped")),
     ]
 }
 
 /// The retry policy and the delivery guarantee.
 fn retries(visit: &Visit) -> Vec<Field> {
-    let policy = Field::new("retry", "retry", Kind::Switch, visit.t("Policy"))
-        .option("", visit.t("Default"))
+    let policy = Field::new("retry", Kind::ControllingChoice, visit.t("Policy"))
+        .unset_option(visit.t("Default"))
         .option(
             "persistent",
             visit.t("Persistent: for 3 days, until the receiver works again"),
@@ -357,107 +311,74 @@ fn retries(visit: &Visit) -> Vec<Field> {
         .option("none", visit.t("No retries"))
         .option("quick", visit.t("Quick: 3 attempts within seconds"))
         .option("patient", visit.t("Patient: 10 attempts within a day"))
-        .option(CUSTOM, visit.t("Custom"));
+        .option(CUSTOM_OPTION, visit.t("Custom"));
 
-    let delivery = Field::new("delivery", "delivery", Kind::Choice, visit.t("Delivery"))
-        .example("at_least_once")
-        .option("", visit.t("At least once"))
+    let delivery = Field::new("delivery", Kind::Choice, visit.t("Delivery"))
+        .default_option("at_least_once", visit.t("At least once"))
         .option("at_most_once", visit.t("At most once"));
 
+    // These fields are shown while "Custom" is selected as the policy.
     let custom_policy = [
-        Field::new("max_attempts", "retry.max_attempts", Kind::Number, visit.t("Attempts")).example("6"),
-        Field::new(
-            "initial_delay",
-            "retry.initial_delay",
-            Kind::Text,
-            visit.t("First delay"),
-        )
-        .example("5s"),
-        Field::new("factor", "retry.factor", Kind::Number, visit.t("Backoff factor")).example("3"),
-        Field::new("max_delay", "retry.max_delay", Kind::Text, visit.t("Longest delay")).example("10m"),
-        Field::new(
-            "retry_jitter",
-            "retry.jitter",
-            Kind::Text,
-            visit.t("Random share of each delay"),
-        )
-        .example("20%"),
-        Field::new("max_age", "retry.max_age", Kind::Text, visit.t("Give up after")).example("1d"),
+        Field::new("max_attempts", Kind::Number, visit.t("Attempts"))
+            .json_path("retry.max_attempts")
+            .example("6"),
+        Field::new("initial_delay", Kind::Text, visit.t("First delay"))
+            .json_path("retry.initial_delay")
+            .example("5s"),
+        Field::new("factor", Kind::Number, visit.t("Backoff factor"))
+            .json_path("retry.factor")
+            .example("3"),
+        Field::new("max_delay", Kind::Text, visit.t("Longest delay"))
+            .json_path("retry.max_delay")
+            .example("10m"),
+        Field::new("retry_jitter", Kind::Text, visit.t("Random share of each delay"))
+            .json_path("retry.jitter")
+            .example("20%"),
+        Field::new("max_age", Kind::Text, visit.t("Give up after"))
+            .json_path("retry.max_age")
+            .example("1d"),
         Field::new(
             "persistent",
-            "retry.persistent",
             Kind::Flag,
             visit.t("Persistent: limit retries by age, not by attempts"),
-        ),
+        )
+        .json_path("retry.persistent"),
     ];
 
     let mut fields = vec![policy, delivery];
-    fields.extend(custom_policy.map(|field| field.only_if_selected(CUSTOM)));
+    fields.extend(custom_policy.map(|field| field.only_if_selected(CUSTOM_OPTION)));
     fields
 }
 
 /// The fields for a job that responds with 202, and reports its outcome later.
 fn long_job(visit: &Visit) -> Vec<Field> {
     vec![
-        Field::new(
-            "job_timeout",
-            "callback.completion.timeout",
-            Kind::Text,
-            visit.t("Job timeout"),
-        )
-        .help(visit.t("Such as 2h. The receiver responds with 202, and reports the result later.")),
-        Field::new(
-            "job_heartbeat",
-            "callback.completion.heartbeat",
-            Kind::Text,
-            visit.t("Longest time between heartbeats"),
-        )
-        .example("1m"),
-        Field::new(
-            "job_rerun",
-            "callback.completion.rerun",
-            Kind::Flag,
-            visit.t("Retry a job that has failed"),
-        ),
+        Field::new("job_timeout", Kind::Text, visit.t("Job timeout"))
+            .json_path("callback.completion.timeout")
+            .help(visit.t("Such as 2h. The receiver responds with 202, and reports the result later.")),
+        Field::new("job_heartbeat", Kind::Text, visit.t("Longest time between heartbeats"))
+            .json_path("callback.completion.heartbeat")
+            .example("1m"),
+        Field::new("job_rerun", Kind::Flag, visit.t("Retry a job that has failed"))
+            .json_path("callback.completion.rerun"),
     ]
 }
 
 /// The fields for grouping, monitoring and keeping tasks.
 fn organization(visit: &Visit) -> Vec<Field> {
     vec![
-        Field::new("labels", "labels", Kind::Pairs('='), visit.t("Labels"))
+        Field::new("labels", Kind::Pairs('='), visit.t("Labels"))
             .example("team=billing")
             .help(visit.t("One on each line.")),
-        Field::new("flow", "flow", Kind::Text, visit.t("Flow")).help(visit.t("Tasks of one flow share its limits.")),
-        Field::new("owner", "owner", Kind::Text, visit.t("Owner"))
-            .help(visit.t("What manages the task, such as a repository.")),
-        Field::new(
-            "overdue_after",
-            "overdue_after",
-            Kind::Text,
-            visit.t("Report unfinished work after"),
-        )
-        .example("15m"),
-        Field::new(
-            "retention",
-            "retention",
-            Kind::Text,
-            visit.t("Keep the finished task for"),
-        )
-        .example("1d"),
-        Field::new(
-            "history_for",
-            "history.for",
-            Kind::Text,
-            visit.t("Keep the history for"),
-        )
-        .example("7d"),
-        Field::new(
-            "history_max",
-            "history.max_fires",
-            Kind::Number,
-            visit.t("Runs in the history"),
-        )
-        .example("1000"),
+        Field::new("flow", Kind::Text, visit.t("Flow")).help(visit.t("Tasks of one flow share its limits.")),
+        Field::new("owner", Kind::Text, visit.t("Owner")).help(visit.t("What manages the task, such as a repository.")),
+        Field::new("overdue_after", Kind::Text, visit.t("Report unfinished work after")).example("15m"),
+        Field::new("retention", Kind::Text, visit.t("Keep the finished task for")).example("1d"),
+        Field::new("history_for", Kind::Text, visit.t("Keep the history for"))
+            .json_path("history.for")
+            .example("7d"),
+        Field::new("history_max", Kind::Number, visit.t("Runs in the history"))
+            .json_path("history.max_fires")
+            .example("1000"),
     ]
 }

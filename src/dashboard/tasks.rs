@@ -97,7 +97,7 @@ pub(crate) async fn rows(
     count: usize,
 ) -> Result<List<TaskInfo>, PageError> {
     let request = visit
-        .scoped(visit.api.tasks().list().query(&filter(pairs)?))
+        .in_namespace(visit.api.tasks().list().query(&filter(pairs)?))
         .page_size(count);
     let request = request
         .param("outcomes", LISTED_OUTCOMES_MAX)
@@ -116,7 +116,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 pub(crate) async fn schedules(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
 
-    let filters = of_kind(&visit, "periodic");
+    let filters = visitor_filters_with_kind(&visit, "periodic");
     let token = visit.fields.given("page_token");
     let by_name = [&filters[..], &[("order", "name")]].concat();
     // Fetch the rows, and the counts for the tabs, which need neither a tab filter nor a limit.
@@ -160,7 +160,7 @@ fn health_tab(text: Phrase<'static>, health: &'static str, counts: Option<&TaskC
 pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
 
-    let mut filters = of_kind(&visit, "one_shot");
+    let mut filters = visitor_filters_with_kind(&visit, "one_shot");
     // Order by due time only if the kind is the sole filter. That order scans all timers, whereas a filter can use its
     // own index.
     if filters.len() == 1 {
@@ -179,7 +179,7 @@ pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
     let counting = join_all(tabs.map(|tab| with_timer_count(&visit, &filters, tab)));
     let (mut page, tabs) = join(listing, counting).await;
 
-    // Timers without a next run go last.
+    // With a filter, the API has not ordered the timers, so sort at least this page. Those without a next run go last.
     if let Ok(page) = &mut page {
         page.entries
             .sort_by_key(|task| (task.next_start().is_none(), task.next_start()));
@@ -197,7 +197,7 @@ async fn with_timer_count(visit: &Visit, filters: &[(&str, &str)], mut tab: Tab)
     tab
 }
 
-fn of_kind<'v>(visit: &'v Visit, kind: &'static str) -> Vec<(&'v str, &'v str)> {
+fn visitor_filters_with_kind<'v>(visit: &'v Visit, kind: &'static str) -> Vec<(&'v str, &'v str)> {
     let mut filters = visit.fields.among(FILTERS);
     filters.retain(|(name, _)| !["kind", "order"].contains(name));
     filters.push(("kind", kind));
@@ -216,7 +216,7 @@ async fn count(
     pairs.extend(tab);
     let query = filter(&pairs).ok()?;
 
-    let mut request = visit.scoped(visit.api.tasks().count().query(&query));
+    let mut request = visit.in_namespace(visit.api.tasks().count().query(&query));
     if let Some(limit) = limit {
         request = request.param("limit", limit);
     }

@@ -20,7 +20,7 @@ impl TimeRange {
         let last: Duration = (visit.fields.given("last").unwrap_or("24h").parse())
             .map_err(|error| PageError::bad_request(format!("`last` {error}")))?;
         let until = visit.instant("until")?;
-        let before_ms = until.map_or(0, |until| visit.host.now_ms().saturating_sub(until.as_millis()));
+        let before_ms = until.map_or(0, |until| visit.server.now_ms().saturating_sub(until.as_millis()));
         let since = visit
             .instant("since")?
             .unwrap_or(visit.times.ago(before_ms + last.as_millis()));

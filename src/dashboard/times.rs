@@ -214,7 +214,7 @@ impl Times {
     }
 
     /// Formats a timestamp for a form field, with its UTC offset, so that it parses back to the same instant.
-    pub(crate) fn typed(&self, at: impl Arg<Timestamp>) -> String {
+    pub(crate) fn format_for_input(&self, at: impl Arg<Timestamp>) -> String {
         self.zoned(at).strftime("%Y-%m-%d %H:%M:%S%.f%:z").to_string()
     }
 
@@ -260,7 +260,7 @@ impl Times {
     }
 
     /// Replaces the RFC 3339 timestamps in a message from the API with the viewer's local times.
-    pub(crate) fn in_text(&self, text: &str) -> String {
+    pub(crate) fn localize_timestamps(&self, text: &str) -> String {
         let mut rewritten = String::new();
         let mut copied_until = 0;
 
@@ -334,7 +334,8 @@ mod tests {
 
     #[test]
     fn the_timestamps_in_a_sentence_are_rewritten() {
-        let text = times("xcron_zone=Asia/Shanghai", Language::Chinese).in_text("Z 从2027-10-01T00:00:00.000Z起，Zone");
+        let text = times("xcron_zone=Asia/Shanghai", Language::Chinese)
+            .localize_timestamps("Z 从2027-10-01T00:00:00.000Z起，Zone");
         assert_eq!(text, "Z 从2027年10月1日 周五 08:00:00起，Zone");
     }
 
@@ -343,6 +344,6 @@ mod tests {
         let times = times("xcron_zone=Asia/Shanghai", Language::English);
         assert_eq!(times.read("2027-01-01T08:00"), Ok(at("2027-01-01T00:00:00Z")));
         let exact = at("2027-01-01T00:00:00.250Z");
-        assert_eq!(times.read(&times.typed(exact)), Ok(exact));
+        assert_eq!(times.read(&times.format_for_input(exact)), Ok(exact));
     }
 }

@@ -28,15 +28,16 @@ use xcron_types::tokens::{Identity, Scope};
 pub(crate) type PageResult = Result<Response, PageError>;
 
 pub(crate) struct Visit {
-    pub(crate) host: Box<dyn Host>,
+    /// The server that embeds the dashboard.
+    pub(crate) server: Box<dyn Host>,
     /// An API client with the visitor's permissions. It selects no namespace, so pass requests through
-    /// [`Self::scoped`].
+    /// [`Self::in_namespace`].
     pub(crate) api: Client,
     pub(crate) locale: Locale,
     pub(crate) times: Times,
     pub(crate) who: Result<Identity, PageError>,
     /// The cluster's current activity. `None` if the visitor is limited to one namespace, or the request failed.
-    pub(crate) activity: Option<Activity>,
+    pub(crate) cluster_activity: Option<Activity>,
     /// The query parameters, followed by the fields of a submitted form.
     pub(crate) fields: Fields,
     /// The `{id}` segment of the URL path. Empty if the route has none.
@@ -75,8 +76,8 @@ struct Frame<'a> {
 
 impl Visit {
     /// Identifies the visitor, and reads the request's path, query string and form. An error is kept for the page.
-    pub(crate) async fn new(host: Box<dyn Host>, mut request: Request) -> Arc<Self> {
-        let api = host.client();
+    pub(crate) async fn new(server: Box<dyn Host>, mut request: Request) -> Arc<Self> {
+        let api = server.client();
         let path_parameters = request.extract_parts::<Path<BTreeMap<String, String>>>().await;
         let mut path_parameters = path_parameters
             .map(|Path(path_parameters)| path_parameters)
@@ -84,16 +85,16 @@ impl Visit {
         let locale = locale_of(request.headers());
         let who = api.whoami().await.map_err(PageError::from);
 
-        let authority = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-        let scheme = if host.is_secure() { "https" } else { "http" };
+        let authority = request.headers().get(HOST).and_then(|header| header.to_str().ok());
+        let scheme = if server.is_secure() { "https" } else { "http" };
 
         let mut visit = Self {
-            times: Times::new(request.headers(), locale, host.now_ms()),
-            host,
+            times: Times::new(request.headers(), locale, server.now_ms()),
+            server,
             api,
             locale,
             who,
-            activity: None,
+            cluster_activity: None,
             fields: Fields::default(),
             id: path_parameters.remove("id").unwrap_or_default(),
             run: path_parameters.remove("run").unwrap_or_default(),
@@ -111,14 +112,14 @@ impl Visit {
 
         visit.fields.add(request.uri().query().unwrap_or_default().as_bytes());
         if visit.is_post {
-            match visit.host.read_body(request).await {
+            match visit.server.read_body(request).await {
                 Ok(form) => visit.fields.add(&form),
                 Err(detail) => visit.fail(PageError::bad_request(detail)),
             }
         }
 
         if visit.sees_cluster() {
-            visit.activity = visit.api.activity().await.ok();
+            visit.cluster_activity = visit.api.activity().await.ok();
         }
         Arc::new(visit)
     }
@@ -148,7 +149,7 @@ impl Visit {
     }
 
     /// Adds the page's namespace to an API request. The API validates the name, and the visitor's access to it.
-    pub(crate) fn scoped<T>(&self, request: xcron_client::Request<T>) -> xcron_client::Request<T> {
+    pub(crate) fn in_namespace<T>(&self, request: xcron_client::Request<T>) -> xcron_client::Request<T> {
         // Allow cached responses for the overview and for live refreshes. Many people watch them, and no form redirects
         // to them, so they need not show a change at once.
         let request = if self.is_refresh || self.section() == "/" {
@@ -162,11 +163,11 @@ impl Visit {
         }
     }
 
-    /// Like [`Self::scoped`], and adds the idempotency key that the form has sent, if any.
-    pub(crate) fn keyed<T>(&self, request: xcron_client::Request<T>) -> xcron_client::Request<T> {
+    /// Like [`Self::in_namespace`], and adds the idempotency key that the form has sent, if any.
+    pub(crate) fn idempotent<T>(&self, request: xcron_client::Request<T>) -> xcron_client::Request<T> {
         match self.fields.given("key") {
-            Some(key) => self.scoped(request).idempotency_key(key),
-            None => self.scoped(request),
+            Some(key) => self.in_namespace(request).idempotency_key(key),
+            None => self.in_namespace(request),
         }
     }
 
@@ -191,8 +192,12 @@ impl Visit {
         }
     }
 
+    pub(crate) fn task_url(&self, id: &str) -> String {
+        self.task_url_with(id, "")
+    }
+
     /// The link to a task's page, with `rest` appended after the task id.
-    pub(crate) fn task(&self, id: &str, rest: &str) -> String {
+    pub(crate) fn task_url_with(&self, id: &str, rest: &str) -> String {
         self.to(format!("/tasks/{}{rest}", encoded(id)))
     }
 
@@ -202,7 +207,7 @@ impl Visit {
             Some(id) => encoded(id),
             None => due_at.value().as_millis().to_string(),
         };
-        self.task(task, &format!("/runs/{run}"))
+        self.task_url_with(task, &format!("/runs/{run}"))
     }
 
     /// The current page's URL without the parameters `names`, and without those that show a form's result message.
@@ -242,7 +247,7 @@ impl Visit {
 
     /// Redirects after a successful action to the form's `back` page, or else to `path`. `what` selects the success
     /// message.
-    pub(crate) fn done(&self, what: &str, path: &str) -> Response {
+    pub(crate) fn redirect_with_success(&self, what: &str, path: &str) -> Response {
         redirect(&with_parameter(self.back().unwrap_or(path), "done", what))
     }
 
@@ -259,7 +264,7 @@ impl Visit {
     }
 
     /// The link to the task list with one filter applied.
-    pub(crate) fn tasks(&self, filter: &str, value: impl Display) -> String {
+    pub(crate) fn task_list_url(&self, filter: &str, value: impl Display) -> String {
         self.to(format!("/tasks?{filter}={}", encoded(&value.to_string())))
     }
 
@@ -298,7 +303,7 @@ impl Visit {
     pub(crate) fn key(&self) -> String {
         match self.fields.given("key") {
             Some(key) => key.to_owned(),
-            None => self.host.request_id(),
+            None => self.server.request_id(),
         }
     }
 
@@ -326,11 +331,11 @@ impl Visit {
     }
 
     pub(crate) fn show(&self, title: impl Display, main: &impl Template) -> Response {
-        self.show_in(self.section(), title, main)
+        self.show_in_section(self.section(), title, main)
     }
 
     /// Renders a page like [`Self::show`], but highlights `section` in the navigation instead of the URL's section.
-    pub(crate) fn show_in(&self, section: &str, title: impl Display, main: &impl Template) -> Response {
+    pub(crate) fn show_in_section(&self, section: &str, title: impl Display, main: &impl Template) -> Response {
         let page = Frame {
             v: self,
             section,
@@ -341,7 +346,7 @@ impl Visit {
     }
 
     pub(crate) async fn reserve(&self, page: Response) -> PageResult {
-        let page = self.host.reserve(page).await;
+        let page = self.server.reserve(page).await;
         page.map_err(|detail| PageError::new(StatusCode::TOO_MANY_REQUESTS, detail))
     }
 

@@ -31,9 +31,10 @@ pub(crate) fn service(visit: &Visit, kind: ChannelKind) -> Phrase<'static> {
     }
 }
 
-/// The fields of a channel. The selected service decides which of them are shown.
+/// Builds the form fields of an alert channel, labelled in the visitor's language. The selected service decides which
+/// of them are shown.
 fn channel_fields(visit: &Visit) -> Vec<Field> {
-    let mut service_choice = Field::new("kind", "kind", Kind::Switch, visit.t("Service"));
+    let mut service_choice = Field::new("kind", Kind::ControllingChoice, visit.t("Service"));
     for (name, kind) in ChannelKind::ALL {
         service_choice = service_choice.option(name, service(visit, kind));
     }
@@ -41,25 +42,22 @@ fn channel_fields(visit: &Visit) -> Vec<Field> {
 
     vec![
         service_choice,
-        Field::new("url", "url", Kind::Text, visit.t("URL"))
-            .wide()
-            .help(url_help),
-        Field::new("secret", "secret", Kind::Text, visit.t("The robot’s signing secret"))
-            .only_if_selected("dingtalk feishu"),
-        Field::new("sign_with", "sign_with", Kind::Text, visit.t("Signing secret"))
+        Field::new("url", Kind::Text, visit.t("URL")).wide().help(url_help),
+        Field::new("secret", Kind::Text, visit.t("The robot’s signing secret")).only_if_selected("dingtalk feishu"),
+        Field::new("sign_with", Kind::Text, visit.t("Signing secret"))
             .help(visit.t("Its name, such as billing."))
             .only_if_selected("webhook"),
-        Field::new("from", "from", Kind::Text, visit.t("Sender"))
+        Field::new("from", Kind::Text, visit.t("Sender"))
             .example("xcron@example.com")
             .only_if_selected("email"),
-        Field::new("to", "to", Kind::List, visit.t("Recipients"))
+        Field::new("to", Kind::List, visit.t("Recipients"))
             .example("ops@example.com")
             .only_if_selected("email"),
-        Field::new("username", "username", Kind::Text, visit.t("User name")).only_if_selected("email"),
-        Field::new("password", "password", Kind::Text, visit.t("Password")).only_if_selected("email"),
-        Field::new("starttls", "starttls", Kind::Json, visit.t("STARTTLS"))
-            .example("true")
-            .option("", visit.t("Required"))
+        Field::new("username", Kind::Text, visit.t("User name")).only_if_selected("email"),
+        Field::new("password", Kind::Text, visit.t("Password")).only_if_selected("email"),
+        // `Kind::Json` sends the selected option as a boolean instead of a string.
+        Field::new("starttls", Kind::Json, visit.t("STARTTLS"))
+            .default_option("true", visit.t("Required"))
             .option("false", visit.t("Off: send unencrypted"))
             .only_if_selected("email"),
     ]
@@ -71,47 +69,32 @@ fn with_name_field(visit: &Visit, field: &'static str, mut fields: Vec<Field>) -
     if visit.fields.given("edit").is_none() || field != "name" {
         fields.insert(
             0,
-            Field::new(field, "", Kind::Text, visit.t("Name")).help(visit.t("Letters, digits and ._:-")),
+            Field::new(field, Kind::Text, visit.t("Name"))
+                .omit_from_json()
+                .help(visit.t("Letters, digits and ._:-")),
         );
     }
     fields
 }
 
-/// A choice between always, never, and the default that `by_default` describes.
-fn switch(
-    visit: &Visit,
-    name: &'static str,
-    path: &'static str,
-    label: Phrase<'static>,
-    by_default: Phrase<'static>,
-) -> Field {
-    Field::new(name, path, Kind::Choice, label)
-        .option("", by_default)
-        .option("true", visit.t("Always"))
-        .option("false", visit.t("Never"))
-}
-
 /// The sections of the rule form. `channels` are the names to offer as destinations.
 fn rule_sections(visit: &Visit, channels: &[&str]) -> Vec<Section> {
     let watched_tasks = vec![
-        Field::new("tasks", "match.tasks", Kind::List, visit.t("Task IDs"))
+        Field::new("tasks", Kind::List, visit.t("Task IDs"))
+            .json_path("match.tasks")
             .wide()
             .help(visit.t("Separated by commas. Without IDs or labels, the rule watches all tasks.")),
-        Field::new(
-            "labels",
-            "match.labels",
-            Kind::Pairs('='),
-            visit.t("Or tasks with these labels"),
-        )
-        .example("team=billing"),
+        Field::new("labels", Kind::Pairs('='), visit.t("Or tasks with these labels"))
+            .json_path("match.labels")
+            .example("team=billing"),
     ];
 
     let mut delivery = Vec::new();
     if !channels.is_empty() {
-        let choices = Field::new("channels", "channels", Kind::Choices, visit.t("Channels"));
+        let choices = Field::new("channels", Kind::Choices, visit.t("Channels"));
         delivery.push(choices.options(channels.iter().copied()));
     }
-    delivery.push(Field::new("digest", "digest", Kind::Text, visit.t("At most one message every")).example("1m"));
+    delivery.push(Field::new("digest", Kind::Text, visit.t("At most one message every")).example("1m"));
 
     vec![
         Section::new(visit.t("Rule"), with_name_field(visit, "name", watched_tasks)),
@@ -123,51 +106,33 @@ fn rule_sections(visit: &Visit, channels: &[&str]) -> Vec<Section> {
 /// The fields for the conditions under which a rule alerts.
 fn condition_fields(visit: &Visit) -> Vec<Field> {
     vec![
-        Field::new(
-            "failed",
-            "when.failed.after",
-            Kind::Number,
-            visit.t("This many runs fail in a row"),
-        )
-        .help(visit.t("Leave it empty to ignore failures.")),
-        Field::new("late", "when.late", Kind::Text, visit.t("A run is later than")).example("5m"),
-        Field::new(
-            "longer",
-            "when.running_longer_than",
-            Kind::Text,
-            visit.t("A run takes longer than"),
-        )
-        .example("1h"),
-        Field::new(
-            "no_success",
-            "when.no_success_for",
-            Kind::Text,
-            visit.t("There is no success for"),
-        )
-        .example("26h"),
-        switch(
-            visit,
-            "overdue",
-            "when.overdue",
-            visit.t("Work is overdue"),
-            visit.t("If failures are reported"),
-        ),
-        Field::new("lost", "when.lost", Kind::Flag, visit.t("A run is lost")),
-        Field::new("skipped", "when.skipped", Kind::Flag, visit.t("A run is skipped")),
-        switch(
-            visit,
-            "cluster",
-            "when.cluster",
-            visit.t("The cluster has a problem"),
-            visit.t("If this is an operator's rule for all tasks of default"),
-        ),
-        switch(
-            visit,
-            "incidents",
-            "when.incidents",
-            visit.t("Combine events into incidents"),
-            visit.t("For chats and mail"),
-        ),
+        Field::new("failed", Kind::Number, visit.t("This many runs fail in a row"))
+            .json_path("when.failed.after")
+            .help(visit.t("Leave it empty to ignore failures.")),
+        Field::new("late", Kind::Text, visit.t("A run is later than"))
+            .json_path("when.late")
+            .example("5m"),
+        Field::new("longer", Kind::Text, visit.t("A run takes longer than"))
+            .json_path("when.running_longer_than")
+            .example("1h"),
+        Field::new("no_success", Kind::Text, visit.t("There is no success for"))
+            .json_path("when.no_success_for")
+            .example("26h"),
+        Field::new("overdue", Kind::Choice, visit.t("Work is overdue"))
+            .json_path("when.overdue")
+            .unset_option(visit.t("If failures are reported"))
+            .always_and_never_options(visit),
+        Field::new("lost", Kind::Flag, visit.t("A run is lost")).json_path("when.lost"),
+        Field::new("skipped", Kind::Flag, visit.t("A run is skipped")).json_path("when.skipped"),
+        // In the option's text, "default" is the name of a namespace.
+        Field::new("cluster", Kind::Choice, visit.t("The cluster has a problem"))
+            .json_path("when.cluster")
+            .unset_option(visit.t("If this is an operator's rule for all tasks of default"))
+            .always_and_never_options(visit),
+        Field::new("incidents", Kind::Choice, visit.t("Combine events into incidents"))
+            .json_path("when.incidents")
+            .unset_option(visit.t("For chats and mail"))
+            .always_and_never_options(visit),
     ]
 }
 
@@ -195,7 +160,7 @@ pub(crate) async fn channel(visit: Arc<Visit>) -> PageResult {
     if !visit.is_post
         && let Some(name) = visit.fields.given("edit")
     {
-        let stored = visit.scoped(visit.api.get_channel(name)).await?.definition;
+        let stored = visit.in_namespace(visit.api.get_channel(name)).await?.definition;
         let json = serde_json::to_string(&stored).expect("plain structs always encode");
         form.fill(&json, &visit.times);
     }
@@ -204,7 +169,11 @@ pub(crate) async fn channel(visit: Arc<Visit>) -> PageResult {
 
 /// Returns the name typed into `field`. Fails if it is empty or in `taken`, because saving would overwrite the existing
 /// item.
-fn free_name<'v>(visit: &'v Visit, field: &str, mut taken: impl Iterator<Item = String>) -> Result<&'v str, PageError> {
+fn require_unused_name<'v>(
+    visit: &'v Visit,
+    field: &str,
+    mut taken: impl Iterator<Item = String>,
+) -> Result<&'v str, PageError> {
     let name = visit
         .fields
         .given(field)
@@ -219,17 +188,17 @@ fn free_name<'v>(visit: &'v Visit, field: &str, mut taken: impl Iterator<Item = 
 }
 
 async fn channel_names(visit: &Visit) -> Result<Vec<String>, PageError> {
-    let channels = visit.scoped(visit.api.list_channels()).await?.channels;
+    let channels = visit.in_namespace(visit.api.list_channels()).await?.channels;
     Ok(channels.into_iter().map(|channel| channel.name).collect())
 }
 
 async fn put_channel(visit: &Visit, name: &str) -> Result<(), PageError> {
-    let json = channel_form(visit, "name").json(visit, |_| true)?;
+    let json = channel_form(visit, "name").to_json(visit)?;
 
     // The form's JSON replaces this body, so that the API validates the input and words the errors.
     let placeholder = ChannelDefinition::new(ChannelKind::Webhook, "");
     visit
-        .scoped(visit.api.put_channel(name, &placeholder).json(json))
+        .in_namespace(visit.api.put_channel(name, &placeholder).json(json))
         .await?;
     Ok(())
 }
@@ -237,7 +206,7 @@ async fn put_channel(visit: &Visit, name: &str) -> Result<(), PageError> {
 pub(crate) async fn save_channel(visit: Arc<Visit>) -> PageResult {
     let name = match visit.fields.given("edit") {
         Some(name) => name,
-        None => free_name(&visit, "name", channel_names(&visit).await?.into_iter())?,
+        None => require_unused_name(&visit, "name", channel_names(&visit).await?.into_iter())?,
     };
     put_channel(&visit, name).await?;
     Ok(visit.go("/alerts?done=edit"))
@@ -258,9 +227,9 @@ pub(crate) async fn rule(visit: Arc<Visit>) -> PageResult {
     match &channels[..] {
         [] => {
             form.0.extend(channel_form(&visit, "channel").0);
-            form.suggest("channel", "ops");
+            form.set_if_empty("channel", "ops");
         }
-        [only] => form.suggest("channels", only),
+        [only] => form.set_if_empty("channels", only),
         _ => {}
     }
     Ok(show(&visit, visit.t("New alert rule"), form))
@@ -270,18 +239,18 @@ pub(crate) async fn rule(visit: Arc<Visit>) -> PageResult {
 async fn prefill_rule(visit: &Visit, form: &mut Form) -> Result<(), PageError> {
     // By default, a new rule alerts on the first failed run, and on lost runs.
     let Some(name) = visit.fields.given("edit") else {
-        form.suggest("failed", "1");
-        form.suggest("lost", "on");
+        form.set_if_empty("failed", "1");
+        form.set_if_empty("lost", "on");
         return Ok(());
     };
 
-    let stored = visit.scoped(visit.api.get_alert_rule(name)).await?.definition;
+    let stored = visit.in_namespace(visit.api.get_alert_rule(name)).await?.definition;
     let json = serde_json::to_string(&stored).expect("plain structs always encode");
     form.fill(&json, &visit.times);
 
     // A stored rule may omit the default threshold, but an empty field would turn these alerts off.
     if stored.when.is_none_or(|when| when.failed.is_some()) {
-        form.suggest("failed", "1");
+        form.set_if_empty("failed", "1");
     }
     Ok(())
 }
@@ -291,35 +260,36 @@ pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
     let name = if let Some(name) = visit.fields.given("edit") {
         name
     } else {
-        let rules = visit.scoped(visit.api.list_alert_rules()).await?.alerts;
-        free_name(&visit, "name", rules.into_iter().map(|rule| rule.name))?
+        let rules = visit.in_namespace(visit.api.list_alert_rules()).await?.alerts;
+        require_unused_name(&visit, "name", rules.into_iter().map(|rule| rule.name))?
     };
 
     // Any non-empty list of channels adds their field. Its options do not matter for reading the input.
     let mut form = Form(rule_sections(&visit, &[""]));
     form.read(&visit);
-    let conditions = form.json(&visit, |path| path.starts_with("when."))?;
+    let conditions = form.json_of_paths(&visit, |path| path.starts_with("when."))?;
     if conditions == "{}" {
         return Err(PageError::bad_request(visit.t("Choose at least one condition.")));
     }
 
     let has_new_channel = visit.fields.given("kind").is_some();
     if has_new_channel {
-        let channel = free_name(&visit, "channel", channel_names(&visit).await?.into_iter())?;
+        let channel = require_unused_name(&visit, "channel", channel_names(&visit).await?.into_iter())?;
         put_channel(&visit, channel).await?;
-        form.suggest("channels", channel);
+        form.set_if_empty("channels", channel);
     }
     if form.get("channels").is_empty() {
         return Err(PageError::bad_request(visit.t("Choose at least one channel.")));
     }
 
-    let json = form.json(&visit, |_| true)?;
+    // The form's JSON replaces the empty `AlertDefinition` as the request's body.
+    let json = form.to_json(&visit)?;
     let request = visit.api.put_alert(name, &AlertDefinition::default()).json(json);
-    let saved = visit.scoped(request).await?;
+    let saved = visit.in_namespace(request).await?;
 
     // An unknown task id only causes a warning, because a rule may be created before its task.
     for id in saved.definition.matches.tasks.iter().flatten() {
-        let task = visit.scoped(visit.api.tasks().get(id)).await;
+        let task = visit.in_namespace(visit.api.tasks().get(id)).await;
         if task.is_err_and(|error| error.status() == Some(StatusCode::NOT_FOUND)) {
             return Ok(visit.go("/alerts?done=unmatched"));
         }
