@@ -9,8 +9,8 @@ pub(crate) use headers::{Conditions, IdempotencyKey, IfMatch, NoConditions};
 pub(crate) use input::{BodyStream, Incoming, Input, Path, PathParameter, Query, QueryFirst, TaskInPath};
 pub(crate) use operation::{DEFINITIONS, Operation, READS, WRITES};
 pub(crate) use output::{
-    Accepted, Binary, Created, Either, EventStream, Extended, Json, JsonBytes, Ndjson, NoStore, Output, Page, Tagged,
-    Upserted, next_page,
+    Accepted, Binary, Created, Either, EventStream, Json, JsonBytes, Ndjson, NoStore, Output, Page, Upserted, WithEtag,
+    WithExtension, next_page,
 };
 pub(crate) use routes::{CountedByHandler, Routes};
 pub(crate) use signature::Signature;

@@ -70,7 +70,10 @@ fn subscriptions(directory: &Directory) -> Vec<Subscription<'_>> {
     subscriptions
 }
 
-/// Reviews incidents, and reports a lost majority, until the future is dropped. Sets no timer while no rule needs that.
+/// Runs the two polling loops that notify people: one reviews incidents, and the other reports a lost Raft majority.
+///
+/// The loops run only while there is a subscription, that is, while an alert rule sends incidents to a channel.
+/// `directory` watches the cluster's replicated settings, which include those rules.
 pub(crate) async fn run(api: &ApiState, node: NodeId, mut directory: KnownDirectory) -> Infallible {
     let has_subscriptions = |known: &Option<std::sync::Arc<Directory>>| {
         (known.as_ref()).is_some_and(|directory| !subscriptions(directory).is_empty())
@@ -153,9 +156,12 @@ async fn review_all(api: &ApiState) {
             continue;
         }
 
-        if !mailbox.pending.is_empty() && !directory.holds_firing() {
-            let op = SharedOp::TakeEvents(id.clone());
-            event_transfers.push(api.alerts.edit_incidents(&id.namespace, op));
+        // While all runs are on hold, as after a restore, events stay pending. The review still takes place, so that
+        // problems in the health report are not missed.
+        let must_transfer_events = !mailbox.pending.is_empty() && !directory.holds_firing();
+        if must_transfer_events {
+            let raft_op = SharedOp::TakeEvents(id.clone());
+            event_transfers.push(api.alerts.edit_incidents(&id.namespace, raft_op));
         }
         to_review.push(subscription);
     }
@@ -192,6 +198,7 @@ impl Review<'_> {
         let findings = self.findings(sees_cluster).await;
         let absent_nodes = absent_nodes(api, sees_cluster).await;
         let Some((mailbox, stored_log)) = api.alerts.led_mailbox(id) else {
+            // This node no longer leads the mailbox's Raft group, or cannot read its store.
             return;
         };
 
@@ -199,19 +206,19 @@ impl Review<'_> {
         let mut evidence = Evidence::new(id, rule_name, rule, self.directory, findings);
         evidence.absent_nodes = &absent_nodes;
         let mut observations = stored_log.observe(&evidence);
-        self.read_tasks(id, &mut observations).await;
+        self.add_task_states(id, &mut observations).await;
 
         let mut updated_log = stored_log.clone();
         let mut notice = updated_log.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
         if let Some(notice) = &mut notice {
-            self.read_responses(id, notice).await;
+            self.add_receiver_responses(id, notice).await;
         }
 
         // If the write fails, the next review comes to the same conclusions.
         if notice.is_some() || updated_log != stored_log {
             let update = IncidentUpdate::new(id.clone(), updated_log, notice.as_ref());
-            let op = SharedOp::UpdateIncidents(Box::new(update));
-            api.alerts.edit_incidents(&id.namespace, op).await;
+            let raft_op = SharedOp::UpdateIncidents(Box::new(update));
+            api.alerts.edit_incidents(&id.namespace, raft_op).await;
         }
     }
 
@@ -225,7 +232,7 @@ impl Review<'_> {
     }
 
     /// Adds the current state of each task that the observations mention.
-    async fn read_tasks(&self, mailbox: &MailboxId, observations: &mut Observations) {
+    async fn add_task_states(&self, mailbox: &MailboxId, observations: &mut Observations) {
         let ids = observations.tasks().into_iter().filter_map(|id| task_id(mailbox, &id));
         let reads: Vec<_> = ids
             .map(|id| timeout(READ_TIMEOUT, self.api.tasks.read(id, Consistency::Linearizable)))
@@ -243,7 +250,7 @@ impl Review<'_> {
 
     /// Adds the receiver's latest response to each entry of `notice` that describes a failing task. The notice is sent
     /// without the responses that cannot be read.
-    async fn read_responses(&self, mailbox: &MailboxId, notice: &mut Notice) {
+    async fn add_receiver_responses(&self, mailbox: &MailboxId, notice: &mut Notice) {
         let mut reads = Vec::new();
         for entry in notice.detailed_entries() {
             let Some(id) = entry.failing_task().and_then(|id| task_id(mailbox, id)) else {
@@ -277,8 +284,8 @@ fn task_id(mailbox: &MailboxId, id: &str) -> Option<TaskId> {
 }
 
 /// The id and the address of each node that does not respond, including those that gossip has forgotten but that still
-/// hold replicas. An address is empty if it is unknown, or if the rule is a team's.
-async fn absent_nodes(api: &ApiState, sees_cluster: bool) -> Vec<(String, String)> {
+/// hold replicas. An address is empty if it is unknown, or if `shows_addresses` is false.
+async fn absent_nodes(api: &ApiState, shows_addresses: bool) -> Vec<(String, String)> {
     let observed = api.cluster.observe().await;
     let status = &observed.status;
 
@@ -286,7 +293,7 @@ async fn absent_nodes(api: &ApiState, sees_cluster: bool) -> Vec<(String, String
     for id in status.node_ids() {
         let address = match status.nodes.iter().find(|node| node.id == *id) {
             Some(node) if node.responds => continue,
-            Some(node) if sees_cluster => node.peer.clone(),
+            Some(node) if shows_addresses => node.peer.clone(),
             _ => String::new(),
         };
         absent.push((id.clone(), address));

@@ -37,6 +37,7 @@ mod operations;
 pub(crate) mod page_tokens;
 mod paging;
 mod periods;
+mod reads;
 mod redrive;
 mod replacement;
 mod resource;

@@ -10,6 +10,7 @@ use url::form_urlencoded;
 
 use crate::auth::access::party::Party;
 use crate::auth::access::{Identified, Unidentified, admit};
+use crate::auth::audit::Audit;
 use crate::auth::audit::Change;
 use crate::auth::audit::Note;
 use crate::auth::audit::PERSON;
@@ -32,10 +33,49 @@ const OVERRIDING_OPERATIONS: [&str; 6] = [
     "importLedger",
 ];
 
-/// Runs `next` if the caller may use the endpoint, and writes the request's audit entries.
+/// Selects what an admitted request adds to the audit log.
+#[derive(Clone, Copy)]
+enum AuditPolicy {
+    Never,
+    Always,
+    /// The request writes many tasks, and each recurring one among them gets an entry.
+    EachRecurringTask,
+    /// The request gets an entry if it writes a recurring task, or is one of the [`OVERRIDING_OPERATIONS`] and does
+    /// override something.
+    IfOverrideOrRecurringTask,
+    IfRecurringTask,
+}
+
+impl AuditPolicy {
+    /// Chooses the policy for an operation. Operators' actions are always logged. Writes to tasks can be very frequent,
+    /// so without the setting `audit_writes` only the rare and important ones are.
+    fn of(operation: &Operation, audit: &Audit) -> Self {
+        // Scopes are ordered by privilege, and `None` (no token is needed) is the lowest. Reads that need `admin` are
+        // audited too: an export contains the headers of callbacks.
+        let scope = operation.scope;
+        let is_write = operation.method != "GET" && scope > Some(Scope::Read);
+        let is_auditable = is_write || scope == Some(Scope::Admin);
+        let may_override_outcome = OVERRIDING_OPERATIONS.contains(&operation.id);
+        if !is_auditable && !may_override_outcome {
+            return Self::Never;
+        }
+
+        let settings_require_entry = is_auditable && audit.has_writes(scope);
+        if settings_require_entry {
+            Self::Always
+        } else if matches!(operation.id, "batch" | "bulk") {
+            Self::EachRecurringTask
+        } else if may_override_outcome {
+            Self::IfOverrideOrRecurringTask
+        } else {
+            Self::IfRecurringTask
+        }
+    }
+}
+
+/// Runs the handler `next` if the caller may use the endpoint, and writes the request's audit entries.
 ///
-/// A refusal is always passed to the audit log. Ordinary writes to tasks are logged only with the setting
-/// `audit_writes`, unless they concern a recurring task or override a record of xcron, as resolving a failure does.
+/// A refusal is always passed to the audit log. For other requests, the operation's [`AuditPolicy`] decides.
 pub(crate) async fn pass<Fut: Future<Output = Response>>(
     endpoint: &Endpoint,
     context: &Context,
@@ -52,57 +92,52 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
         return response;
     }
 
-    // Scopes are ordered by privilege, and `None` (no token is needed) is the lowest. Reads that need `admin` are
-    // audited too: an export contains the headers of callbacks.
-    let scope = operation.scope;
-    let is_write = operation.method != "GET" && scope > Some(Scope::Read);
-    let is_auditable = is_write || scope == Some(Scope::Admin);
-    let may_override = OVERRIDING_OPERATIONS.contains(&operation.id);
-    if !is_auditable && !may_override {
-        return next(request).await;
-    }
-
     // The futures below are boxed, so that this function's own future stays small for requests without an entry.
-    if is_auditable && audit.has_writes(scope) {
-        let result_on_success = default_result(operation, &request);
-        let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
-        let trail = Trail::new(audit.clone(), clock.clone(), note);
-        return Box::pin(trail.follow(result_on_success, next(request))).await;
-    }
-
-    // From here on, only overrides and writes to recurring tasks get an entry.
-    if matches!(operation.id, "batch" | "bulk") {
-        let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
-        let trail = Trail::new(audit.clone(), clock.clone(), note);
-        return Box::pin(RecurringTrail::provide(trail, next(request))).await;
-    }
-
-    if may_override {
-        let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
-        let (response, recurring_task) = Box::pin(recurring::watch(next(request))).await;
-        let has_overridden = response.extensions().get::<Change>().is_some();
-        if !has_overridden && recurring_task.is_none() {
-            return response;
+    let policy = AuditPolicy::of(operation, audit);
+    match policy {
+        AuditPolicy::Never => next(request).await,
+        AuditPolicy::Always => {
+            let result_on_success = default_result(operation, &request);
+            let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
+            let trail = Trail::new(audit.clone(), clock.clone(), note);
+            Box::pin(trail.run_and_log(result_on_success, next(request))).await
         }
-        return Box::pin(record_completed(&context.server, note, response)).await;
+        AuditPolicy::EachRecurringTask => {
+            // The handler writes these entries itself, to a trail that it finds in a task-local variable.
+            let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
+            let trail = Trail::new(audit.clone(), clock.clone(), note);
+            Box::pin(RecurringTrail::run_handler(trail, next(request))).await
+        }
+        AuditPolicy::IfOverrideOrRecurringTask => {
+            let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
+            let (response, recurring_task) = Box::pin(recurring::run_and_detect_write(next(request))).await;
+
+            // A handler that overrides a run's outcome, as by resolving a failure, attaches a `Change` to its response.
+            let has_overridden = response.extensions().get::<Change>().is_some();
+            if !has_overridden && recurring_task.is_none() {
+                return response;
+            }
+            Box::pin(record_completed(&context.server, note, response)).await
+        }
+        AuditPolicy::IfRecurringTask => {
+            // Only the handler finds out whether the task is recurring, and by then it has consumed the request.
+            let saved_request = SavedRequest::of(&request);
+            // Pinning the handler here keeps `run_and_detect_write` from holding several copies of it.
+            let (response, recurring_task) = recurring::run_and_detect_write(pin!(next(request))).await;
+            let Some(task) = recurring_task else { return response };
+
+            let mut note = Box::pin(describe_request(endpoint, context, &mut saved_request.into_request())).await;
+            note.task = Some(task.id().to_owned());
+            note.namespace = Namespace::parse(task.namespace()).ok();
+            Box::pin(record_completed(&context.server, note, response)).await
+        }
     }
-
-    // Only the handler finds out whether the task is recurring, and by then it has consumed the request.
-    let saved_request = SavedRequest::of(&request);
-    // Pinning the handler here keeps `watch` from holding several copies of it.
-    let (response, recurring_task) = recurring::watch(pin!(next(request))).await;
-    let Some(task) = recurring_task else { return response };
-
-    let mut note = Box::pin(describe_request(endpoint, context, &mut saved_request.into_request())).await;
-    note.task = Some(task.id().to_owned());
-    note.namespace = Namespace::parse(task.namespace()).ok();
-    Box::pin(record_completed(&context.server, note, response)).await
 }
 
 /// Writes the audit entry of a request whose handler has already responded.
 async fn record_completed(server: &Server, note: Note, response: Response) -> Response {
     let trail = Trail::new(server.audit.clone(), server.clock.clone(), note);
-    trail.follow(trail::DONE, async { response }).await
+    trail.run_and_log(trail::DONE, async { response }).await
 }
 
 /// The result to log if the handler succeeds without noting any action.
@@ -174,7 +209,9 @@ async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut 
     let anonymous = Identified(Err(Unidentified::NoToken));
     let identified = request.extensions().get().unwrap_or(&anonymous);
     let caller = identified.0.as_ref().ok();
+    // Several people may use one token, so a sign-on proxy can name the user in a header.
     let person = request.headers().get(PERSON);
+    // The log's space is divided among parties: groups of callers, such as all tokens of one namespace.
     let party = Party::of(identified, request.uri().query().unwrap_or_default());
 
     let token_namespace = caller.and_then(|caller| caller.namespace.as_ref());
@@ -187,7 +224,7 @@ async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut 
 
     Note {
         who: caller.map(|caller| context.server.audit.who(&caller.name, person)),
-        share: share_name(&party, operation, is_on_tasks).into(),
+        share: log_partition_name(&party, operation, is_on_tasks).into(),
         from: context.client,
         method: operation.method,
         path: loggable_path(endpoint, request.uri()),
@@ -202,7 +239,7 @@ async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut 
 ///
 /// When the log is full, its largest share loses entries first. Frequent requests get separate shares, so that a flood
 /// of them cannot evict an entry such as a token's creation.
-fn share_name(party: &Party, operation: &Operation, is_on_tasks: bool) -> String {
+fn log_partition_name(party: &Party, operation: &Operation, is_on_tasks: bool) -> String {
     if is_on_tasks {
         format!("{party}, tasks")
     } else if operation.id == "backupLog" {

@@ -11,23 +11,26 @@ use xcron_core::form::read::OPTIONS;
 use xcron_types::limits::{CRON_BYTES_MAX, TIMEZONE_BYTES_MAX};
 use xcron_types::v1::{Callback, ID_PATTERN, TaskSpec};
 
-/// Copies properties from the schema of `T` into `schema`: the one named `common_field`, and those that [`OPTIONS`]
-/// lists directly under `prefix`.
-///
-/// For example, with the prefix `callback.`, the option `callback.headers` copies the property `headers`.
-fn with_fields_of<T: JsonSchema>(
+/// Adds the properties `names` to `schema`, as the schema of `T` defines them.
+fn copy_properties_from<T: JsonSchema>(
     mut schema: Schema,
-    common_field: &str,
-    prefix: &str,
+    names: impl Iterator<Item = &'static str>,
     generator: &mut SchemaGenerator,
 ) -> Schema {
     let source = T::json_schema(generator).to_value();
-    let options = OPTIONS.iter().filter_map(|path| path.strip_prefix(prefix));
+
     let fields = schema.ensure_object().entry("properties").or_insert(Value::Null);
-    for name in options.filter(|name| !name.contains('.')).chain([common_field]) {
+    for name in names {
         fields[name] = source["properties"][name].clone();
     }
     schema
+}
+
+/// The names that [`OPTIONS`] lists directly under `prefix`. For example, the prefix `callback.` gives `headers` for
+/// the option `callback.headers`.
+fn options_under(prefix: &'static str) -> impl Iterator<Item = &'static str> {
+    let names = OPTIONS.iter().filter_map(move |path| path.strip_prefix(prefix));
+    names.filter(|name| !name.contains('.'))
 }
 
 pub(super) struct CreateTask;
@@ -37,6 +40,7 @@ impl JsonSchema for CreateTask {
         "CreateTask".into()
     }
 
+    /// Describes the body of the request that creates a task through the original API, under `/xcron/`.
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let schema = json_schema!({
             "type": "object",
@@ -59,8 +63,9 @@ impl JsonSchema for CreateTask {
                 "callback": generator.subschema_for::<CreateTaskCallback>(),
             },
         });
-        // The empty prefix selects the options at the top level of the request.
-        with_fields_of::<TaskSpec>(schema, "delivery", "", generator)
+        // `delivery` and the other top-level options mean the same as in a task of the `/v1` API.
+        let top_level_options = options_under("").chain(["delivery"]);
+        copy_properties_from::<TaskSpec>(schema, top_level_options, generator)
     }
 }
 
@@ -82,7 +87,8 @@ impl JsonSchema for CreateTaskCallback {
                 "description": "A JSON object, sent byte for byte. Default: `{}`.",
             }},
         });
-        with_fields_of::<Callback>(schema, "url", "callback.", generator)
+        let same_as_in_v1 = options_under("callback.").chain(["url"]);
+        copy_properties_from::<Callback>(schema, same_as_in_v1, generator)
     }
 }
 

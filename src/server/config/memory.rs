@@ -20,7 +20,10 @@ pub fn memory_budget() -> u64 {
     budget(|path| std::fs::read_to_string(path).ok())
 }
 
-/// Like [`memory_budget`], but gets the files of `/proc` and `/sys` from `read`.
+/// Returns the bytes of memory that the node may use. `read` supplies the files of `/proc` and `/sys`.
+///
+/// A cgroup's limit is taken to be meant for this node alone. Without one, the node shares the machine with other
+/// programs, and takes only a quarter of its memory.
 fn budget(read: impl Fn(&Path) -> Option<String>) -> u64 {
     let meminfo = read(Path::new("/proc/meminfo"));
     let machine_bytes = meminfo.as_deref().and_then(total_bytes_in);
@@ -85,7 +88,10 @@ fn limit_in(text: &str) -> Option<u64> {
 
 impl Config {
     /// Derives the cache and buffer sizes from `memory_bytes`. Changes only the settings for whose key `is_default`
-    /// returns true. Half of the budget is left for the allocator and for compactions.
+    /// returns true.
+    ///
+    /// The cache (1/16), three memtables (1/12 each) and the tasks that are loaded ahead of their due time (1/5) take
+    /// about half of the available memory. The rest is left for the allocator and for compactions.
     pub fn divide_memory(&mut self, is_default: impl Fn(&str) -> bool) {
         // For `memory_bytes` and `memtable_bytes`, 0 means that the size is chosen automatically.
         if self.memory_bytes == 0 {
@@ -95,6 +101,7 @@ impl Config {
 
         if is_default("store.cache_bytes") {
             self.store.cache_bytes = (available / 16).clamp(16 * MIB, 128 * MIB);
+            // If the operator has sized the cache, this stays 0, and the store derives it from the cache's size.
             if self.store.memtable_bytes == 0 {
                 self.store.memtable_bytes = (available / 12).clamp(16 * MIB, 512 * MIB);
             }

@@ -71,7 +71,10 @@ impl Config {
         bare_target(&format!("{}://{host}:{}", self.scheme(), self.listen.port()))
     }
 
-    /// `public_url`, with [`NODE_ORIGINS`] in place of the origins of this node and of the nodes in `join`.
+    /// Returns the list of origins in `public_url`, in the form that is copied to a joining node.
+    ///
+    /// The cluster's members change, so the placeholder [`NODE_ORIGINS`] replaces the origins of this node and of the
+    /// nodes in `join`. For example, `[load balancer, this node, peer]` becomes `[load balancer, {nodes}]`.
     pub(crate) fn shared_origins(&self) -> Vec<String> {
         let mut origins = self.public_url.0.clone();
         let own_origin = self.origin_on(&self.host());

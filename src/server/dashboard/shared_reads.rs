@@ -62,7 +62,7 @@ impl SharedReads {
 
     /// Returns the cached response for `key`, or else awaits `call`. Concurrent requests share one call.
     pub(super) async fn get(&self, key: Key, clock: &dyn Clock, call: impl Future<Output = Response>) -> Response {
-        let Some(cache_slot) = self.entry(&key, clock.monotonic()) else {
+        let Some(cache_slot) = self.slot_unless_full(&key, clock.monotonic()) else {
             return call.await;
         };
 
@@ -72,6 +72,7 @@ impl SharedReads {
                 head.status = StatusCode::INTERNAL_SERVER_ERROR;
                 Bytes::new()
             });
+            // Extensions belong to the request that made the call, so other requests must not get copies of them.
             head.extensions.clear();
 
             // Errors and large responses go only to the requests that are already waiting.
@@ -86,7 +87,7 @@ impl SharedReads {
     }
 
     /// Finds or creates the cache slot for `key`. Returns `None` if the cache, or the namespace's part of it, is full.
-    fn entry(&self, key: &Key, now: Duration) -> Option<Arc<Recent<Response<Bytes>>>> {
+    fn slot_unless_full(&self, key: &Key, now: Duration) -> Option<Arc<Recent<Response<Bytes>>>> {
         let mut entries = self.0.lock();
         entries.retain(|entry| now < entry.last_requested + CACHE_TIME);
 
@@ -153,7 +154,7 @@ mod tests {
         let shared = SharedReads::default();
         let has_room = |namespace, number: usize| {
             let key = key(Scope::Read, namespace, &format!("/{number}"));
-            shared.entry(&key, Duration::ZERO).is_some()
+            shared.slot_unless_full(&key, Duration::ZERO).is_some()
         };
         let kept = (0..ENTRIES_MAX).filter(|number| has_room("a", *number)).count();
         assert_eq!((kept, has_room("b", 0)), (ENTRIES_PER_NAMESPACE_MAX, true));

@@ -84,7 +84,7 @@ impl ClientTroubles {
         }
     }
 
-    /// Returns a finding for each namespace whose creates have been refused repeatedly, and for minutes.
+    /// Returns a finding for each namespace whose requests to create tasks have been refused repeatedly, for minutes.
     pub(crate) fn refused_creates(&self, now_ms: u64) -> Vec<HealthFinding> {
         let mut by_namespace = self.refusals.lock();
         by_namespace.retain(|_, refusals| now_ms < refusals.last_ms + RECENT_MS);
@@ -103,7 +103,7 @@ impl ClientTroubles {
             );
             let mut finding = HealthFinding::new(FindingKind::RefusedCreates, Some(namespace), message);
             finding.cause = Some(refusals.last_code.to_string());
-            finding.command = Some(command(DEFAULT, "namespace show", namespace, ""));
+            finding.command = Some(show_namespace_command(namespace));
             findings.push(finding);
         }
         findings
@@ -145,6 +145,12 @@ impl ClientTroubles {
         }
         findings
     }
+}
+
+/// Builds `xcron namespace show NAME`. The name is the argument, so passing `DEFAULT` omits the flag `--namespace`.
+fn show_namespace_command(name: &str) -> String {
+    let flags = "";
+    command(DEFAULT, "namespace show", name, flags)
 }
 
 #[cfg(test)]

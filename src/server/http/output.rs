@@ -142,9 +142,9 @@ impl<T: Serialize + JsonSchema> Output for Upserted<T> {
 }
 
 /// Wraps a response, and adds a task's revision as its `ETag` header. Revision 0 adds no header.
-pub(crate) struct Tagged<R>(pub(crate) u32, pub(crate) R);
+pub(crate) struct WithEtag<R>(pub(crate) u32, pub(crate) R);
 
-impl<R: Output> Output for Tagged<R> {
+impl<R: Output> Output for WithEtag<R> {
     fn describe(signature: &mut Signature) {
         R::describe(signature);
         signature.response_header("ETag", "The task's revision, in quotes.");
@@ -204,9 +204,9 @@ impl<R: Output> Output for NoStore<R> {
 }
 
 /// Passes a value to the layers around the handler, in the extensions of the response.
-pub(crate) struct Extended<R, E>(pub(crate) R, pub(crate) Option<E>);
+pub(crate) struct WithExtension<R, E>(pub(crate) R, pub(crate) Option<E>);
 
-impl<R: Output, E: Clone + Send + Sync + 'static> Output for Extended<R, E> {
+impl<R: Output, E: Clone + Send + Sync + 'static> Output for WithExtension<R, E> {
     fn describe(signature: &mut Signature) {
         R::describe(signature);
     }

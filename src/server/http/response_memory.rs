@@ -9,7 +9,7 @@ use crate::http::operation::{Operation, is_monitoring};
 use crate::http::shares::Tenant;
 
 /// The operations that read many tasks or runs for one response.
-pub(crate) const COLLECTING_CALLS: [&str; 11] = [
+pub(crate) const BULK_READ_OPERATIONS: [&str; 11] = [
     "listTasks",
     "countTasks",
     "listFailed",
@@ -37,15 +37,19 @@ pub(crate) async fn within_share<Fut: Future<Output = Response>>(
     }
 
     request.context.bodies.tenant = tenant;
+    // `answers` is the node's account of the memory that unsent responses hold.
     let response_memory = request.context.bodies.answers();
     let timeout = request.context.limit;
     let handler = handler(request);
 
-    if COLLECTING_CALLS.contains(&operation.id) {
-        Box::pin(response_memory.collect(tenant, timeout, handler)).await
+    if BULK_READ_OPERATIONS.contains(&operation.id) {
+        // Reading many tasks takes much memory before there is any response, so wait for the worst case to be free.
+        Box::pin(response_memory.reserve_then_run(tenant, timeout, handler)).await
     } else if operation.method == "GET" {
-        response_memory.read(tenant, handler.await).await
+        // A read has no side effects, so it can still be refused once the size of its response is known.
+        response_memory.keep_if_fits(tenant, handler.await).await
     } else {
-        response_memory.write(tenant, handler).await
+        // A write cannot be undone, so it can be refused only before it runs.
+        response_memory.run_unless_full(tenant, handler).await
     }
 }

@@ -8,10 +8,13 @@ use xcron_schedule::steps;
 use xcron_types::limits::{REQUEST_STEPS_MAX, SEARCH_WAIT_MS_MAX};
 use xcron_types::problem::Code;
 
+/// The advice for a client whose task's schedule takes too many steps to evaluate.
+pub(crate) const COMPLEX_SCHEDULE_ADVICE: &str = "use fewer exclusions";
+
 /// Runs `work`, a search for due times in a schedule, on the current thread if it needs only a few steps. Otherwise
 /// waits for the thread that runs long searches, and starts `work` again there. `work` must limit its own steps, for
-/// example with `bounded`.
-pub(crate) async fn run_search<T: Send + 'static>(
+/// example with `with_step_limit`.
+pub(crate) async fn offload_if_slow<T: Send + 'static>(
     api: &ApiState,
     namespace: &str,
     work: impl Fn() -> Result<T, ApiError> + Send + 'static,
@@ -27,6 +30,6 @@ pub(crate) async fn run_search<T: Send + 'static>(
 
 /// Runs `work`, a search for due times in a schedule, with the number of search steps that one request may use. If it
 /// needs more, returns an error that includes `advice`.
-pub(crate) fn bounded<T>(advice: &str, work: impl FnOnce() -> T) -> Result<T, ApiError> {
+pub(crate) fn with_step_limit<T>(advice: &str, work: impl FnOnce() -> T) -> Result<T, ApiError> {
     steps::within(REQUEST_STEPS_MAX, work).ok_or_else(|| ApiError::new(Code::BadSchedule, too_many_steps(advice)))
 }

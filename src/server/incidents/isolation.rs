@@ -77,8 +77,10 @@ pub(super) async fn watch(api: &ApiState, node: NodeId) -> Infallible {
     }
 }
 
-/// Sends an alarm to each channel whose alerts have been without a Raft leader for a while, and an all-clear once there
-/// is a leader again. Takes the `outages` of the previous call, and returns those that go on, both by channel key.
+/// Tells alert channels about outages of their home group, which is the Raft group that normally sends their alerts.
+/// A channel gets an alarm when that group has had no leader for a while, and an all-clear once it has one again.
+///
+/// Takes the `outages` of the previous call, and returns those that go on, both by channel key.
 async fn update_outages(
     api: &ApiState,
     node: NodeId,
@@ -89,7 +91,8 @@ async fn update_outages(
     let status = &observed.status;
     let now = api.clock.monotonic();
 
-    // A channel gets one message, however many rules name it. An operator's rule comes last, and so wins.
+    // A channel gets one message, however many rules name it. A rule that covers the cluster gets more details, so sort
+    // such rules last, where they replace the others in the map.
     let mut all_subscriptions = subscriptions(directory);
     all_subscriptions.sort_by_key(|subscription| subscription.rule.covers_cluster(&subscription.mailbox.namespace));
     let by_channel: BTreeMap<_, _> = all_subscriptions
@@ -109,7 +112,7 @@ async fn update_outages(
                 {
                     let text = all_clear(now.saturating_sub(outage.since));
                     let open_incidents = 0;
-                    send(api, directory, &subscription, text, open_incidents).await;
+                    send_outage_notice(api, directory, &subscription, text, open_incidents).await;
                 }
                 return None;
             }
@@ -118,7 +121,7 @@ async fn update_outages(
             if now >= outage.next_message && is_designated_sender(node, status) {
                 let text = alarm(status, &subscription, now.saturating_sub(outage.since));
                 let open_incidents = 1;
-                let is_sent = send(api, directory, &subscription, text, open_incidents).await;
+                let is_sent = send_outage_notice(api, directory, &subscription, text, open_incidents).await;
                 outage.note_attempt(is_sent, now);
             }
             Some((key, outage))
@@ -173,9 +176,9 @@ fn minutes(age: Duration) -> String {
     duration(age.as_secs() / 60 * 60_000)
 }
 
-/// Sends `text` straight to the subscription's channel, without storing it and without a retry. Returns whether the
-/// channel has accepted it.
-async fn send(
+/// Tells the subscription's channel that the cluster has lost or regained its majority. Nothing can be stored without
+/// one, so `text` is sent directly, in a single attempt. Returns whether the channel has accepted it.
+async fn send_outage_notice(
     api: &ApiState,
     directory: &Directory,
     subscription: &Subscription<'_>,
@@ -189,8 +192,7 @@ async fn send(
 
     let now_ms = api.clock.wall_ms();
     let mut message = AlertMessage {
-        // The message belongs to no run, so its id depends only on the channel and the time.
-        id: FireId::new(TaskKey::of(key.as_bytes()), 0, now_ms, None),
+        id: message_id(&key, now_ms),
         namespace: subscription.mailbox.namespace.clone(),
         rule: subscription.rule_name.to_owned(),
         created_ms: now_ms,
@@ -207,6 +209,13 @@ async fn send(
         );
     }
     sent.is_ok()
+}
+
+/// A message's id has the form of a run's id. An outage belongs to no run, so only the channel and the time count.
+fn message_id(channel_key: &str, now_ms: u64) -> FireId {
+    let revision = 0;
+    let trigger = None;
+    FireId::new(TaskKey::of(channel_key.as_bytes()), revision, now_ms, trigger)
 }
 
 #[cfg(test)]

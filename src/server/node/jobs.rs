@@ -24,10 +24,17 @@ const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// Whether this node knows an address at which receivers can reach the API: `public_url` is set, or the node listens on
 /// loopback.
 pub(super) fn has_public_url(config: &Config) -> bool {
-    !config.public_url.0.is_empty() || config.listen.ip().to_canonical().is_loopback()
+    !config.public_url.0.is_empty() || listens_on_loopback(config)
 }
 
-/// Sets up the signed URLs to which long jobs report. Their origins follow the cluster's `members` if those are given.
+fn listens_on_loopback(config: &Config) -> bool {
+    config.listen.ip().to_canonical().is_loopback()
+}
+
+/// Sets up the signed URLs to which long jobs report.
+///
+/// Their origins (scheme, host and port) come from a function that is called for each use, because nodes come and go.
+/// With `members`, that function lists the host names of the cluster's current members.
 pub(super) fn report_urls<P>(
     config: &Config,
     world: &World<P>,
@@ -39,13 +46,14 @@ pub(super) fn report_urls<P>(
         cluster: world.identity.cluster,
         origins: match members {
             Some(members) => Arc::new(move || members.current()),
-            None => origins(config, world),
+            None => configured_or_node_origins(config, world),
         },
     }
 }
 
-/// Returns a provider of the origins in `public_url` or, without that setting, of the nodes' own addresses.
-fn origins<P>(config: &Config, world: &World<P>) -> Origins {
+/// Returns a function that lists the origins (scheme, host and port) to which long jobs can send their reports: those
+/// in `public_url` or, without that setting, the nodes' own addresses.
+fn configured_or_node_origins<P>(config: &Config, world: &World<P>) -> Origins {
     let public = config.public_url.0.clone();
     if !public.is_empty() {
         return Arc::new(move || public.clone());
@@ -58,13 +66,14 @@ fn origins<P>(config: &Config, world: &World<P>) -> Origins {
     };
     let view = world.view.clone();
     let clock = world.clock.clone();
-    let is_guess = !has_public_url(config);
+    // A node on loopback serves only its own machine, so its address needs no warning.
+    let may_be_unreachable = !listens_on_loopback(config);
     let warning_limit = LogLimit::<()>::default();
 
     Arc::new(move || {
         // A node that needs `public_url` and lacks it rejects tasks whose jobs report back. It may still have to run
         // one, if another node accepted the task, or if the setting was removed later.
-        if is_guess && let Some(omitted) = warning_limit.line((), clock.monotonic()) {
+        if may_be_unreachable && let Some(omitted) = warning_limit.line((), clock.monotonic()) {
             tracing::warn!(
                 omitted,
                 "public_url is not set on this node, so report URLs use the nodes' own addresses, which receivers may not reach"
@@ -152,7 +161,8 @@ impl MemberOrigins {
         }
     }
 
-    /// Asks all members for their hosts, and forgets the origins of those that have left or restarted.
+    /// Updates the origin (scheme, host and port) of each member's API. Each member is asked for its host, and is
+    /// assumed to use this node's scheme and port. Forgets the members that have left or restarted.
     async fn refresh(&self, cluster: &Cluster, view: &ClusterView) {
         let settings_by_node = cluster.node_settings().await;
 
@@ -161,10 +171,10 @@ impl MemberOrigins {
         for member in view.members.values() {
             let process = process_of(member);
             let settings = settings_by_node.get(&NodeHex(member.facts.node).to_string());
-            let reported = settings.and_then(|settings| self.config.origin_on(&settings.host));
+            let reported_origin = settings.and_then(|settings| self.config.origin_on(&settings.host));
 
             // A member that has not responded keeps the origin that it reported earlier.
-            if let Some(origin) = reported.or_else(|| previous.remove(&process)) {
+            if let Some(origin) = reported_origin.or_else(|| previous.remove(&process)) {
                 known.insert(process, origin);
             }
         }
@@ -175,7 +185,10 @@ impl MemberOrigins {
         view.live().all(|member| known.contains_key(&process_of(member)))
     }
 
-    /// Returns `public_url` with the members' origins in place of the placeholder, and without duplicates.
+    /// Lists the origins to which long jobs can report, without duplicates.
+    ///
+    /// `template` is the setting `public_url`, with one placeholder instead of the nodes that it named. The origins of
+    /// the current members fill that placeholder.
     fn current(&self) -> Vec<String> {
         let view = self.view.borrow().clone();
         // All entries of the template but the one placeholder are fixed origins. The members get the remaining room.
@@ -195,7 +208,7 @@ impl MemberOrigins {
             }
         }
 
-        // Add the configured `public_url` while any member's host is unknown: nodes of release 0.3.0 report none.
+        // While a member's host is unknown, also offer the nodes that the setting named. Release 0.3.0 reports no host.
         if !self.knows_all(&view) {
             origins.extend_from_slice(&self.config.public_url.0);
         }

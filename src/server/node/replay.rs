@@ -43,8 +43,8 @@ impl Replaying {
         let begins_group = from.is_empty();
         if begins_group {
             let (store, mut meta) = GroupStore::open(self.kv.clone(), head.groups, head.group)?;
-            // Keep the group's original generation (a counter that rises with each new leader), because the run
-            // outcomes in the log refer to it.
+            // Start from the group's state in the backup, because the log's entries depend on it. The count of pending
+            // tasks and the digest start at 0, because restoring each row adds to them.
             meta.state = GroupState {
                 pending: 0,
                 digest: 0,

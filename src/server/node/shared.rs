@@ -26,6 +26,8 @@ impl OwnSettings {
             .keys
             .insert(NodeSettings::HEADER_KEYS.to_owned(), header_keys.fingerprints());
 
+        // Only on a machine prepared by `xcron setup` is the place of the backup key known: that command puts it in
+        // the directory of the TLS certificate.
         let backup_key_file = if config.is_set_up() {
             Some(config.tls_cert_file.with_file_name(NodeSettings::BACKUP_KEYS))
         } else {

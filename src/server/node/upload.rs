@@ -37,9 +37,15 @@ pub(super) struct Uploads {
     node: OnceLock<NodeId>,
     /// The latest upload. Starting a new restore replaces it.
     current: tokio::sync::Mutex<Option<Upload>>,
-    /// The directory and group count of a verified restore that is waiting to become the new cluster.
-    verified: Mutex<Option<(PathBuf, GroupCount)>>,
+    /// The restore that is waiting to become the new cluster.
+    verified: Mutex<Option<VerifiedRestore>>,
     bootstrap_lock: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+struct VerifiedRestore {
+    data_path: PathBuf,
+    groups: GroupCount,
 }
 
 #[derive(Clone, Debug)]
@@ -103,15 +109,20 @@ impl Uploads {
         self.destination.lock().take();
     }
 
+    /// Whether the node has started, and has stopped waiting for a cluster.
+    fn has_cluster(&self) -> bool {
+        self.destination.lock().is_none() && self.node.get().is_some()
+    }
+
     /// Moves a verified restore into the data directory of the node that is bootstrapping the cluster. Returns `None`
     /// if no restore is ready.
     pub(super) fn adopt(&self, identity: &mut Identity) -> Option<Result<(), IdentityError>> {
-        let (path, groups) = self.verified.lock().take()?;
+        let VerifiedRestore { data_path, groups } = self.verified.lock().take()?;
         let data = self.destination.lock().as_ref()?.data.clone();
 
         identity.groups = groups;
         identity.stage = Stage::Settled;
-        Some(data.adopt(&path, identity))
+        Some(data.adopt(&data_path, identity))
     }
 
     /// Checks the first step of a backup's upload, and starts the thread that receives the other steps and restores
@@ -138,7 +149,9 @@ impl Uploads {
             if !allows_other_secret {
                 return Err(failed(OTHER_SECRET));
             }
-            if secret.fingerprints().iter().any(|key| key.public) {
+            // Each line of the secret's file is a key, so a PEM file would make its well-known `BEGIN` line one.
+            let has_guessable_key = secret.fingerprints().iter().any(|key| key.public);
+            if has_guessable_key {
                 return Err(failed(format!("the new cluster secret is refused: {PEM_REFUSAL}")));
             }
         }
@@ -156,14 +169,15 @@ impl Uploads {
         let result_slot = result.clone();
         let runtime = Handle::current();
         tokio::task::spawn_blocking(move || {
-            let founded = Restoring::begin(&config).map_err(failed).and_then(|mut restoring| {
+            let outcome = Restoring::begin(&config).map_err(failed).and_then(|mut restoring| {
                 restoring.set_node(node);
                 restoring.set_provenance(provenance);
                 restoring.hold_firing();
                 runtime.block_on(uploads.receive(restoring, step_receiver, &config))
             });
+            // Only leftovers are removed: a successful restore has already moved its data out of the subdirectory.
             drop(std::fs::remove_dir_all(&config.data));
-            result_slot.get_or_init(|| founded);
+            result_slot.get_or_init(|| outcome);
         });
 
         Ok(Upload {
@@ -197,14 +211,18 @@ impl Uploads {
             return Err(failed("another restore has begun"));
         }
 
-        // `found` bootstraps the cluster, which takes the restored data out of `verified` through `adopt`.
-        *self.verified.lock() = Some((config.data.clone(), config.groups));
-        let founded = self.init.found().await;
-        match (self.verified.lock().take(), founded) {
-            // The restored data is still in `verified`, so it was never used: the node has bootstrapped an empty
-            // cluster in the meantime.
-            (Some(_), Ok(founded)) => Err(InitError::Member(founded.cluster)),
-            (_, founded) => founded,
+        // Offer the restore to the node's startup code, and ask that to bootstrap ("found") the cluster. The startup
+        // code empties `verified` if it uses the restore.
+        *self.verified.lock() = Some(VerifiedRestore {
+            data_path: config.data.clone(),
+            groups: config.groups,
+        });
+        let bootstrap_result = self.init.found().await;
+
+        match (self.verified.lock().take(), bootstrap_result) {
+            // The node has bootstrapped an empty cluster in the meantime, and is now a member of that one.
+            (Some(_unused_restore), Ok(existing)) => Err(InitError::Member(existing.cluster)),
+            (_, result) => result,
         }
     }
 }
@@ -232,11 +250,11 @@ impl Restores for Uploads {
 
             let mut current = self.current.lock().await;
             let Some(upload) = current.as_mut().filter(|upload| upload.id == id) else {
-                // An unknown id begins a new upload, unless the node has started and no longer waits for a cluster.
-                let has_cluster = self.destination.lock().is_none() && self.node.get().is_some();
-                if has_cluster {
-                    let founded = self.init.found().await?;
-                    return Err(InitError::Member(founded.cluster));
+                // An unknown id begins a new upload, unless the node is already a member of a cluster.
+                if self.has_cluster() {
+                    // On such a node, a request to bootstrap ("found") a cluster only reports the existing one.
+                    let existing = self.init.found().await?;
+                    return Err(InitError::Member(existing.cluster));
                 }
 
                 *current = Some(self.begin(id, step)?);

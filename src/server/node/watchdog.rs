@@ -25,7 +25,7 @@ const REPORT_PAUSE: Duration = Duration::from_secs(10);
 
 /// Calls `watchdog_url`, if it is set, once a minute while the cluster can start runs. Runs until the future is
 /// dropped.
-pub(super) async fn run(node: &Node, api: &ApiState, verdicts: &Verdicts, client: Option<HttpDeliver>) -> Infallible {
+pub(super) async fn run(node: &Node, api: &ApiState, readiness: &Verdicts, client: Option<HttpDeliver>) -> Infallible {
     let Some(client) = client else {
         return std::future::pending().await;
     };
@@ -33,17 +33,18 @@ pub(super) async fn run(node: &Node, api: &ApiState, verdicts: &Verdicts, client
         return std::future::pending().await;
     };
 
-    let obstacle = || find_obstacle(node, api, verdicts);
+    let obstacle = || find_obstacle(node, api, readiness);
     Box::pin(keep_calling(obstacle, || client.ping(url.clone()))).await
 }
 
-/// Returns the reason why `watchdog_url` must not be called now, if there is one.
+/// Returns a reason to withhold the regular call of `watchdog_url`, if there is one. That URL is a dead man's switch:
+/// an external monitor alerts when the calls stop. `readiness` has the results of this node's latest check of itself.
 ///
 /// Pauses before it returns a reason from the health report, so that the caller's retries do not read that costly
 /// report too often.
-async fn find_obstacle(node: &Node, api: &ApiState, verdicts: &Verdicts) -> Option<&'static str> {
+async fn find_obstacle(node: &Node, api: &ApiState, readiness: &Verdicts) -> Option<&'static str> {
     let can_fire = node.cluster.can_leaders_fire().await;
-    let local_obstacle = *verdicts.obstacle.lock();
+    let local_obstacle = *readiness.obstacle.lock();
     if local_obstacle.is_some() {
         return local_obstacle;
     }
@@ -77,8 +78,8 @@ fn obstacle_in(report: &HealthReport, directory: &Directory) -> Option<&'static 
         }
     }
 
-    // `count` says how much is waiting to be sent. A channel that fails but has nothing waiting has reached some of its
-    // recipients, or may have.
+    // A channel is stuck if it is failing and has unsent events, which `count` counts. A failure alone is too little:
+    // it may be an email that went out to all recipients but one.
     let is_stuck = |(namespace, channel): &(&str, &str)| {
         report.findings.iter().any(|finding| {
             finding.kind == FindingKind::Channel

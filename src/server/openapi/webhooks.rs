@@ -13,9 +13,11 @@ use xcron_types::webhook::{
 /// Describes the requests that a node sends to receivers, as the `webhooks` object of the OpenAPI document.
 #[inline]
 pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
-    let common_parameters = REQUEST_HEADERS
-        .iter()
-        .map(|header| parameter(header, header.0 != SIGNATURE));
+    let common_parameters = REQUEST_HEADERS.iter().map(|header| {
+        let (name, _) = header;
+        let is_required = *name != SIGNATURE;
+        parameter(header, is_required)
+    });
     let common_parameters: Vec<_> = common_parameters.collect();
 
     let optional_parameters = JOB_HEADERS
@@ -80,6 +82,10 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
 /// Describes the request that delivers several runs at once, as an OpenAPI path item.
 #[inline]
 fn batch(generator: &mut SchemaGenerator) -> Value {
+    let run_count_header = BATCH_HEADERS[0];
+    let timeout_header = BATCH_HEADERS[1];
+
+    // A single callback can end its task with the status 410. A batch has no such status.
     json!({"post": {
         "operationId": "callbackBatch",
         "summary": "Several tasks are due",
@@ -89,8 +95,8 @@ fn batch(generator: &mut SchemaGenerator) -> Value {
             required_header(&("webhook-timestamp", "The start of the attempt, in Unix seconds.")),
             optional_header(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`.")),
             required_header(&("xcron-namespace", "The namespace of the tasks.")),
-            required_header(&BATCH_HEADERS[0]),
-            optional_header(&BATCH_HEADERS[1]),
+            required_header(&run_count_header),
+            optional_header(&timeout_header),
         ],
         "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<Vec<BatchedRun>>()}}},
         "responses": {

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::*;
 use crate::http::context::Context;
-use crate::http::response_memory::COLLECTING_CALLS;
+use crate::http::response_memory::BULK_READ_OPERATIONS;
 use xcron_core::task::BodyForm;
 use xcron_core::task::testing::{once, task, view};
 use xcron_types::limits::{ANSWERS_BYTES_MAX, BODY_BYTES_MAX, LIST_PAGE_BYTES_MAX};
@@ -82,7 +82,7 @@ async fn unread_pages_of_one_namespace_leave_room_for_another() {
 #[test]
 fn the_calls_that_take_turns_exist() {
     let endpoints = crate::routes().endpoints;
-    for id in COLLECTING_CALLS {
+    for id in BULK_READ_OPERATIONS {
         assert!(endpoints.iter().any(|endpoint| endpoint.operation.id == id), "{id}");
     }
 }

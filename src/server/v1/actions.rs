@@ -8,20 +8,21 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
 use crate::auth::audit::Change;
-use crate::http::call::{random_key, show, write};
+use crate::http::call::{random_key, write};
 use crate::http::error::Words;
 use crate::http::input::Query;
-use crate::http::output::Extended;
-use crate::http::search::run_search;
+use crate::http::output::WithExtension;
+use crate::http::search::offload_if_slow;
 use crate::http::{
-    ApiError, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Routes, Signature, Tagged, TaskInPath,
-    WRITES,
+    ApiError, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Routes, Signature, TaskInPath, WRITES,
+    WithEtag,
 };
 use crate::v1::explain::attach_calendar;
+use crate::v1::reads::read_task;
 use crate::v1::started_run;
-use crate::v1::writes::{RETRY_NEEDS_KEY, check_note, request_key, words, words_with};
+use crate::v1::writes::{RETRY_NEEDS_KEY, check_note, error_wording, error_wording_with_advice, request_key};
 use crate::{ApiState, Shared};
-use xcron_cluster::router::{Consistency, Failed};
+use xcron_cluster::router::Failed;
 use xcron_core::features::periods::notes;
 use xcron_core::features::periods::request::to_backfill;
 use xcron_core::intent::{Condition, Intent, When, Written, dues_to_backfill};
@@ -52,7 +53,15 @@ pub(super) fn routes() -> Routes {
 /// The error codes that every task action can return, besides those of any write.
 const ACTIONS: &[Code] = &[Code::TaskNotFound, Code::BadSchedule];
 
-type ActionResult = Result<Tagged<Json<TaskRevision>>, ApiError>;
+type ActionResult = Result<WithEtag<Json<TaskRevision>>, ApiError>;
+
+/// Like [`error_wording`], but an error about a time names the request's `field`.
+fn error_wording_for_time_field(done: &'static str, field: &'static str) -> Words {
+    Words {
+        instant: field,
+        ..error_wording(done)
+    }
+}
 
 static PAUSE: Operation = Operation {
     id: "pauseTask",
@@ -63,12 +72,9 @@ static PAUSE: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/pause")
 };
 
-async fn pause(State(api): Shared, Action(target, request): Action<PauseRequest, false>) -> ActionResult {
-    let words = Words {
-        instant: "until",
-        ..words("paused")
-    };
-    target.apply(&api, "paused", pause_intent(request)?, words).await
+async fn pause(State(api): Shared, Action(action, request): Action<PauseRequest, BODY_OPTIONAL>) -> ActionResult {
+    let words = error_wording_for_time_field("paused", "until");
+    action.apply(&api, "paused", pause_intent(request)?, words).await
 }
 
 pub(super) fn pause_intent(request: PauseRequest) -> Result<Intent, Invalid> {
@@ -83,8 +89,10 @@ static RESUME: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/resume")
 };
 
-async fn resume(State(api): Shared, Action(target, _): Action<EmptyRequest, false>) -> ActionResult {
-    target.apply(&api, "resumed", Intent::Resume, words("resumed")).await
+async fn resume(State(api): Shared, Action(action, _): Action<EmptyRequest, BODY_OPTIONAL>) -> ActionResult {
+    action
+        .apply(&api, "resumed", Intent::Resume, error_wording("resumed"))
+        .await
 }
 
 static RUN: Operation = Operation {
@@ -107,8 +115,8 @@ static RUN: Operation = Operation {
 /// Repeating a period (`again`) or not waiting for parent tasks (`ignore_needs`) requires a note that explains why.
 async fn run(
     State(api): Shared,
-    Action(mut target, request): Action<RunPeriod, false>,
-) -> Result<Extended<Tagged<Json<Widened<RunTaskResponse, Notes>>>, Change>, ApiError> {
+    Action(mut action, request): Action<RunPeriod, BODY_OPTIONAL>,
+) -> Result<WithExtension<WithEtag<Json<Widened<RunTaskResponse, Notes>>>, Change>, ApiError> {
     let is_override = request.again == Some(true) || request.ignore_needs == Some(true);
     if is_override || request.note.is_some() {
         check_note(request.note.as_deref().unwrap_or_default(), "why this run is needed")?;
@@ -125,13 +133,16 @@ async fn run(
     };
 
     // The new run is found by its idempotency key, so the write needs one even if the client has sent none.
-    let error_words = target.non_idempotent_words("run");
-    target.key.get_or_insert_with(|| random_key(api.entropy.as_ref()));
-    let stored_key = request_key(target.key, "run", Condition::None, &target.body).expect("the key was just set");
+    let error_words = action.non_idempotent_error_wording("run");
+    action
+        .idempotency_key
+        .get_or_insert_with(|| random_key(api.entropy.as_ref()));
+    let stored_key =
+        request_key(action.idempotency_key, "run", Condition::None, &action.body).expect("the key was just set");
 
-    let task = target.id.clone();
-    let timeout = target.timeout;
-    let Tagged(_, Json(TaskRevision { id, revision })) = target.apply(&api, "run", intent, error_words).await?;
+    let task = action.id.clone();
+    let timeout = action.timeout;
+    let WithEtag(_, Json(TaskRevision { id, revision })) = action.apply(&api, "run", intent, error_words).await?;
 
     let started = started_run::describe(&api, timeout, task, stored_key, must_identify).await?;
     let response = RunTaskResponse {
@@ -142,10 +153,8 @@ async fn run(
     let notes = Notes {
         notes: Vec::from_iter(started.warning),
     };
-    Ok(Extended(
-        Tagged(revision, Json(Widened::new(response, notes))),
-        audit_change,
-    ))
+    let body_with_notes = Json(Widened::new(response, notes));
+    Ok(WithExtension(WithEtag(revision, body_with_notes), audit_change))
 }
 
 static TOUCH: Operation = Operation {
@@ -160,25 +169,26 @@ static TOUCH: Operation = Operation {
 /// Moves the task's next run to the time `at`, or to `after` from now.
 async fn touch(
     State(api): Shared,
-    Action(target, request): Action<TouchRequest, true>,
-) -> Result<Tagged<Json<Widened<TaskRevision, Notes>>>, ApiError> {
+    Action(action, request): Action<TouchRequest, BODY_REQUIRED>,
+) -> Result<WithEtag<Json<Widened<TaskRevision, Notes>>>, ApiError> {
     let when = match (request.at, request.after) {
         (Some(at), None) => When::At(at.as_millis()),
         (None, Some(after)) => When::After(after.as_millis()),
         _ => return Err(malformed("`at` or `after` is required, but not both").into()),
     };
 
-    let words = Words {
-        instant: "at",
-        ..words("rescheduled")
-    };
-    let id = target.id.id().to_owned();
-    let written = target.write(&api, "touched", Intent::Touch(when), words).await?;
+    let error_words = error_wording_for_time_field("rescheduled", "at");
+    let id = action.id.id().to_owned();
+    let name_in_idempotency_key = "touched";
+    let written = action
+        .write(&api, name_in_idempotency_key, Intent::Touch(when), error_words)
+        .await?;
     let revision = written.revision;
 
-    // For a touch, `is_new` means that the run has moved to another day.
+    // A touch creates no task, so the leader uses the flag `is_new` to report a change of date.
+    let has_moved_to_another_day = written.is_new;
     let mut warnings = Vec::new();
-    if written.is_new {
+    if has_moved_to_another_day {
         warnings.push(format!(
             "The run now renders `due` from another day, so a date may be repeated or dropped. {}",
             notes::ADVICE
@@ -186,7 +196,7 @@ async fn touch(
     }
 
     let response = Widened::new(TaskRevision { id, revision }, Notes { notes: warnings });
-    Ok(Tagged(revision, Json(response)))
+    Ok(WithEtag(revision, Json(response)))
 }
 
 static POSITION: Operation = Operation {
@@ -199,16 +209,13 @@ static POSITION: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/position")
 };
 
-async fn position(State(api): Shared, Action(target, request): Action<TaskPosition, true>) -> ActionResult {
+async fn position(State(api): Shared, Action(action, request): Action<TaskPosition, BODY_REQUIRED>) -> ActionResult {
     let intent = Intent::Position {
         due_ms: request.next_due_at.as_millis(),
         restarts_since_ms: request.restarts_since.map(Timestamp::as_millis),
     };
-    let words = Words {
-        instant: "next_due_at",
-        ..words("rescheduled")
-    };
-    target.apply(&api, "positioned", intent, words).await
+    let words = error_wording_for_time_field("rescheduled", "next_due_at");
+    action.apply(&api, "positioned", intent, words).await
 }
 
 static SKIP_NEXT: Operation = Operation {
@@ -218,9 +225,9 @@ static SKIP_NEXT: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/skip-next")
 };
 
-async fn skip_next(State(api): Shared, Action(target, _): Action<EmptyRequest, false>) -> ActionResult {
-    let words = target.non_idempotent_words("skipped");
-    target.apply(&api, "skipped", Intent::SkipNext, words).await
+async fn skip_next(State(api): Shared, Action(action, _): Action<EmptyRequest, BODY_OPTIONAL>) -> ActionResult {
+    let words = action.non_idempotent_error_wording("skipped");
+    action.apply(&api, "skipped", Intent::SkipNext, words).await
 }
 
 static BACKFILL: Operation = Operation {
@@ -240,15 +247,15 @@ static BACKFILL: Operation = Operation {
 async fn backfill(
     State(api): Shared,
     Query(query): Query<WriteQuery>,
-    Action(target, range): Action<BackfillRange, true>,
-) -> Result<Tagged<Json<Widened<BackfillResponse, Backfilled>>>, ApiError> {
+    Action(action, range): Action<BackfillRange, BODY_REQUIRED>,
+) -> Result<WithEtag<Json<Widened<BackfillResponse, Backfilled>>>, ApiError> {
     let range_error = || Err(must_be("from", "before `to`").into());
     if matches!((range.from, range.to), (DateOrTime::Time(from), DateOrTime::Time(to)) if from >= to) {
         return range_error();
     }
 
-    let id = target.id.clone();
-    let TaskView { mut task, state } = show(&api, target.timeout, id.clone(), Consistency::Linearizable, "id").await?;
+    let id = action.id.clone();
+    let TaskView { mut task, state } = read_task(&api, action.timeout, id.clone()).await?;
     if !task.definition.schedule.is_periodic() {
         let message = "only a recurring task can be backfilled; use POST /v1/tasks/{id}/run to run a one-shot again";
         return Err(ApiError::new(Code::BadSchedule, message));
@@ -260,9 +267,9 @@ async fn backfill(
     if from_ms >= to_ms {
         return range_error();
     }
-    attach_calendar(&api, target.timeout, id.namespace(), &mut task.definition.bounds).await?;
+    attach_calendar(&api, action.timeout, id.namespace(), &mut task.definition.bounds).await?;
 
-    let error_words = target.non_idempotent_words("backfilled");
+    let error_words = action.non_idempotent_error_wording("backfilled");
     let mut details = Backfilled::default();
     let (run_count, next_from_ms) = if state.ledger.is_some() {
         let periods = to_backfill(&task, &state, from_ms..to_ms)
@@ -287,10 +294,11 @@ async fn backfill(
         let note = notes::of_backfill(&task.definition);
         let search =
             move || dues_to_backfill(&task, from_ms, to_ms).map_err(|error| ApiError::new(Code::BadSchedule, error));
-        let due_times = run_search(&api, id.namespace(), search).await?;
+        let due_times = offload_if_slow(&api, id.namespace(), search).await?;
         if !due_times.is_empty() {
             details.notes.notes.extend(note);
         }
+        // One request queues at most `REPLAYS_MAX` runs. The next request continues at the due time after those.
         (due_times.len().min(REPLAYS_MAX), due_times.get(REPLAYS_MAX).copied())
     };
 
@@ -298,7 +306,7 @@ async fn backfill(
     if run_count > 0 && query.dry_run != Some(true) {
         let to_ms = next_from_ms.unwrap_or(to_ms);
         let intent = Intent::Backfill { from_ms, to_ms };
-        revision = target.write(&api, "backfill", intent, error_words).await?.revision;
+        revision = action.write(&api, "backfill", intent, error_words).await?.revision;
     }
 
     let response = BackfillResponse {
@@ -307,7 +315,7 @@ async fn backfill(
         fires: run_count,
         next_from: next_from_ms.map(Timestamp::from_millis),
     };
-    Ok(Tagged(revision, Json(Widened::new(response, details))))
+    Ok(WithEtag(revision, Json(Widened::new(response, details))))
 }
 
 const NO_PERIOD_TO_BACKFILL: &str =
@@ -326,13 +334,17 @@ fn instant_ms(bound: DateOrTime, definition: &Definition) -> u64 {
     }
 }
 
-/// Extracts the task and the parsed body of an action such as pause or run. An empty body counts as `{}`.
-pub(super) struct Action<T, const NEEDS_BODY: bool>(pub(super) ActionTarget, pub(super) T);
+/// The values of an [`Action`]'s `NEEDS_BODY`, which says how the OpenAPI document describes the request's body.
+pub(super) const BODY_REQUIRED: bool = true;
+const BODY_OPTIONAL: bool = false;
 
-pub(super) struct ActionTarget {
+/// Extracts the task and the parsed body of an action such as pause or run. An empty body counts as `{}`.
+pub(super) struct Action<T, const NEEDS_BODY: bool>(pub(super) PreparedAction, pub(super) T);
+
+pub(super) struct PreparedAction {
     id: TaskId,
     timeout: Option<Duration>,
-    key: Option<u128>,
+    idempotency_key: Option<u128>,
     /// The raw request body, which is hashed into the stored idempotency key.
     body: Bytes,
 }
@@ -346,37 +358,45 @@ impl<T: DeserializeOwned + JsonSchema + Send, const NEEDS_BODY: bool> Input for 
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         NoConditions::extract(request).await?;
-        let IdempotencyKey(key) = IdempotencyKey::extract(request).await?;
+        let IdempotencyKey(idempotency_key) = IdempotencyKey::extract(request).await?;
         let body = request.read_body(REQUEST_BYTES_MAX).await?;
         let TaskInPath(id) = TaskInPath::extract(request).await?;
 
         let timeout = request.context.limit;
         let fields = json::parse_optional(&body)?;
-        Ok(Self(ActionTarget { id, timeout, key, body }, fields))
+        Ok(Self(
+            PreparedAction {
+                id,
+                timeout,
+                idempotency_key,
+                body,
+            },
+            fields,
+        ))
     }
 }
 
-impl ActionTarget {
+impl PreparedAction {
     /// Returns the error wording for an action that is not idempotent. Without an `Idempotency-Key`, it warns that a
     /// retry may apply the action twice.
-    fn non_idempotent_words(&self, done: &'static str) -> Words {
-        match self.key {
-            Some(_) => words(done),
-            None => words_with(done, RETRY_NEEDS_KEY.to_owned()),
+    fn non_idempotent_error_wording(&self, done: &'static str) -> Words {
+        match self.idempotency_key {
+            Some(_) => error_wording(done),
+            None => error_wording_with_advice(done, RETRY_NEEDS_KEY.to_owned()),
         }
     }
 
     /// Sends the action to the task's leader. `name` identifies the action, and is hashed into the stored idempotency
     /// key.
     async fn write(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> Result<Written, ApiError> {
-        let key = request_key(self.key, name, Condition::None, &self.body);
+        let idempotency_key = request_key(self.idempotency_key, name, Condition::None, &self.body);
         drop(self.body);
-        write(api, self.timeout, key, self.id, intent, &words).await
+        write(api, self.timeout, idempotency_key, self.id, intent, &words).await
     }
 
     pub(super) async fn apply(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> ActionResult {
         let id = self.id.id().to_owned();
         let revision = self.write(api, name, intent, words).await?.revision;
-        Ok(Tagged(revision, Json(TaskRevision { id, revision })))
+        Ok(WithEtag(revision, Json(TaskRevision { id, revision })))
     }
 }

@@ -10,7 +10,7 @@ use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Json, Operation, Path, READS, Routes};
 use crate::v1::directory::{Editor, ResourceCall};
-use crate::v1::resource::{self, Name, Served};
+use crate::v1::resource::{self, ApiResource, Name};
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::{notification, without_reply};
 use xcron_core::features::alerts::rows::KeptMessage;
@@ -72,21 +72,20 @@ static MESSAGES: Operation = Operation {
 async fn messages(
     State(api): Shared,
     Path(Name(name, _)): Path<Name<Rule>>,
-    editor: Editor,
+    caller: Editor,
 ) -> Result<Json<AlertMessageList>, ApiError> {
-    let Editor {
-        limit: timeout,
-        visibility,
-        ..
-    } = editor;
-    let call = editor.reading(api.clone(), name).await?;
-    let namespace = call.editor.namespace.as_str();
+    let timeout = caller.limit;
+    let visibility = caller.visibility;
+
+    // `reading` loads the cluster's settings, in which `find` looks up the rule called `name`.
+    let request = caller.reading(api.clone(), name).await?;
+    let namespace = request.editor.namespace.as_str();
 
     // Notices about the cluster are not for a team's token, even if the rule is in that team's namespace.
-    let covers_cluster = call.find::<Rule>()?.covers_cluster(namespace);
-    let hides_notices = covers_cluster && call.editor.team.is_some();
+    let covers_cluster = request.find::<Rule>()?.covers_cluster(namespace);
+    let hides_notices = covers_cluster && request.editor.team.is_some();
 
-    let mut stored = within(timeout, api.alerts.messages(namespace, &call.name))
+    let mut stored = within(timeout, api.alerts.messages(namespace, &request.name))
         .await
         .ok_or_else(|| timed_out(timeout, "could not read the messages", "retry"))?
         .map_err(|failed| read_error(failed, "name"))?;
@@ -125,21 +124,21 @@ fn show_message(mut stored: KeptMessage, visibility: UrlVisibility, hides_notice
 }
 
 /// Sends the changed alert rules to every Raft group, and returns the groups that did not confirm.
-async fn spread(call @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
+async fn send_to_all_groups(request @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
     let spreading = async {
         let directory = api.directory.newest().await.ok()?;
         Some(api.alerts.spread_rules(&directory).await)
     };
-    call.unconfirmed(spreading).await
+    request.unconfirmed(spreading).await
 }
 
-impl Served for Rule {
+impl ApiResource for Rule {
     const NAME: &'static str = "The alert rule's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "billing-failures";
     const NOT_FOUND: Code = Code::AlertNotFound;
-    type Shown = AlertRule;
+    type Response = AlertRule;
 
-    fn shown(&self, _: &ResourceCall, name: &str) -> AlertRule {
+    fn to_response(&self, _: &ResourceCall, name: &str) -> AlertRule {
         AlertRule {
             name: name.to_owned(),
             definition: self.show(),
@@ -149,31 +148,34 @@ impl Served for Rule {
     }
 
     /// Validates a rule, and keeps a team's rule from receiving the cluster's problems.
-    fn accept(call: &ResourceCall, given: AlertRuleDefinition) -> Result<Self, Invalid> {
-        // A rule without `when` gets the default conditions, which include `lost`. Leave `lost` out until every node
-        // supports it, so that such a rule is also accepted during an upgrade.
-        let may_have_lost = given.when.is_some() || call.api.tasks.supports(Feature::Tracking);
-        let mut rule = Self::read(given, call.api.clock.wall_ms())?;
-        rule.when.lost &= may_have_lost;
+    fn from_definition(request: &ResourceCall, given: AlertRuleDefinition) -> Result<Self, Invalid> {
+        // A rule without `when` gets the default conditions, which include alerts on lost runs. Those need
+        // `Feature::Tracking` on every node, so during an upgrade leave them out instead of refusing the rule.
+        let may_alert_on_lost_runs = given.when.is_some() || request.api.tasks.supports(Feature::Tracking);
+        let mut rule = Self::read(given, request.api.clock.wall_ms())?;
+        rule.when.lost &= may_alert_on_lost_runs;
 
-        if call.editor.team.is_some() {
+        if request.editor.team.is_some() {
             if rule.option(RuleOption::Cluster) == Some(true) {
                 return Err(malformed("`when.cluster` needs a token for all namespaces"));
             }
-            if rule.covers_cluster(call.editor.namespace.as_str()) && call.api.tasks.supports(Feature::Incidents) {
+            // Some general rules cover the cluster by default, which marking them as a team's turns off. The mark
+            // needs `Feature::Incidents` on every node, and until then no rule gets the cluster's incidents.
+            if rule.covers_cluster(request.editor.namespace.as_str()) && request.api.tasks.supports(Feature::Incidents)
+            {
                 rule.set_option(RuleOption::OfTeam, true);
             }
         }
         Ok(rule)
     }
 
-    async fn written(&self, call: &ResourceCall, shown: &mut AlertRule) -> Result<(), ApiError> {
-        shown.unconfirmed_groups = spread(call).await?;
+    async fn after_write(&self, request: &ResourceCall, response: &mut AlertRule) -> Result<(), ApiError> {
+        response.unconfirmed_groups = send_to_all_groups(request).await?;
         Ok(())
     }
 
-    async fn delete(call: &ResourceCall) -> Result<Vec<u16>, ApiError> {
-        call.edit(Self::remove(call.key())).await?;
-        spread(call).await
+    async fn delete(request: &ResourceCall) -> Result<Vec<u16>, ApiError> {
+        request.edit(Self::remove(request.key())).await?;
+        send_to_all_groups(request).await
     }
 }

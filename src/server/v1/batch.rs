@@ -25,8 +25,8 @@ use crate::http::{
     self, ApiError, BodyStream, Context, CountedByHandler, IdempotencyKey, Incoming, NoConditions, Operation, Output,
     Routes, Signature,
 };
-use crate::v1::bursts::{self, Note};
-use crate::v1::writes::{id_from_key, key_reused, request_key, words_with, write_notes};
+use crate::v1::bursts::{self, BurstNote};
+use crate::v1::writes::{error_wording_with_advice, id_from_key, request_key, reword_if_id_taken, write_notes};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{CallResult, Failed, NotDone};
 use xcron_core::form::read::BatchItem;
@@ -259,7 +259,7 @@ impl Batch {
         let mut notes = (0, Vec::new());
         if let Some(place) = bursts::end_of_longest_series(&requests).filter(|place| written[*place].is_ok()) {
             let intent::Request { id, intent, .. } = &requests[place];
-            notes = (place, Note::of(&api, id, intent).texts(&api, id).await);
+            notes = (place, BurstNote::prepare(&api, id, intent).texts(&api, id).await);
         }
         let results = self.results(&api, &requests, (written, notes), refused);
         Some((Ok(results.into()), self))
@@ -332,7 +332,7 @@ impl Batch {
         let mut first_key = None;
         let refused = (self.index..).zip(items).map(|(index, item)| {
             if let Ok(BatchItem::Create(_, definition)) = &item
-                && let Err(error) = self.api.jobs.check(definition)
+                && let Err(error) = self.api.jobs.require_public_url_for_job(definition)
             {
                 return Some(error);
             }
@@ -393,7 +393,13 @@ impl Batch {
             } else {
                 let (request, written) = done.next().expect("each item is refused or has a write");
                 let is_named_by_key = || self.key.is_some() && self.new_id(self.index) == request.id;
-                let named = |error| if is_named_by_key() { key_reused(error) } else { error };
+                let named = |error| {
+                    if is_named_by_key() {
+                        reword_if_id_taken(error)
+                    } else {
+                        error
+                    }
+                };
                 (Some(request), written.map_err(|failed| named(error(request, failed))))
             };
             if let (Some(request), Err(error)) = (id, &result)
@@ -485,5 +491,5 @@ fn error(request: &intent::Request, failed: Failed) -> ApiError {
         "created"
     };
     let advice = format!("It is safe to retry the item with the id {}", request.id.id());
-    words_with(done, advice).error(failed)
+    error_wording_with_advice(done, advice).error(failed)
 }

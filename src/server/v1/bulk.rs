@@ -24,7 +24,7 @@ use crate::http::{
 use crate::operations::Job;
 use crate::v1::actions::pause_intent;
 use crate::v1::list::Matching;
-use crate::v1::writes::{location, words};
+use crate::v1::writes::{error_wording, location};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Failed;
 use xcron_core::features::undelete::bulk_delete_key;
@@ -364,7 +364,7 @@ fn error(request: &intent::Request, failed: Failed) -> OperationError {
         Intent::Delete(_) => "deleted",
         _ => "run",
     };
-    let error = words(done).error(failed);
+    let error = error_wording(done).error(failed);
     OperationError {
         id: request.id.id().to_owned(),
         code: error.code,

@@ -53,6 +53,21 @@ struct NoteCache {
     last: Option<(BurstKey, String)>,
 }
 
+impl NoteCache {
+    /// Counts one estimate against the namespace's rate limit. Returns `false` if the limit is reached.
+    fn try_charge_rate_limit(&mut self, now: Duration) -> bool {
+        if self.used_until > now + ESTIMATE_RESERVE {
+            return false;
+        }
+        self.used_until = self.used_until.max(now) + ESTIMATE_INTERVAL;
+        true
+    }
+
+    fn has_recent_estimates(&self, now: Duration) -> bool {
+        self.used_until > now
+    }
+}
+
 /// Identifies the burst of runs that a task belongs to: the second in which the task is due, its flow (the queue that
 /// it shares with other tasks), and the scheme, host and port of its callback.
 #[derive(Clone, PartialEq, Eq)]
@@ -64,7 +79,7 @@ pub(super) struct BurstKey {
 
 /// The note that tells the client, in a write's response, that its task is due among more runs than can be sent on
 /// time. There is either no note, a cached text, or an estimate that is still to be made.
-pub(super) enum Note {
+pub(super) enum BurstNote {
     None,
     Cached(String),
     /// The burst must be estimated after the write. The string is the key of the task's flow (its delivery queue).
@@ -86,13 +101,13 @@ impl Bursts {
     }
 }
 
-impl Note {
-    /// Decides whether to check that the written task is due in a burst: among more runs than can be sent on time. Such
-    /// estimates read the store, so each namespace has a rate limit for them.
+impl BurstNote {
+    /// Prepares the note in a write's response which warns that the task is due in a burst: among more runs than can be
+    /// sent on time. Estimating a burst reads the store, so each namespace has a rate limit for estimates.
     ///
     /// Copies what it needs from `intent`, so that the write can consume the intent afterwards.
-    pub(super) fn of(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
-        let Some(definition) = burst_candidate(intent) else {
+    pub(super) fn prepare(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
+        let Some(definition) = definition_with_exact_due_times(intent) else {
             return Self::None;
         };
 
@@ -100,16 +115,14 @@ impl Note {
         let mut namespaces = api.forecast.bursts.namespaces.lock();
         if !namespaces.contains_key(id.namespace()) {
             if namespaces.len() >= NAMESPACES_KEPT {
-                namespaces.retain(|_, cache| cache.used_until > now);
+                namespaces.retain(|_, cache| cache.has_recent_estimates(now));
             }
             namespaces.insert(id.namespace().to_owned(), NoteCache::default());
         }
         let cache = namespaces.get_mut(id.namespace()).expect("it was just inserted");
 
-        // Each estimate moves `used_until` further ahead. While it is too far ahead, only a task in the same burst as
-        // the last one gets a note, from the cache.
-        let is_rate_limited = cache.used_until > now + ESTIMATE_RESERVE;
-        if is_rate_limited {
+        // Beyond the rate limit, only a task in the same burst as the last one gets a note, from the cache.
+        if !cache.try_charge_rate_limit(now) {
             let last_note = cache.last.clone();
             drop(namespaces);
             return match last_note {
@@ -117,7 +130,7 @@ impl Note {
                 _ => Self::None,
             };
         }
-        cache.used_until = cache.used_until.max(now) + ESTIMATE_INTERVAL;
+
         drop(namespaces);
 
         let Some(key) = burst_key(api, id, definition) else {
@@ -138,7 +151,7 @@ impl Note {
 
         // `burst_key` has the second in which the task is due, and `flow_key` names the queue that sends its runs.
         let due_second_ms = burst_key.second * 1_000..(burst_key.second + 1) * 1_000;
-        let burst = Box::pin(estimate_burst(api, &flow_key, due_second_ms, Purpose::WriteNote)).await;
+        let burst = Box::pin(estimate_burst(api, &flow_key, due_second_ms, Purpose::ResponseToWrite)).await;
         let text = burst.filter(is_slow).map(|burst| burst.text);
 
         // Cache the note, so that further tasks in the same burst get it even while estimates are rate-limited.
@@ -151,7 +164,7 @@ impl Note {
 
 /// Returns the definition that a write stores, if the task could be part of a burst. Returns `None` for tasks with a
 /// relative delay or jitter, whose due times are spread out.
-fn burst_candidate(intent: &Intent) -> Option<&Definition> {
+fn definition_with_exact_due_times(intent: &Intent) -> Option<&Definition> {
     let (Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..)) = intent else {
         return None;
     };
@@ -159,11 +172,14 @@ fn burst_candidate(intent: &Intent) -> Option<&Definition> {
     (!is_spread).then_some(definition)
 }
 
-/// Finds the longest sequence of consecutive requests that store tasks with the same schedule and flow (delivery
-/// queue), and returns the index of its last request. Ignores tasks whose due times are spread out.
+/// Chooses the one request of a batch whose response may warn of a burst (many runs that are due together), and returns
+/// its index.
+///
+/// The likeliest burst is the longest series of consecutive tasks with the same schedule and flow (delivery queue), so
+/// its last request is chosen. Tasks with jitter or a relative delay are ignored, because their due times differ.
 pub(super) fn end_of_longest_series(requests: &[Request]) -> Option<usize> {
     fn schedule_and_flow(request: &Request) -> Option<(&Schedule, &Option<String>)> {
-        burst_candidate(&request.intent).map(|task| (&task.schedule, &task.flow))
+        definition_with_exact_due_times(&request.intent).map(|task| (&task.schedule, &task.flow))
     }
 
     let mut end = 0;
@@ -200,12 +216,14 @@ fn burst_key(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<Bur
     })
 }
 
-/// Returns the largest bursts of runs for the busiest callback targets in `outlook`, earliest first. The number of
-/// bursts is limited, so every target's sharpest spike is considered before any target's second sharpest.
+/// Returns the bursts to show in a forecast, earliest first: those that are slow to send or have very many runs.
+///
+/// Estimating a burst reads the store, so only a few spikes (minutes with more runs than their neighbours) are
+/// examined. Every flow's sharpest spike is considered before any flow's second sharpest.
 pub(super) async fn largest(api: &ApiState, from_ms: u64, outlook: &Outlook) -> Vec<Burst> {
     let mut candidates = Vec::new();
-    for (flow_key, target) in &outlook.targets {
-        let spikes = sharpest_spikes(&target.minutes);
+    for (flow_key, flow_outlook) in &outlook.targets {
+        let spikes = sharpest_spikes(&flow_outlook.minutes);
         for (rank, spike) in spikes.into_iter().enumerate() {
             candidates.push((rank, spike, flow_key));
         }
@@ -260,11 +278,11 @@ fn sharpest_spikes(runs_by_minute: &BTreeMap<u16, u64>) -> Vec<Spike> {
 #[derive(Clone, Copy)]
 enum Purpose {
     Forecast,
-    WriteNote,
+    ResponseToWrite,
 }
 
 /// Looks for a burst of the flow's runs in `span_ms`, and estimates when it will have been sent. Returns `None` if
-/// there is none, or if this node cannot tell.
+/// there is none, or if this node cannot tell. The result includes a description in English.
 async fn estimate_burst(
     api: &ApiState,
     flow_key: &str,
@@ -275,9 +293,10 @@ async fn estimate_burst(
     let directory = api.directory.known()?;
     let rows_max = match purpose {
         Purpose::Forecast => FORECAST_ROWS_MAX,
-        Purpose::WriteNote => NOTE_ROWS_MAX,
+        Purpose::ResponseToWrite => NOTE_ROWS_MAX,
     };
-    let only_slow = matches!(purpose, Purpose::WriteNote);
+    // A write must respond quickly, so its search gives up on bursts that take less than a second to send.
+    let only_slow = matches!(purpose, Purpose::ResponseToWrite);
 
     // A read error is ignored here, because a storage fault stops the node anyway.
     let measuring = dispatcher.burst(

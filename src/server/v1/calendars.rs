@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::auth::audit::Change;
 use crate::http::call::{timed_out, within};
-use crate::http::error::read_error;
 use crate::http::{ApiError, Operation, Routes};
 use crate::v1::directory::ResourceCall;
-use crate::v1::resource::{self, Served};
+use crate::v1::reads::failed_read_error;
+use crate::v1::resource::{self, ApiResource};
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::calendars::{CalendarId, running_out_warning};
 use xcron_core::op::calendar::CalendarUpdate;
@@ -60,12 +60,13 @@ static DELETE: Operation = Operation {
 };
 
 /// Sends the calendar's newest version to every Raft group, and returns the groups that did not confirm.
-async fn spread(call @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
+async fn send_to_all_groups(request @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
     let spreading = async {
         let directory = api.directory.newest().await.ok()?;
-        let key = call.key();
+        let key = request.key();
 
         let calendar = directory.calendars.get(&key);
+        // If the calendar was deleted, an update without days removes it from the groups.
         let update = CalendarUpdate {
             version: calendar.map_or(directory.calendar_version, |calendar| calendar.version),
             days: calendar.map(|calendar| calendar.days.clone()),
@@ -73,60 +74,68 @@ async fn spread(call @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u1
         };
         Some(api.calendars.spread(&update).await)
     };
-    call.unconfirmed(spreading).await
+    // `unconfirmed` awaits the future within the request's timeout.
+    request.unconfirmed(spreading).await
 }
 
-impl Served for xcron_schedule::Calendar {
+impl ApiResource for xcron_schedule::Calendar {
     const NAME: &'static str = "The calendar's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "cn";
     const NOT_FOUND: Code = Code::CalendarNotFound;
-    type Shown = Widened<Calendar, Notes>;
+    type Response = Widened<Calendar, Notes>;
 
-    fn shown(&self, call: &ResourceCall, name: &str) -> Self::Shown {
+    fn to_response(&self, request: &ResourceCall, name: &str) -> Self::Response {
         let calendar = Calendar {
             name: name.to_owned(),
             definition: self.show(),
             updated_at: Some(Timestamp::from_millis(self.since_ms)),
-            warning: running_out_warning(name, &self.days, call.api.clock.wall_ms(), Language::English),
+            warning: running_out_warning(name, &self.days, request.api.clock.wall_ms(), Language::English),
             unconfirmed_groups: Vec::new(),
             effect: None,
         };
         Widened::new(calendar, Notes::default())
     }
 
-    async fn preview(&self, call: &ResourceCall, shown: &mut Self::Shown) -> Result<(), ApiError> {
-        let effect = dry_run::effect(&call.api, &call.editor, &call.name, call.find().ok(), self.clone());
+    async fn add_dry_run_effects(&self, request: &ResourceCall, response: &mut Self::Response) -> Result<(), ApiError> {
+        let effect = dry_run::effect(
+            &request.api,
+            &request.editor,
+            &request.name,
+            request.find().ok(),
+            self.clone(),
+        );
         let (effect, notes) = Box::pin(effect).await?;
 
-        shown.effect = Some(effect);
-        shown.updated_at = None;
-        shown.fields.notes = notes;
+        response.effect = Some(effect);
+        response.updated_at = None;
+        response.fields.notes = notes;
         Ok(())
     }
 
-    /// Sends the calendar to the groups and, if its dates have changed, waits until they take effect.
-    async fn written(&self, call: &ResourceCall, shown: &mut Self::Shown) -> Result<(), ApiError> {
-        shown.unconfirmed_groups = spread(call).await?;
+    /// Sends the stored calendar to the Raft groups. If its dates have changed, also adds notes on the affected tasks
+    /// to the response, as a dry run does, and waits until the new dates take effect.
+    async fn after_write(&self, request: &ResourceCall, response: &mut Self::Response) -> Result<(), ApiError> {
+        response.unconfirmed_groups = send_to_all_groups(request).await?;
 
-        // `call` still sees the calendars as they were before the write.
-        let old = match call.find::<Self>() {
+        // `request` still sees the calendars as they were before the write.
+        let old = match request.find::<Self>() {
             Ok(old) if old.days != self.days => old,
             _ => return Ok(()),
         };
 
         // The write has already succeeded, so a failure of this read only omits the notes.
         let reading = Box::pin(dry_run::read_calendar_tasks(
-            &call.api,
-            &call.editor,
-            &call.name,
+            &request.api,
+            &request.editor,
+            &request.name,
             old,
             self,
         ));
-        if let Some(Ok(calendar_tasks)) = within(call.editor.limit, reading).await {
-            shown.fields.notes = calendar_tasks.notes;
+        if let Some(Ok(calendar_tasks)) = within(request.timeout(), reading).await {
+            response.fields.notes = calendar_tasks.notes;
         }
 
-        if call.api.test_clock.is_none() {
+        if request.api.test_clock.is_none() {
             // A calendar change takes effect in each Raft group only after `CALENDAR_DELAY_MS`. Delay the response by
             // that time, so that all runs due after the response follow the new calendar.
             tokio::time::sleep(Duration::from_millis(CALENDAR_DELAY_MS)).await;
@@ -135,13 +144,17 @@ impl Served for xcron_schedule::Calendar {
     }
 
     /// Deletes the calendar, unless a pending task uses it. Returns the Raft groups that have not confirmed the delete.
-    async fn delete(call @ ResourceCall { api, editor, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
-        let task_count = within(editor.limit, api.calendars.users(CalendarId::of_key(&call.key()))).await;
+    async fn delete(request @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
+        let task_count = within(
+            request.timeout(),
+            api.calendars.users(CalendarId::of_key(&request.key())),
+        )
+        .await;
         let task_count = task_count.ok_or_else(|| ApiError {
             code: Code::Unavailable,
-            ..timed_out(editor.limit, "the calendar was not deleted", "retry")
+            ..timed_out(request.timeout(), "the calendar was not deleted", "retry")
         })?;
-        let task_count = task_count.map_err(|failed| read_error(failed, "id"))?;
+        let task_count = task_count.map_err(failed_read_error)?;
 
         if task_count > 0 {
             let plural = if task_count == 1 { "" } else { "s" };
@@ -151,18 +164,18 @@ impl Served for xcron_schedule::Calendar {
             return Err(ApiError::new(Code::CalendarInUse, message));
         }
 
-        call.edit(Self::remove(call.key())).await?;
-        spread(call).await
+        request.edit(Self::remove(request.key())).await?;
+        send_to_all_groups(request).await
     }
 
     /// Summarises the calendar for the audit log with counts, because the dates would not fit on one line.
-    fn audited(&self) -> Change {
-        let shown = self.show();
+    fn audit_change(&self) -> Change {
+        let definition = self.show();
         let counts = serde_json::json!({
-            "weekend": shown.weekend,
-            "holidays": shown.holidays.len(),
-            "workdays": shown.workdays.len(),
-            "valid_until": shown.valid_until,
+            "weekend": definition.weekend,
+            "holidays": definition.holidays.len(),
+            "workdays": definition.workdays.len(),
+            "valid_until": definition.valid_until,
         });
         Change::of(Self::WORD, &counts)
     }

@@ -9,9 +9,9 @@ use axum::extract::State;
 use crate::auth::audit::Change;
 use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{random_key, within};
-use crate::http::{ApiError, Extended, Json, JsonBytes, Operation, Path, Routes};
+use crate::http::{ApiError, Json, JsonBytes, Operation, Path, Routes, WithExtension};
 use crate::v1::directory::{Editor, ResourceCall};
-use crate::v1::resource::{self, Name, Served};
+use crate::v1::resource::{self, ApiResource, Name};
 use crate::{ApiState, Shared};
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::{self, NotSent};
@@ -101,20 +101,21 @@ static TEST: Operation = Operation {
 async fn test(
     State(api): Shared,
     Path(Name(name, _)): Path<Name<channel::Channel>>,
-    editor: Editor,
+    caller: Editor,
     _: Option<JsonBytes<EmptyRequest>>,
-) -> Result<Extended<Json<ChannelTest>, Change>, ApiError> {
-    let call = editor.reading(api.clone(), name).await?;
-    let key = call.key();
-    let message = test_message(&api, &call.editor.namespace);
-    let channel = call.find()?;
+) -> Result<WithExtension<Json<ChannelTest>, Change>, ApiError> {
+    // `reading` loads the cluster's settings, in which `find` looks up the channel called `name`.
+    let request = caller.reading(api.clone(), name).await?;
+    let channel_key = request.key();
+    let message = test_message(&api, &request.editor.namespace);
+    let channel = request.find()?;
     let _permit = api
         .test_calls
-        .wait_for_permit(&call.editor.namespace, api.clock.as_ref())
+        .wait_for_permit(&request.editor.namespace, api.clock.as_ref())
         .await?;
 
-    let sending = api.channels.messenger.send(&key, channel, &message);
-    let timeout = call.editor.limit.map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
+    let sending = api.channels.messenger.send(&channel_key, channel, &message);
+    let timeout = request.timeout().map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
     let no_reply = || {
         Err(NotSent::transient(format!(
             "no reply within {} ms",
@@ -129,7 +130,7 @@ async fn test(
         reply: sent.as_ref().ok().cloned(),
         error: sent.err().map(|failure| failure.cause),
     };
-    Ok(Extended(Json(result), Some(audit_change)))
+    Ok(WithExtension(Json(result), Some(audit_change)))
 }
 
 /// Builds a test alert with a random id, so that no receiver drops it as a duplicate.
@@ -159,20 +160,20 @@ pub(super) fn redacted_for(mut deliveries: Vec<Delivery>, visibility: UrlVisibil
     deliveries
 }
 
-impl Served for channel::Channel {
+impl ApiResource for channel::Channel {
     const NAME: &'static str = "The channel's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "chat";
     const NOT_FOUND: Code = Code::ChannelNotFound;
-    type Shown = Channel;
+    type Response = Channel;
 
-    fn shown(&self, call: &ResourceCall, name: &str) -> Channel {
-        let key = flow_key(&call.editor.namespace, name);
+    fn to_response(&self, request: &ResourceCall, name: &str) -> Channel {
+        let key = flow_key(&request.editor.namespace, name);
         Channel {
             name: name.to_owned(),
             definition: self.show(),
             target: self.target.clone(),
             changed: None,
-            used_by: call.directory.users_of(&key).map(str::to_owned).collect(),
+            used_by: request.directory.users_of(&key).map(str::to_owned).collect(),
             failing: None,
             waiting: None,
             last_sent_at: None,
@@ -180,13 +181,14 @@ impl Served for channel::Channel {
     }
 
     /// Adds to each channel whether its messages are failing or waiting, and when the last one was sent.
-    async fn add_status(call: &ResourceCall, channels: &mut [Owned<Channel>]) {
-        let namespace = call.editor.namespace.as_str();
-        let has_rules = call.directory.rules_of(namespace).next().is_some();
+    async fn add_status(request: &ResourceCall, channels: &mut [Owned<Channel>]) {
+        let caller = &request.editor;
+        let namespace = caller.namespace.as_str();
+        let has_rules = request.directory.rules_of(namespace).next().is_some();
 
         let deliveries = if has_rules {
-            match within(call.editor.limit, call.api.alerts.deliveries(namespace)).await {
-                Some(Ok(deliveries)) => redacted_for(deliveries, call.editor.visibility),
+            match within(request.timeout(), request.api.alerts.deliveries(namespace)).await {
+                Some(Ok(deliveries)) => redacted_for(deliveries, caller.visibility),
                 // An unknown status is left out, so that it does not look healthy.
                 _ => return,
             }
@@ -201,23 +203,24 @@ impl Served for channel::Channel {
 
     /// Validates a channel and encrypts its secrets. A secret kept from the stored channel is re-encrypted with the
     /// current key.
-    fn accept(call: &ResourceCall, given: ChannelDefinition) -> Result<Self, Invalid> {
-        let new = read(given, decrypted(call, call.find().ok()).as_ref())?;
-        Ok(call.api.channels.header_keys.seal_channel(&call.key(), new))
+    fn from_definition(request: &ResourceCall, given: ChannelDefinition) -> Result<Self, Invalid> {
+        let new = read(given, decrypted(request, request.find().ok()).as_ref())?;
+        Ok(request.api.channels.header_keys.seal_channel(&request.key(), new))
     }
 
-    async fn preview(&self, call: &ResourceCall, shown: &mut Channel) -> Result<(), ApiError> {
-        shown.changed = Some(decrypted(call, call.find().ok()) != decrypted(call, Some(self)));
+    async fn add_dry_run_effects(&self, request: &ResourceCall, response: &mut Channel) -> Result<(), ApiError> {
+        response.changed = Some(decrypted(request, request.find().ok()) != decrypted(request, Some(self)));
         Ok(())
     }
 
-    fn audited(&self) -> Change {
+    fn audit_change(&self) -> Change {
         Change::of(&format!("channel to {}", self.target), &self.show())
     }
 }
 
-fn decrypted(call: &ResourceCall, sealed: Option<&channel::Channel>) -> Option<channel::Channel> {
-    Some(call.api.channels.header_keys.open_channel(&call.key(), sealed?.clone()))
+fn decrypted(request: &ResourceCall, sealed: Option<&channel::Channel>) -> Option<channel::Channel> {
+    let header_keys = &request.api.channels.header_keys;
+    Some(header_keys.open_channel(&request.key(), sealed?.clone()))
 }
 
 /// Summarises the deliveries of all rules that send to `channel`.

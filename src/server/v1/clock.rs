@@ -75,7 +75,8 @@ async fn advance(
         {
             tracing::error!(%error, "cannot advance the test clock");
         }
-        // Incidents depend on the time, so a test finds the notices of an advance queued when its response ends.
+        // Work may have become overdue. Review incidents before the response ends, so that a test can rely on their
+        // alerts being queued by then.
         Box::pin(crate::incidents::review(&api)).await;
     };
 

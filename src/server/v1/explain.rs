@@ -7,7 +7,7 @@ use axum::extract::State;
 
 use crate::http::call::{show, timed_out, within};
 use crate::http::error::read_error;
-use crate::http::search::{bounded, run_search};
+use crate::http::search::{offload_if_slow, with_step_limit};
 use crate::http::{ApiError, Context, Json, Operation, Query, QueryFirst, READS, Routes, TaskInPath};
 use crate::v1::directory::fresh;
 use crate::v1::writes::task_id;
@@ -65,8 +65,8 @@ async fn explain_task(
         let history = history.ok_or_else(|| timed_out(limit, "could not read the history", "retry"))??;
         let outcomes: Vec<Outcome> = history.iter().map(|fire| fire.outcome).collect();
         let task = view.clone();
-        let search = move || bounded("use another `due`", || explain_due(&task, &outcomes, due_ms, language));
-        first = run_search(&api, view.task.id.namespace(), search).await?;
+        let search = move || with_step_limit("use another `due`", || explain_due(&task, &outcomes, due_ms, language));
+        first = offload_if_slow(&api, view.task.id.namespace(), search).await?;
         let fires = history.iter().filter(|fire| fire.outcome.fire.due_ms == due_ms);
         let attempts = fires.flat_map(|fire| &fire.attempts);
         first.extend(attempts.map(|attempt| who_made(attempt, language)));
@@ -160,7 +160,7 @@ pub(super) async fn explanation(
         });
         Ok(found)
     };
-    let dues_ms = run_search(api, view.task.id.namespace(), search).await?;
+    let dues_ms = offload_if_slow(api, view.task.id.namespace(), search).await?;
     // With `period`, the next run can be later than the next due time.
     let mut told = view.clone();
     told.state.next_due_ms = dues_ms.first().copied().or(view.state.next_due_ms);
@@ -322,13 +322,13 @@ async fn preview(
     let delay_ms = own_seed.map_or(0, |seed| seed.delay_ms(bounds.jitter_ms));
     let (searched_in, limits) = (timetable.clone(), bounds.clone());
     let search = move || {
-        bounded("use a lower `count`", || {
+        with_step_limit("use a lower `count`", || {
             let first_ms = once_ms.map_or_else(|| first_due_of_new(searched_in.as_ref(), &limits, now_ms), Ok);
             let first_ms = first_ms.map_err(|why| ApiError::new(Code::BadSchedule, why))?;
             Ok(dues(searched_in.as_ref(), Some(first_ms), most).collect::<Vec<_>>())
         })?
     };
-    let dues_ms = run_search(&api, namespace.as_str(), search).await?;
+    let dues_ms = offload_if_slow(&api, namespace.as_str(), search).await?;
 
     let mut preview = Preview::default();
     preview.text = text.join(" ");

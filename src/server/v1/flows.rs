@@ -7,7 +7,7 @@ use axum::extract::State;
 
 use crate::Shared;
 use crate::auth::audit::Change;
-use crate::http::{ApiError, Extended, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes};
+use crate::http::{ApiError, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes, WithExtension};
 use crate::v1::directory::{Editor, ResourceCall, known};
 use crate::v1::resource::List;
 use xcron_core::activity::{self, FLOW_RATE_SECS};
@@ -129,11 +129,11 @@ async fn put(
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     QueryFirst(write): QueryFirst<ResourceQuery>,
     Json(limits): Json<FlowLimits>,
-) -> Result<Extended<Json<Shown>, Change>, ApiError> {
+) -> Result<WithExtension<Json<Shown>, Change>, ApiError> {
     let new = flow::FlowLimits::read(limits.clone(), 0)?;
     let call = editor.call(known(&api)?, api, name);
     let changed = edit(call, (query, write), |key| new.put(key, 0)).await?;
-    Ok(Extended(changed, Some(Change::of("limits", &limits))))
+    Ok(WithExtension(changed, Some(Change::of("limits", &limits))))
 }
 
 static PAUSE: Operation = Operation {

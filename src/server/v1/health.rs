@@ -11,7 +11,7 @@ use futures_util::future::{OptionFuture, join, join_all, join5};
 use crate::auth::access::Caller;
 use crate::auth::audit::Change;
 use crate::auth::url_visibility::UrlVisibility;
-use crate::http::{ApiError, Context, Extended, Json, Operation, Routes};
+use crate::http::{ApiError, Context, Json, Operation, Routes, WithExtension};
 use crate::v1::backup::{of_groups, own_fingerprints};
 use crate::v1::channels::redacted_for;
 use crate::v1::writes::check_note;
@@ -162,6 +162,9 @@ async fn ask_nodes(
 
 /// Collects the findings that each node reports about itself. A live node that has not responded is added to
 /// `unreadable_parts`.
+///
+/// `sees_cluster` is false for a caller whose token is limited to one namespace. Such a caller gets no node ids, and
+/// only findings that are about a namespace.
 fn of_nodes(
     status: &ClusterStatus,
     mut findings_by_node: BTreeMap<String, Vec<HealthFinding>>,
@@ -181,7 +184,6 @@ fn of_nodes(
         };
 
         for mut finding in reported {
-            // A team sees only findings about namespaces, and no node ids.
             if !sees_cluster && finding.namespace.is_none() {
                 continue;
             }
@@ -196,12 +198,13 @@ fn of_nodes(
     findings
 }
 
-/// Returns the findings about the cluster as a whole. Those about zones and backups need `sees_cluster`.
+/// Returns the findings about the cluster as a whole. `visible_problems` are the cluster's problems as this caller may
+/// see them. Findings about zones and backups need `sees_cluster`, which is access to all namespaces.
 fn of_cluster(
     api: &ApiState,
     directory: &Directory,
     status: &ClusterStatus,
-    problems: Vec<ClusterProblem>,
+    visible_problems: Vec<ClusterProblem>,
     sees_cluster: bool,
 ) -> Vec<HealthFinding> {
     let is_leaderless = status.groups.iter().any(GroupStatus::is_leaderless);
@@ -212,7 +215,7 @@ fn of_cluster(
     };
 
     let mut findings = Vec::new();
-    for problem in problems {
+    for problem in visible_problems {
         findings.push(problem_finding(FindingKind::Cluster, severity, problem));
     }
 
@@ -222,12 +225,14 @@ fn of_cluster(
     }
 
     if sees_cluster {
+        // If the status lists the summary as a problem, it has already been added above.
         if let Some(summary) = zone_summary(status)
             && !status.problems.contains(&summary)
         {
             findings.push(text_finding(FindingKind::Cluster, FindingSeverity::Note, summary));
         }
-        for problem in directory.backup_findings(&own_fingerprints(api), api.clock.wall_ms()) {
+        let secret_fingerprints = own_fingerprints(api);
+        for problem in directory.backup_findings(&secret_fingerprints, api.clock.wall_ms()) {
             findings.push(problem_finding(FindingKind::Backup, FindingSeverity::Warning, problem));
         }
     }
@@ -390,11 +395,11 @@ async fn resolve_expired(
     Context { limit: timeout, .. }: Context,
     namespace: Namespace,
     Json(request): Json<ResolveExpired>,
-) -> Result<Extended<Json<ExpiredResolved>, Change>, ApiError> {
+) -> Result<WithExtension<Json<ExpiredResolved>, Change>, ApiError> {
     check_note(&request.note, "why their work needs no run")?;
 
     let resolving = api.health.resolve_expired(namespace.as_str());
     let mut response = ExpiredResolved::default();
     response.resolved = of_groups(timeout, "not all failures were resolved", resolving).await?;
-    Ok(Extended(Json(response), Some(Change::of("resolve", &request))))
+    Ok(WithExtension(Json(response), Some(Change::of("resolve", &request))))
 }

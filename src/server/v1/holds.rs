@@ -9,7 +9,7 @@ use crate::Shared;
 use crate::http::operation::{Operation, READS};
 use crate::http::{ApiError, Context, Json, QueryFirst, Routes};
 use crate::v1::backup::{of_groups, refuse_rehearsal};
-use crate::v1::directory::{edit, known};
+use crate::v1::directory::{self, edit};
 use xcron_cluster::router::continuity::OverdueCursor;
 use xcron_core::directory::Edit;
 use xcron_core::release::Feature;
@@ -46,10 +46,14 @@ async fn freeze(State(api): Shared, Context { limit: timeout, .. }: Context) -> 
         ));
     }
 
+    // A random number makes each freeze differ from the last, so that even a repeated one counts as a change.
+    let freeze_id = api.entropy.next_u64();
+
     // Record the freeze in the directory (the replicated cluster settings) before freezing the Raft groups; an unfreeze
     // clears that record last. If either request is interrupted, the cluster's status therefore still shows a freeze.
-    edit(&api, timeout, Edit::frozen(Some(api.entropy.next_u64()))).await?;
-    let draining = of_groups(timeout, "the cluster is partly frozen", api.continuity.freeze(true)).await?;
+    edit(&api, timeout, Edit::frozen(Some(freeze_id))).await?;
+    let message_on_failure = "the cluster is partly frozen";
+    let draining = of_groups(timeout, message_on_failure, api.continuity.freeze(true)).await?;
 
     let mut status = FreezeStatus::default();
     status.frozen = true;
@@ -81,7 +85,8 @@ static OVERDUE: Operation = Operation {
     ..Operation::get("/v1/cluster/overdue")
 };
 
-/// Lists one page of the overdue runs of all namespaces, so that an operator can review them before ending a hold.
+/// Lists one page of the overdue runs of all namespaces. After a restore, no run starts until an operator resumes the
+/// cluster, and this list shows what would start then.
 async fn overdue(
     State(api): Shared,
     Context { limit: timeout, .. }: Context,
@@ -93,9 +98,11 @@ async fn overdue(
         .filter(|(group, ..)| group.0 < api.tasks.group_count())
         .ok_or_else(|| ApiError::malformed("`page_token` is invalid; start again without it"))?;
 
-    let restored = known(&api)?.restored().unwrap_or_default();
-    let reading = api.continuity.overdue(from, restored);
-    let (runs, next) = of_groups(timeout, "could not list the runs", reading).await?;
+    // The record of the restore, in this node's copy of the cluster settings, decides which runs are withheld.
+    let restore_record = directory::known(&api)?.restored().unwrap_or_default();
+    let reading = api.continuity.overdue(from, restore_record);
+    let message_on_failure = "could not list the runs";
+    let (runs, next) = of_groups(timeout, message_on_failure, reading).await?;
 
     let mut page = OverduePage::default();
     for (id, due_ms, withheld) in runs {
@@ -141,14 +148,17 @@ async fn resume_firing(
     Context { limit: timeout, .. }: Context,
     QueryFirst(query): QueryFirst<ResumeQuery>,
 ) -> Result<Json<FiringResumed>, ApiError> {
+    // A cluster that was restored only to test a backup must never send callbacks.
     refuse_rehearsal(&api)?;
 
     if query.overdue == Some(OverduePolicy::Fail) {
-        let directory = known(&api)?;
+        let directory = directory::known(&api)?;
         if let Some(held_since_ms) = directory.firing_held_ms {
             // Runs are on hold after a restore or a recovery. Only a restore stores a `Restored` record, so use the
             // default record if there is none.
             let mut restored = directory.restored().unwrap_or_default();
+            // Only tasks created before `at_ms` are affected. After a recovery, that time is 0 or that of an earlier
+            // restore, so advance it to the start of this hold.
             restored.at_ms = restored.at_ms.max(held_since_ms);
             restored.fail_before_ms = api.clock.wall_ms();
             edit(&api, timeout, Edit::restored(&restored)).await?;

@@ -16,9 +16,9 @@ use crate::http::call::{random_key, timed_out, within};
 use crate::http::rate::{RequestClient, RequestRate};
 use crate::http::{
     ApiError, Context, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Path, PathParameter, READS,
-    Routes, Signature, Tagged, TaskInPath,
+    Routes, Signature, TaskInPath, WithEtag,
 };
-use crate::v1::writes::{request_key, words_with};
+use crate::v1::writes::{error_wording_with_advice, request_key};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
 use xcron_cluster::router::{Failed, NotDone};
@@ -68,14 +68,24 @@ impl Jobs {
     }
 
     /// Rejects a task with `completion` if the node has no public URL to which its jobs could report.
-    pub(crate) fn check(&self, definition: &Definition) -> Result<(), ApiError> {
+    pub(crate) fn require_public_url_for_job(&self, definition: &Definition) -> Result<(), ApiError> {
         self.require_public_url_if(|| definition.callback.completion().is_some())
     }
 
-    /// Like [`Self::check`], for a merge patch that may set `completion`.
-    pub(crate) fn check_patch(&self, patch: &str) -> Result<(), ApiError> {
+    /// Like [`Self::require_public_url_for_job`], for a merge patch that may set `completion`.
+    pub(crate) fn require_public_url_for_patch(&self, patch: &str) -> Result<(), ApiError> {
         let sets_completion = |patch: Value| patch["callback"]["completion"].is_object();
         self.require_public_url_if(|| serde_json::from_str(patch).is_ok_and(sets_completion))
+    }
+
+    fn ticket_signed_by_this_cluster(&self, token: &str) -> Option<JobTicket> {
+        // No run is due before a restore at time 0, so this accepts no URL of an earlier cluster.
+        self.urls.open_restored(token, || 0)
+    }
+
+    /// Also accepts the report URLs of the cluster that this one was restored from, for runs due before the restore.
+    fn ticket_signed_before_restore(&self, token: &str) -> Option<JobTicket> {
+        self.urls.open_restored(token, || self.calls.restored_ms())
     }
 
     /// Counts a request towards a job's rate limit. Each `kind` of request has its own limit, so that a flood of
@@ -125,7 +135,7 @@ async fn cancel_run(
     IdempotencyKey(key): IdempotencyKey,
     RunToCancel(fire): RunToCancel,
     TaskInPath(id): TaskInPath,
-) -> Result<Tagged<Json<TaskRevision>>, ApiError> {
+) -> Result<WithEtag<Json<TaskRevision>>, ApiError> {
     let fire_id = fire.map(|fire| fire.to_string()).unwrap_or_default();
     let key = request_key(key, "cancel-run", Condition::None, fire_id.as_bytes());
     let advice = "Retrying may cancel a later run, unless the request had `fire_id` or an Idempotency-Key";
@@ -135,10 +145,11 @@ async fn cancel_run(
         fire,
     };
 
+    let timeout = context.limit;
     let audited = AuditedWrite::write(&id);
-    let cancelled = within(context.limit, api.jobs.calls.cancel(request)).await;
+    let cancelled = within(timeout, api.jobs.calls.cancel(request)).await;
     let cancelled =
-        cancelled.ok_or_else(|| timed_out(context.limit, "the run may or may not have been cancelled", advice))?;
+        cancelled.ok_or_else(|| timed_out(timeout, "the run may or may not have been cancelled", advice))?;
 
     let written = match cancelled {
         Ok(Some(revision)) => Ok(revision),
@@ -150,12 +161,12 @@ async fn cancel_run(
             Code::NotRunning,
             "no run of the task is running or waiting for a retry",
         )),
-        Err(failed) => Err(words_with("changed", advice.to_owned()).error(failed)),
+        Err(failed) => Err(error_wording_with_advice("changed", advice.to_owned()).error(failed)),
     };
     let revision = audited.end(written)?;
 
     let id = id.id().to_owned();
-    Ok(Tagged(revision, Json(TaskRevision { id, revision })))
+    Ok(WithEtag(revision, Json(TaskRevision { id, revision })))
 }
 
 /// The run to cancel, from `fire_id` in the optional body. `None` means all running and retrying runs.
@@ -215,13 +226,16 @@ async fn report(
 
 /// Validates a job's report, and forwards it to the task's leader. The URL is verified before the body is read, so that
 /// a forged request costs only a signature check.
+///
+/// If several workers have received the same job, each names itself in `claimant` to claim the sole right to run it.
+/// The response tells the worker whether it must stop.
 async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let jobs = &api.jobs;
     let timeout = request.context.limit;
     let (ticket, mut sender) = verify_report_url(api, token)?;
 
     let body: ClaimedReport = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
-    sender.claimant = claimant_of(body.claimant.as_deref())?;
+    sender.claimant = hash_claimant(body.claimant.as_deref())?;
     sender.is_in_doubt = body.in_doubt == Some(true);
     if sender.is_in_doubt && body.status != ReportStatus::Failed {
         return Err(malformed("`in_doubt` is allowed only with the status `failed`").into());
@@ -246,8 +260,8 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
     let advice = "It is safe to send it again";
     let result = stored.ok_or_else(|| timed_out(timeout, uncertainty, advice))?;
     match result {
-        Ok(Some(response)) => Ok(response),
-        Ok(None) => Err(ApiError::malformed(
+        Ok(ReportResult::Handled(response)) => Ok(response),
+        Ok(ReportResult::NeedsUpgrade) => Err(ApiError::malformed(
             "`claimant` and `in_doubt` are not supported until every node is upgraded: send the report without them",
         )),
         Err(Failed::NotDone(NotDone::TooMany { limit, retry_after_ms })) => {
@@ -261,26 +275,35 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
     }
 }
 
-/// Sends a report to the task's leader. Returns `None` if it needs a feature that some node lacks.
+enum ReportResult {
+    Handled(ClaimResponse),
+    /// The report uses a feature that some node lacks.
+    NeedsUpgrade,
+}
+
+/// Sends a job's report to the task's leader, with the details about its sender if every node supports those.
 async fn store_report(
     jobs: &Jobs,
     sender: ReportSender,
     ticket: JobTicket,
     report: StoredReport,
-) -> Result<Option<ClaimResponse>, Failed> {
+) -> Result<ReportResult, Failed> {
     let has_sender_details = sender != ReportSender::default();
     if has_sender_details {
-        let response = jobs.calls.report_by(sender, ticket, report.clone()).await?;
+        // `report_by` includes the sender, and returns `None` if some node is too old for that.
+        if let Some(response) = jobs.calls.report_by(sender, ticket, report.clone()).await? {
+            return Ok(ReportResult::Handled(response));
+        }
 
-        // The plain report below, which every release understands, would lose these two fields.
-        let needs_sender = sender.claimant.is_some() || sender.is_in_doubt;
-        if response.is_some() || needs_sender {
-            return Ok(response);
+        // The fallback below omits the sender. That is acceptable only for its flag `is_from_before_restore`.
+        if sender.claimant.is_some() || sender.is_in_doubt {
+            return Ok(ReportResult::NeedsUpgrade);
         }
     }
 
     let response = jobs.calls.report(ticket, report).await?;
-    Ok(Some(ClaimResponse::new(response, None)))
+    let fencing_token = None;
+    Ok(ReportResult::Handled(ClaimResponse::new(response, fencing_token)))
 }
 
 /// Checks the signature and expiry of the `token` in a long job's report URL. Returns the ticket in it, which
@@ -288,10 +311,8 @@ async fn store_report(
 fn verify_report_url(api: &ApiState, token: &str) -> Result<(JobTicket, ReportSender), ApiError> {
     let jobs = &api.jobs;
 
-    // First check whether this cluster signed the report URL itself. `open_restored` also accepts URLs of the cluster
-    // that this one was restored from, for runs due before the restore time; passing a time of 0 rules those out.
-    let own_ticket = jobs.urls.open_restored(token, || 0);
-    let Some(ticket) = own_ticket.or_else(|| jobs.urls.open_restored(token, || jobs.calls.restored_ms())) else {
+    let own_ticket = jobs.ticket_signed_by_this_cluster(token);
+    let Some(ticket) = own_ticket.or_else(|| jobs.ticket_signed_before_restore(token)) else {
         return Err(ApiError::new(
             Code::BadReportUrl,
             "this cluster has not signed this report URL",
@@ -311,7 +332,7 @@ fn verify_report_url(api: &ApiState, token: &str) -> Result<(JobTicket, ReportSe
 }
 
 /// Checks the field `claimant`, and returns its hash.
-fn claimant_of(given: Option<&str>) -> Result<Option<u128>, ApiError> {
+fn hash_claimant(given: Option<&str>) -> Result<Option<u128>, ApiError> {
     let Some(text) = given else { return Ok(None) };
 
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
@@ -353,11 +374,12 @@ fn validate_report(request: ClaimedReport, token: &str) -> Result<StoredReport, 
     )]
     let millionths = |progress: f64| (progress * 1e6).round() as u32;
     Ok(StoredReport {
+        // The task's leader fills in the time from its own clock.
         at_ms: 0,
         has_succeeded,
         progress: request.progress.map(millionths),
         message: message.replace(token, HIDDEN),
-        output: output::cleaned(&request.output.unwrap_or_default(), token),
+        output: output::redacted_tail(&request.output.unwrap_or_default(), token),
     })
 }
 

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use crate::auth::audit::Change;
 use crate::auth::url_visibility::UrlVisibility;
-use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
+use crate::http::{ApiError, Context, Json, Operation, Path, PathParameter, Routes, WithExtension};
 use crate::v1::channels::redacted_for;
 use crate::v1::directory::{edit_for, known};
 use crate::{ApiState, Shared};
@@ -120,10 +120,10 @@ async fn put(
     context: Context,
     Path(name): Path<Namespace>,
     Json(quota): Json<SetQuota>,
-) -> Result<Extended<Json<MeasuredNamespace>, Change>, ApiError> {
+) -> Result<WithExtension<Json<MeasuredNamespace>, Change>, ApiError> {
     let change = set(&api, &context, Some(&name), quota).await?;
     let status = status(&api, &*known(&api)?, name.as_str(), UrlVisibility::Whole).await;
-    Ok(Extended(Json(status), Some(change)))
+    Ok(WithExtension(Json(status), Some(change)))
 }
 
 static GET_DEFAULT: Operation = Operation {
@@ -151,9 +151,9 @@ async fn put_default(
     State(api): Shared,
     context: Context,
     Json(quota): Json<SetQuota>,
-) -> Result<Extended<Json<DefaultQuota>, Change>, ApiError> {
+) -> Result<WithExtension<Json<DefaultQuota>, Change>, ApiError> {
     let change = set(&api, &context, None, quota).await?;
-    Ok(Extended(get_default(State(api)).await?, Some(change)))
+    Ok(WithExtension(get_default(State(api)).await?, Some(change)))
 }
 
 /// Sets the quota of a namespace, or the default quota.

@@ -10,13 +10,14 @@ use crate::auth::audit::Change;
 use crate::http::Routes;
 use crate::http::call::{timed_out, within};
 use crate::http::context::Context;
-use crate::http::error::{ApiError, read_error};
+use crate::http::error::ApiError;
 use crate::http::input::{Path, PathParameter, Query, TaskInPath};
 use crate::http::operation::{Operation, READS, WRITES};
-use crate::http::output::{Extended, Json, Page, Tagged, next_page};
-use crate::v1::actions::Action;
+use crate::http::output::{Json, Page, WithEtag, WithExtension, next_page};
+use crate::v1::actions::{Action, BODY_REQUIRED};
 use crate::v1::page_tokens::PageTokens;
-use crate::v1::writes::{check_note, words};
+use crate::v1::reads::failed_read_error;
+use crate::v1::writes::{check_note, error_wording};
 use xcron_cluster::router::{Cursor, Failed};
 use xcron_core::features::periods::form::read_ledger;
 use xcron_core::intent::Intent;
@@ -62,10 +63,10 @@ async fn list(
     let page = within(timeout, api.tasks.periods(id, query))
         .await
         .ok_or_else(|| timed_out(timeout, "could not read the periods", "retry"))?;
-    // `read_error` would report every rejection as a missing task, even if the task only has no periods.
+    // `failed_read_error` would report every rejection as a missing task, even if the task only has no periods.
     let page = page.map_err(|failed| match failed {
-        Failed::Rejected(_) => words("read").error(failed),
-        _ => read_error(failed, "id"),
+        Failed::Rejected(_) => error_wording("read").error(failed),
+        _ => failed_read_error(failed),
     })?;
 
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
@@ -96,7 +97,7 @@ impl PathParameter for PeriodLabel {
 async fn resolve(
     State(api): Shared,
     Path(PeriodLabel(label)): Path<PeriodLabel>,
-    Action(target, request): Action<ResolvePeriod, true>,
+    Action(action, request): Action<ResolvePeriod, BODY_REQUIRED>,
 ) -> Audited {
     check_note(&request.note, "why no run is needed")?;
 
@@ -104,8 +105,8 @@ async fn resolve(
     let change = Change::of("resolve", &request);
     let intent = Intent::ResolvePeriod(label, request.note);
 
-    let response = target.apply(&api, &name, intent, words("resolved")).await?;
-    Ok(Extended(response, Some(change)))
+    let response = action.apply(&api, &name, intent, error_wording("resolved")).await?;
+    Ok(WithExtension(response, Some(change)))
 }
 
 static LEDGERS: Operation = Operation {
@@ -134,7 +135,7 @@ async fn ledgers(
     let (ledgers, next) = within(timeout, api.tasks.retired_ledgers(only_namespace, from, query.size()))
         .await
         .ok_or_else(|| timed_out(timeout, "could not read the ledgers", "retry"))?
-        .map_err(|failed| read_error(failed, "id"))?;
+        .map_err(failed_read_error)?;
 
     let mut page = LedgerPage::default();
     page.ledgers = ledgers;
@@ -144,7 +145,7 @@ async fn ledgers(
     Ok(Page(Json(page), link))
 }
 
-type Audited = Result<Extended<Tagged<Json<TaskRevision>>, Change>, ApiError>;
+type Audited = Result<WithExtension<WithEtag<Json<TaskRevision>>, Change>, ApiError>;
 
 static IMPORT: Operation = Operation {
     id: "importLedger",
@@ -155,12 +156,14 @@ static IMPORT: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/import-ledger")
 };
 
-async fn import(State(api): Shared, Action(target, content): Action<LedgerContent, true>) -> Audited {
+async fn import(State(api): Shared, Action(action, content): Action<LedgerContent, BODY_REQUIRED>) -> Audited {
     let intent = Intent::ImportLedger(read_ledger(&content, api.clock.wall_ms())?);
     let change = Change::of("ledger", &[content.ledger.first, content.ledger.next]);
 
-    let response = target.apply(&api, "import ledger", intent, words("imported")).await?;
-    Ok(Extended(response, Some(change)))
+    let response = action
+        .apply(&api, "import ledger", intent, error_wording("imported"))
+        .await?;
+    Ok(WithExtension(response, Some(change)))
 }
 
 static PURGE: Operation = Operation {
@@ -172,10 +175,10 @@ static PURGE: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/purge-ledger")
 };
 
-async fn purge(State(api): Shared, Action(target, request): Action<PurgeLedger, true>) -> Audited {
+async fn purge(State(api): Shared, Action(action, request): Action<PurgeLedger, BODY_REQUIRED>) -> Audited {
     check_note(&request.note, "why the ledger is no longer needed")?;
-    let purged = target
-        .apply(&api, "purge ledger", Intent::PurgeLedger, words("purged"))
+    let purged = action
+        .apply(&api, "purge ledger", Intent::PurgeLedger, error_wording("purged"))
         .await?;
-    Ok(Extended(purged, Some(Change::of("purge", &request))))
+    Ok(WithExtension(purged, Some(Change::of("purge", &request))))
 }

@@ -6,7 +6,7 @@ use axum::extract::State;
 
 use crate::auth::audit::Change;
 use crate::http::call::{timed_out, within};
-use crate::http::output::Extended;
+use crate::http::output::WithExtension;
 use crate::http::{ApiError, Context, IdempotencyKey, Json, Operation, Query, Routes};
 use crate::v1::fires::Wanted;
 use crate::v1::paging::incomplete;
@@ -101,7 +101,7 @@ async fn resolve(
     IdempotencyKey(key): IdempotencyKey,
     namespace: Namespace,
     Json(request): Json<ResolveRequest>,
-) -> Result<Extended<Json<ResolveResponse>, Change>, ApiError> {
+) -> Result<WithExtension<Json<ResolveResponse>, Change>, ApiError> {
     let (request, note) = request.into_parts();
     check_note(&note, "why no retry is needed")?;
     let is_dry_run = request.dry_run == Some(true);
@@ -115,7 +115,7 @@ async fn resolve(
     let fires: Vec<_> = response.fires.iter().chain(unknown).collect();
     let what = serde_json::json!({"note": note, "count": fires.len(), "fires": fires[..fires.len().min(AUDITED_MAX)]});
     let change = (!is_dry_run && !fires.is_empty()).then(|| Change::of("resolve", &what));
-    Ok(Extended(Json(response.into()), change))
+    Ok(WithExtension(Json(response.into()), change))
 }
 
 /// Resolves the selected runs with `note`, or else redrives them.
@@ -140,7 +140,13 @@ async fn act(
     let results = if is_dry_run {
         selection.fires.iter().map(|_| Ok(())).collect()
     } else {
-        RunWrites { limit, key, note }.send(api, selection.fires.clone()).await
+        RunWrites {
+            timeout: limit,
+            key,
+            note,
+        }
+        .send(api, selection.fires.clone())
+        .await
     };
 
     let mut response = RedriveResponse {
@@ -239,7 +245,7 @@ async fn by_filter(
         next: found
             .next
             .map(|next| tokens.token(&format!("{before_ms}.{}", next.text()))),
-        missing: found.missing,
+        missing: found.unreadable_groups,
     })
 }
 

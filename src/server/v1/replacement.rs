@@ -16,7 +16,7 @@ use axum::http::header::{IF_MATCH, USER_AGENT};
 use crate::ApiState;
 use crate::http::headers::if_match;
 use crate::http::{ApiError, Incoming, Input, JsonBytes, Signature, call};
-use crate::v1::writes::words;
+use crate::v1::writes::error_wording;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::form::read;
 use xcron_core::form::replace::{fields_to_keep, is_written_back, keeping};
@@ -34,7 +34,7 @@ type Body = JsonBytes<DefinitionSchema>;
 pub(super) struct Replacement {
     pub(super) json: Body,
     timeout: Option<Duration>,
-    writer: Writer,
+    client: ClientKind,
 }
 
 impl Input for Replacement {
@@ -45,7 +45,7 @@ impl Input for Replacement {
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(Self {
             timeout: request.context.limit,
-            writer: Writer::of(request),
+            client: ClientKind::of(request),
             json: Body::extract(request).await?,
         })
     }
@@ -55,20 +55,22 @@ impl Input for Replacement {
 ///
 /// The deploy tools of releases 0.3.0 and 0.4.0 remove a field by omitting it, and send neither their fields nor their
 /// version. Other programs with the SDKs of those releases can send requests that look the same.
-enum Writer {
+enum ClientKind {
     /// The value of `xcron-known-fields`.
     Declared(String),
     /// Looks like a write by `xcron apply` of release 0.3.0.
-    UnmarkedApply,
-    /// The plan of an `xcron apply` of release 0.3.0 or 0.4.0, or the write that a marked plan has announced. The value
-    /// is the field that the release removes by omitting it.
-    Planned(&'static str),
+    ApplyWithoutPlanMark,
+    /// The plan of an `xcron apply` of release 0.3.0 or 0.4.0, or the write that a marked plan has announced.
+    PlannedApply {
+        /// The field that this release removes by omitting it.
+        removable_field: &'static str,
+    },
     /// Looks like the Java class `Schedules` of either release.
     JavaSchedules,
     Unknown,
 }
 
-impl Writer {
+impl ClientKind {
     /// Identifies the client, to tell whether it omits a field in order to remove it, or because it does not know it.
     ///
     /// Current clients declare their fields in a header. Older deploy tools are recognised by the shape of their
@@ -79,21 +81,22 @@ impl Writer {
             return Self::Declared(fields.to_str().unwrap_or_default().to_owned());
         }
 
-        let has_parameter = |parameter| request.query().split('&').any(|pair| pair.starts_with(parameter));
         let is_conditional = headers.contains_key(IF_MATCH);
-        // `xcron apply` first plans with a dry run. Its write then returns the plan's revision in `If-Match`, including
-        // the `PLAN_MARK` bit if a node has set it.
-        let is_plan = has_parameter("revive=true") && has_parameter("dry_run=true");
-        let is_marked = matches!(if_match(headers), Ok(Some(PLAN_MARK..)));
-        let is_planned = is_plan || is_marked;
-        let may_be_apply = headers.contains_key("idempotency-key") && has_parameter("namespace=");
+        let may_be_apply = headers.contains_key("idempotency-key") && has_parameter(request, "namespace=");
+        let is_planned_apply = is_plan_or_planned_write(request) && may_be_apply;
 
-        // The `xcron apply` of release 0.3.0 sends no user agent, and that of 0.4.0 sends `xcron-rust`.
         match headers.get(USER_AGENT) {
-            None if may_be_apply && is_planned => Self::Planned("period"),
-            None if may_be_apply && is_conditional => Self::UnmarkedApply,
-            Some(agent) if agent == "xcron-rust" && may_be_apply && is_planned => Self::Planned("overdue_after"),
-            Some(agent) if agent == "xcron-java" && is_conditional && has_parameter("revive=true") => {
+            // The command `xcron apply` of release 0.3.0 sends no user agent.
+            None if is_planned_apply => Self::PlannedApply {
+                removable_field: "period",
+            },
+            None if may_be_apply && is_conditional => Self::ApplyWithoutPlanMark,
+            // The same command of release 0.4.0.
+            Some(agent) if agent == "xcron-rust" && is_planned_apply => Self::PlannedApply {
+                removable_field: "overdue_after",
+            },
+            // The class `Schedules` in the Java SDK of either release.
+            Some(agent) if agent == "xcron-java" && is_conditional && has_parameter(request, "revive=true") => {
                 Self::JavaSchedules
             }
             _ => Self::Unknown,
@@ -104,27 +107,43 @@ impl Writer {
     fn knows(&self, field: &str, body: &str) -> bool {
         match (self, field) {
             (Self::Declared(fields), _) => fields.split(',').any(|known| ["*", field].contains(&known.trim())),
-            (Self::UnmarkedApply | Self::JavaSchedules, "period") => !is_written_back(body),
+            (Self::ApplyWithoutPlanMark | Self::JavaSchedules, "period") => !is_written_back(body),
             (Self::JavaSchedules, "overdue_after") => true,
-            (Self::Planned(known), _) => field == *known,
+            (Self::PlannedApply { removable_field }, _) => field == *removable_field,
             _ => false,
         }
     }
 }
 
+fn has_parameter(request: &Incoming, prefix: &str) -> bool {
+    request.query().split('&').any(|pair| pair.starts_with(prefix))
+}
+
+/// Whether the request looks like the dry run with which `xcron apply` plans, or sends back a revision that such a plan
+/// has marked because it removes a field.
+fn is_plan_or_planned_write(request: &Incoming) -> bool {
+    let is_plan = has_parameter(request, "revive=true") && has_parameter(request, "dry_run=true");
+    let is_marked = matches!(if_match(&request.parts.headers), Ok(Some(revision)) if revision & PLAN_MARK != 0);
+    is_plan || is_marked
+}
+
 impl Replacement {
     /// The request's precondition, without the mark of a plan.
-    pub(super) fn unmarked(&self, condition: Condition) -> Condition {
-        match (&self.writer, condition) {
-            (Writer::Planned(_), Condition::Revision(revision)) => Condition::Revision(revision & !PLAN_MARK),
+    pub(super) fn without_removal_mark(&self, condition: Condition) -> Condition {
+        match (&self.client, condition) {
+            (ClientKind::PlannedApply { .. }, Condition::Revision(revision)) => {
+                Condition::Revision(revision & !PLAN_MARK)
+            }
             _ => condition,
         }
     }
 
     /// If this request is a plan, returns the field that its write could remove only with a mark.
     pub(super) fn planned_removal(&self) -> Option<PlannedRemoval> {
-        match self.writer {
-            Writer::Planned(field) if is_written_back(&self.text()) => Some(PlannedRemoval { field }),
+        match self.client {
+            ClientKind::PlannedApply { removable_field: field } if is_written_back(&self.text()) => {
+                Some(PlannedRemoval { field })
+            }
             _ => None,
         }
     }
@@ -141,18 +160,23 @@ impl Replacement {
         let parsed = read::replacement(&self.json.bytes, id.namespace(), now_ms);
 
         let body = &*self.text();
-        let fields = fields_to_keep(body, &parsed, |field| self.writer.knows(field, body));
+        // A parse error is not final yet: the body may be invalid only because it lacks the stored `period`.
+        let fields = fields_to_keep(body, &parsed, |field| self.client.knows(field, body));
         if fields.is_empty() {
             return Ok((parsed.map_err(read::DefinitionError::into_invalid)?, None));
         }
 
         let stored = call::within(self.timeout, api.tasks.read(id.clone(), Consistency::Linearizable)).await;
         match stored.ok_or_else(|| call::timed_out(self.timeout, "the task was not updated", "try again"))? {
-            Ok(stored) => Ok(keeping(&fields, body, &stored.task.definition, id.namespace(), now_ms)?),
+            Ok(stored) => {
+                let (merged_definition, note) =
+                    keeping(&fields, body, &stored.task.definition, id.namespace(), now_ms)?;
+                Ok((merged_definition, note))
+            }
             // The task does not exist, so there is nothing to keep.
             Err(Failed::Rejected(_)) => Ok((parsed.map_err(read::DefinitionError::into_invalid)?, None)),
             // Word the failed read as a failed update, which is what the client asked for.
-            Err(failed) => Err(words("updated").error(failed)),
+            Err(failed) => Err(error_wording("updated").error(failed)),
         }
     }
 }
@@ -164,7 +188,7 @@ pub(super) struct PlannedRemoval {
 
 impl PlannedRemoval {
     /// Marks the revision of the plan's `diff`, if the diff removes the field.
-    pub(super) fn mark(&self, diff: &mut TaskDiff) {
+    pub(super) fn mark_revision(&self, diff: &mut TaskDiff) {
         let mut changes = diff.changes.iter();
         if changes.any(|change| change.field.starts_with(self.field) && change.to.is_none()) {
             diff.revision |= PLAN_MARK;

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::marker::PhantomData;
+use std::time::Duration;
 
 use axum::extract::State;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -10,10 +11,10 @@ use serde::Serialize;
 
 use crate::Shared;
 use crate::auth::audit::Change;
-use crate::http::{ApiError, Extended, Json, Operation, Path, PathParameter, QueryFirst, Routes};
+use crate::http::{ApiError, Json, Operation, Path, PathParameter, QueryFirst, Routes, WithExtension};
 use crate::v1::directory::{Editor, ResourceCall};
-use xcron_core::directory::Directory;
 use xcron_core::directory::resource::Resource;
+use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::flow_key;
 use xcron_types::alerts::Removed;
 use xcron_types::id::TaskId;
@@ -23,41 +24,42 @@ use xcron_types::resources::{Owned, ResourceQuery};
 
 /// The type-specific behaviour of a [`Resource`], such as a calendar or a channel, in the generic list, get, put and
 /// delete routes.
-pub(super) trait Served: Resource<Definition: JsonSchema + Send> + Send + Sync {
+pub(super) trait ApiResource: Resource<Definition: JsonSchema + Send> + Send + Sync {
     const NAME: &'static str;
     const EXAMPLE: &'static str;
     const NOT_FOUND: Code;
 
-    type Shown: Serialize + JsonSchema + Send;
+    type Response: Serialize + JsonSchema + Send;
 
-    fn shown(&self, call: &ResourceCall, name: &str) -> Self::Shown;
+    fn to_response(&self, request: &ResourceCall, name: &str) -> Self::Response;
 
     /// Adds live status, such as delivery failures, to the response. This needs a separate read, because the status is
     /// stored in the tasks' Raft groups, while the resource is in the directory (the replicated cluster settings).
-    fn add_status(_call: &ResourceCall, _shown: &mut [Owned<Self::Shown>]) -> impl Future<Output = ()> + Send {
+    fn add_status(_request: &ResourceCall, _response: &mut [Owned<Self::Response>]) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    fn accept(call: &ResourceCall, given: Self::Definition) -> Result<Self, Invalid> {
-        Self::read(given, call.api.clock.wall_ms())
+    /// Validates the definition in a request, and converts it to the stored form.
+    fn from_definition(request: &ResourceCall, given: Self::Definition) -> Result<Self, Invalid> {
+        Self::read(given, request.api.clock.wall_ms())
     }
 
     /// Adds the effects that the write would have to the response of a dry run.
-    fn preview(&self, _call: &ResourceCall, _shown: &mut Self::Shown) -> impl Step<()> {
+    fn add_dry_run_effects(&self, _request: &ResourceCall, _response: &mut Self::Response) -> impl Step<()> {
         async { Ok(()) }
     }
 
     /// Called after the resource has been stored, for follow-up work such as sending it to every Raft group.
-    fn written(&self, _call: &ResourceCall, _shown: &mut Self::Shown) -> impl Step<()> {
+    fn after_write(&self, _request: &ResourceCall, _response: &mut Self::Response) -> impl Step<()> {
         async { Ok(()) }
     }
 
     /// Deletes the resource, and returns the Raft groups that have not confirmed the delete.
-    fn delete(call: &ResourceCall) -> impl Step<Vec<u16>> {
-        async { call.edit(Self::remove(call.key())).await.map(|()| Vec::new()) }
+    fn delete(request: &ResourceCall) -> impl Step<Vec<u16>> {
+        async { request.edit(Self::remove(request.key())).await.map(|()| Vec::new()) }
     }
 
-    fn audited(&self) -> Change {
+    fn audit_change(&self) -> Change {
         Change::of(Self::WORD, &self.show())
     }
 }
@@ -66,14 +68,14 @@ pub(super) trait Step<T>: Future<Output = Result<T, ApiError>> + Send {}
 
 impl<T, F: Future<Output = Result<T, ApiError>> + Send> Step<T> for F {}
 
-pub(super) fn routes<R: Served>([of_list, of_get, of_put, of_delete]: [&Operation; 4]) -> Routes {
+pub(super) fn routes<R: ApiResource>([of_list, of_get, of_put, of_delete]: [&Operation; 4]) -> Routes {
     let reads = Routes::default().route(of_list, list::<R>).route(of_get, get::<R>);
     reads.route(of_put, put::<R>).route(of_delete, delete::<R>)
 }
 
 pub(super) struct Name<R>(pub(super) String, pub(super) PhantomData<R>);
 
-impl<R: Served> PathParameter for Name<R> {
+impl<R: ApiResource> PathParameter for Name<R> {
     const DESCRIPTION: &str = R::NAME;
     const EXAMPLE: &str = R::EXAMPLE;
 
@@ -110,7 +112,12 @@ impl<R: Resource, T: JsonSchema> JsonSchema for List<R, T> {
 }
 
 impl ResourceCall {
-    pub(super) fn find<R: Served>(&self) -> Result<&R, ApiError> {
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        self.editor.limit
+    }
+
+    /// Looks up the resource that the request names, as it was before the request.
+    pub(super) fn find<R: ApiResource>(&self) -> Result<&R, ApiError> {
         R::table(&self.directory).get(&self.key()).ok_or_else(|| {
             let namespace = &self.editor.namespace;
             let message = format!("namespace {namespace} has no {} named {:?}", R::NOUN, self.name);
@@ -118,67 +125,82 @@ impl ResourceCall {
         })
     }
 
-    fn shown<R: Served>(&self, directory: &Directory, name: &str, resource: &R) -> Owned<R::Shown> {
+    fn response_with_owner<R: ApiResource>(
+        &self,
+        directory: &Directory,
+        name: &str,
+        resource: &R,
+    ) -> Owned<R::Response> {
         let owner = directory.owner(R::WORD, &flow_key(&self.editor.namespace, name));
-        Owned::new(resource.shown(self, name), owner.cloned())
+        Owned::new(resource.to_response(self, name), owner.cloned())
     }
 }
 
-async fn list<R: Served>(State(api): Shared, editor: Editor) -> Result<Json<List<R, R::Shown>>, ApiError> {
-    let call = editor.reading(api, String::new()).await?;
-    let resources = call.directory.resources_of::<R>(call.editor.namespace.as_str());
-    let mut shown: Vec<_> = resources
-        .map(|(name, resource)| call.shown(&call.directory, name, resource))
+async fn list<R: ApiResource>(State(api): Shared, caller: Editor) -> Result<Json<List<R, R::Response>>, ApiError> {
+    let request = caller.reading(api, String::new()).await?;
+    let resources = request.directory.resources_of::<R>(request.editor.namespace.as_str());
+    let mut response: Vec<_> = resources
+        .map(|(name, resource)| request.response_with_owner(&request.directory, name, resource))
         .collect();
-    R::add_status(&call, &mut shown).await;
-    Ok(Json(List(shown, PhantomData)))
+    R::add_status(&request, &mut response).await;
+    Ok(Json(List(response, PhantomData)))
 }
 
-async fn get<R: Served>(
+async fn get<R: ApiResource>(
     State(api): Shared,
     Path(Name(name, _)): Path<Name<R>>,
-    editor: Editor,
-) -> Result<Json<Owned<R::Shown>>, ApiError> {
-    let call = editor.reading(api, name).await?;
-    let mut shown = call.shown(&call.directory, &call.name, call.find::<R>()?);
-    R::add_status(&call, std::slice::from_mut(&mut shown)).await;
-    Ok(Json(shown))
+    caller: Editor,
+) -> Result<Json<Owned<R::Response>>, ApiError> {
+    let request = caller.reading(api, name).await?;
+    let mut response = request.response_with_owner(&request.directory, &request.name, request.find::<R>()?);
+    R::add_status(&request, std::slice::from_mut(&mut response)).await;
+    Ok(Json(response))
 }
 
-/// Creates or replaces a resource. A dry run only reports what the write would change.
-async fn put<R: Served>(
+/// Creates or replaces a resource, such as a calendar, in the directory (the cluster's replicated settings). A dry run
+/// only reports what the write would change.
+async fn put<R: ApiResource>(
     State(api): Shared,
-    editor: Editor,
+    caller: Editor,
     Path(Name(name, _)): Path<Name<R>>,
     QueryFirst(query): QueryFirst<ResourceQuery>,
     Json(definition): Json<R::Definition>,
-) -> Result<Extended<Json<Owned<R::Shown>>, Change>, ApiError> {
-    let call = editor.writing(api, name).await?;
-    let edit = R::accept(&call, definition)?.put(call.key(), call.api.clock.wall_ms());
-    let edited_directory = call.put(edit, &query).await?;
+) -> Result<WithExtension<Json<Owned<R::Response>>, Change>, ApiError> {
+    // Load the newest directory, against which the definition is validated.
+    let request = caller.writing(api, name).await?;
+    let edit = edit_that_stores::<R>(&request, definition)?;
 
-    let resource = &R::table(&edited_directory)[&call.key()];
-    let mut shown = call.shown(&edited_directory, &call.name, resource);
+    // `put` commits the edit, or only checks it in a dry run. Both return a copy of the directory with the edit.
+    let edited_directory = request.put(edit, &query).await?;
+    let resource = &R::table(&edited_directory)[&request.key()];
+    let mut response = request.response_with_owner(&edited_directory, &request.name, resource);
+
     if query.dry_run == Some(true) {
-        resource.preview(&call, &mut shown.resource).await?;
-        return Ok(Extended(Json(shown), None));
+        resource.add_dry_run_effects(&request, &mut response.resource).await?;
+        let audit_change = None;
+        return Ok(WithExtension(Json(response), audit_change));
     }
 
-    resource.written(&call, &mut shown.resource).await?;
-    R::add_status(&call, std::slice::from_mut(&mut shown)).await;
-    Ok(Extended(Json(shown), Some(resource.audited())))
+    resource.after_write(&request, &mut response.resource).await?;
+    R::add_status(&request, std::slice::from_mut(&mut response)).await;
+    Ok(WithExtension(Json(response), Some(resource.audit_change())))
 }
 
-async fn delete<R: Served>(
+fn edit_that_stores<R: ApiResource>(request: &ResourceCall, definition: R::Definition) -> Result<Edit, Invalid> {
+    let resource = R::from_definition(request, definition)?;
+    Ok(resource.put(request.key(), request.api.clock.wall_ms()))
+}
+
+async fn delete<R: ApiResource>(
     State(api): Shared,
-    editor: Editor,
+    caller: Editor,
     Path(Name(name, _)): Path<Name<R>>,
 ) -> Result<Json<Removed>, ApiError> {
-    let call = editor.writing(api, name).await?;
-    call.find::<R>()?;
+    let request = caller.writing(api, name).await?;
+    request.find::<R>()?;
     Ok(Json(Removed {
-        unconfirmed_groups: R::delete(&call).await?,
-        name: call.name,
+        unconfirmed_groups: R::delete(&request).await?,
+        name: request.name,
         deleted: true,
     }))
 }

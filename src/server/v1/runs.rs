@@ -108,6 +108,7 @@ fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, 
 
 /// Converts a finished or unfinished run for the response.
 fn show(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, now_ms: u64) -> Run {
+    // A run's id is derived from one revision of the task's definition, which need not be the current one.
     let (fire, revision, attempts) = match stage {
         RunStage::Finished(outcome) => (outcome.fire, outcome.id_revision(), outcome.attempts),
         RunStage::InProgress { live, revision, .. } => (live.fire, revision, live.attempts),
@@ -130,6 +131,7 @@ fn show(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, 
 
     // No receiver has seen the id of a run that ended without an attempt.
     let has_id = attempts > 0 || outcome.is_none();
+    // A receiver's response may contain secrets, so only a caller who may see unmasked URLs gets its excerpt.
     let shows_excerpt = visibility == UrlVisibility::Whole && !summary.excerpt.is_empty();
 
     Run {
@@ -141,6 +143,7 @@ fn show(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, 
         cause: reason.and_then(|reason| reason.cause().map(str::to_owned)),
         fire_id: has_id.then(|| fire.id(summary.task.key(), revision).to_string()),
         trigger: fire.trigger.into(),
+        // One outcome can stand for several due times, as when a series of them was skipped.
         dues: outcome.map_or(1, |outcome| outcome.count),
         attempts,
         due_at: Timestamp::from_millis(fire.due_ms),

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use crate::ApiState;
 use crate::http::ApiError;
-use crate::http::call::show;
-use xcron_cluster::router::Consistency;
+use crate::v1::reads::read_task;
 use xcron_core::features::overdue::item::command;
 use xcron_core::task::{FireKey, TaskState, TaskView, Trigger};
 use xcron_types::id::TaskId;
@@ -38,7 +37,7 @@ pub(super) async fn describe(
 ) -> Result<RunReport, ApiError> {
     let timeout = if must_identify { timeout } else { Some(WARNING_TIME) };
 
-    match show(api, timeout, id, Consistency::Linearizable, "id").await {
+    match read_task(api, timeout, id).await {
         Ok(view) => Ok(RunReport {
             run: if must_identify { find(&view, key) } else { None },
             warning: second_run_warning(&view, key),
@@ -81,56 +80,58 @@ fn second_run_warning(TaskView { task, state }: &TaskView, key: u128) -> Option<
 /// Returns the run started by the write with the stored idempotency key `key`. Returns `None` if the task's state no
 /// longer identifies that run.
 fn find(view: &TaskView, key: u128) -> Option<StartedRun> {
-    let (fire, revision) = match xcron_core::features::periods::list::started_by(&view.state, key) {
+    let (run, revision) = match xcron_core::features::periods::list::started_by(&view.state, key) {
         // The id of a period's run does not depend on the revision.
-        Some(fire) => (fire, 0),
+        Some(run) => (run, 0),
         None => find_manual_run(&view.state, key)?,
     };
 
     Some(StartedRun {
-        fire_id: fire.id(view.task.id.key(), revision).to_string(),
-        due_at: Timestamp::from_millis(fire.due_ms),
+        fire_id: run.id(view.task.id.key(), revision).to_string(),
+        due_at: Timestamp::from_millis(run.due_ms),
     })
 }
 
-/// Returns the manual run that the write with `key` has started, and the revision in that run's id.
+/// Returns the run that the "run now" request with the idempotency key `key` has started, and the task revision from
+/// which that run's id is derived.
 fn find_manual_run(state: &TaskState, key: u128) -> Option<(FireKey, u32)> {
     let live_runs = state.live.iter().map(|live| (live.fire, state.id_revision(live.fire)));
     let ended_runs = state.outcomes.iter().map(|ended| (ended.fire, ended.id_revision()));
     let runs = live_runs.chain(ended_runs);
 
-    for (fire, revision) in runs.clone() {
-        if state.tracking.manual_runs.contains(&(key, fire.number)) {
-            return Some((fire, revision));
+    for (run, revision) in runs.clone() {
+        if state.tracking.manual_runs.contains(&(key, run.number)) {
+            return Some((run, revision));
         }
     }
 
-    // Release 0.2.0 records only the time of each write.
+    // Release 0.2.0 does not fill `manual_runs`. Fall back on `answered`, the keys and times of the task's recent
+    // writes: a manual run is due at the time of the write that started it.
     let writes: Vec<_> = state
         .answered
         .iter()
         .map(|write| (write.request, write.at_ms))
         .collect();
-    started_by(key, &writes, runs.collect())
+    match_run_by_write_time(key, &writes, runs.collect())
 }
 
-/// Matches the write with `key` to its manual run by timestamp. Returns the run and its revision, or `None` if there is
-/// no certain match.
+/// Finds the manual run that is due at the time of the write with the idempotency key `key`. Each of the `runs` comes
+/// with the task revision that its id is derived from. Returns `None` if there is no certain match.
 ///
 /// `writes` has idempotency keys and times, oldest first. Runs started in the same millisecond are numbered in that
 /// order.
-fn started_by(key: u128, writes: &[(u128, u64)], mut runs: Vec<(FireKey, u32)>) -> Option<(FireKey, u32)> {
-    let &(_, at_ms) = writes.iter().find(|(request, _)| *request == key)?;
+fn match_run_by_write_time(key: u128, writes: &[(u128, u64)], mut runs: Vec<(FireKey, u32)>) -> Option<(FireKey, u32)> {
+    let &(_, at_ms) = writes.iter().find(|(write_key, _)| *write_key == key)?;
     let simultaneous_keys: Vec<u128> = writes
         .iter()
         .filter(|(_, written_ms)| *written_ms == at_ms)
-        .map(|(request, _)| *request)
+        .map(|(write_key, _)| *write_key)
         .collect();
 
-    runs.retain(|(fire, _)| fire.trigger == Trigger::Manual && fire.due_ms == at_ms);
+    runs.retain(|(run, _)| run.trigger == Trigger::Manual && run.due_ms == at_ms);
     runs.sort_unstable();
 
-    let position = simultaneous_keys.iter().position(|request| *request == key)?;
+    let position = simultaneous_keys.iter().position(|write_key| *write_key == key)?;
     // If the counts differ, the match is ambiguous: one write was of another kind, or a run is no longer stored.
     (runs.len() == simultaneous_keys.len()).then(|| runs[position])
 }
@@ -154,7 +155,8 @@ mod tests {
             manual(4, 1),
             manual(6, 5),
         ];
-        let number = |key| started_by(key, &writes, runs.map(|fire| (fire, 1)).to_vec()).map(|(fire, _)| fire.number);
+        let number =
+            |key| match_run_by_write_time(key, &writes, runs.map(|run| (run, 1)).to_vec()).map(|(run, _)| run.number);
         assert_eq!(
             [10, 11, 12, 13, 99].map(number),
             [Some(1), Some(2), Some(3), None, None]

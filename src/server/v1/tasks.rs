@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use arming::ArmingOptions;
+use arming::PutMode;
 use axum::extract::State;
 use responses::{TaskDeleted, WriteResponse};
 use sizes::SizeLimits;
@@ -11,20 +11,21 @@ use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{self, random_id, random_key, write};
 use crate::http::{
     ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, JsonBytes, Operation,
-    Query, QueryFirst, READS, Routes, Signature, Tagged, TaskInPath, Upserted, WRITES,
+    Query, QueryFirst, READS, Routes, Signature, TaskInPath, Upserted, WRITES, WithEtag,
 };
-use crate::v1::bursts::Note;
+use crate::v1::bursts::BurstNote;
 use crate::v1::explain::attach_calendar;
+use crate::v1::reads::read_task;
 use crate::v1::replacement::Replacement;
 use crate::v1::writes::{
-    distant_retry_note, id_from_key, key_reused, location, no_effect_notes, request_key, words, words_with, write_notes,
+    distant_retry_note, error_wording, error_wording_with_advice, id_from_key, location, no_effect_notes, request_key,
+    reword_if_id_taken, write_notes,
 };
 use crate::{ApiState, Shared};
-use xcron_cluster::router::Consistency;
 use xcron_core::form::read;
 use xcron_core::intent::{Condition, Intent, Written};
 use xcron_core::release::Feature;
-use xcron_core::task::TaskView;
+use xcron_core::task::{TaskState, TaskView};
 use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
@@ -77,19 +78,19 @@ async fn create(
     sizes: SizeLimits,
     namespace: Namespace,
     body: JsonBytes<TaskSpec>,
-) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
+) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
     let WriteOptions {
         timeout,
-        key,
+        idempotency_key,
         is_dry_run,
     } = options;
     let (id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
     drop(body);
-    api.jobs.check(&definition)?;
+    api.jobs.require_public_url_for_job(&definition)?;
 
     // An id that is derived from the idempotency key lets a retry find the same task.
-    let is_named_by_key = id.is_none() && key.is_some();
-    let id = id.or_else(|| key.map(|key| id_from_key(key, &namespace)));
+    let is_named_by_key = id.is_none() && idempotency_key.is_some();
+    let id = id.or_else(|| idempotency_key.map(|key| id_from_key(key, &namespace)));
     sizes.check(&api, timeout, id.as_ref(), &definition.callback).await?;
 
     let intent = Intent::Create(definition);
@@ -106,14 +107,20 @@ async fn create(
     }
 
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
-    let error_words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
+    let error_words = error_wording_with_advice("created", format!("It is safe to retry with the id {}", id.id()));
     // Prepare the notes first, because the write consumes the intent.
     let has_period = intent.period().is_some();
     let mut notes = write_notes(&api, &id, &intent);
-    let burst_note = Note::of(&api, &id, &intent);
+    let burst_note = BurstNote::prepare(&api, &id, &intent);
 
-    let written = write(&api, timeout, key, id.clone(), intent, &error_words).await;
-    let written = written.map_err(|error| if is_named_by_key { key_reused(error) } else { error })?;
+    let written = write(&api, timeout, idempotency_key, id.clone(), intent, &error_words).await;
+    let written = written.map_err(|error| {
+        if is_named_by_key {
+            reword_if_id_taken(error)
+        } else {
+            error
+        }
+    })?;
 
     if written.is_new && has_period {
         notes.extend(Box::pin(new_ledger_notes(&api, timeout, &id)).await);
@@ -138,11 +145,11 @@ async fn get(
     visibility: UrlVisibility,
     TaskInPath(id): TaskInPath,
     QueryFirst(query): QueryFirst<ReadQuery>,
-) -> Result<Tagged<Json<TaskInfo>>, ApiError> {
+) -> Result<WithEtag<Json<TaskInfo>>, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
     let stored = call::show(&api, context.limit, id, consistency, "id").await?;
     let task = view::described(&api, &stored, visibility, query.describe)?;
-    Ok(Tagged(task.revision, Json(task)))
+    Ok(WithEtag(task.revision, Json(task)))
 }
 
 static REPLACE: Operation = Operation {
@@ -161,40 +168,59 @@ static REPLACE: Operation = Operation {
 async fn replace(
     State(api): Shared,
     Conditions(condition): Conditions,
-    EditOptions(mut options, open_runs): EditOptions,
-    arming: ArmingOptions,
+    EditOptions(mut options, open_runs_policy): EditOptions,
+    put_mode: PutMode,
     sizes: SizeLimits,
     body: Replacement,
     TaskInPath(id): TaskInPath,
-) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
-    options.key = request_key(options.key, &arming.name(), condition, &body.json.bytes);
-    // An older `xcron apply` removes a field by omitting it. Its dry run gets a marked revision, which its write sends
-    // back in `If-Match` to show that the removal is meant. The mark is no part of the real revision.
-    let condition = body.unmarked(condition);
+) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
+    options.idempotency_key = request_key(
+        options.idempotency_key,
+        &put_mode.request_name(),
+        condition,
+        &body.json.bytes,
+    );
+    // An older `xcron apply` confirms the removal of a field in two steps:
+    // 1. Its dry run gets a revision with a mark (one extra bit), which is added at the end of this function.
+    // 2. Its write sends that revision as the precondition, from which the mark must be stripped.
+    let condition = body.without_removal_mark(condition);
     let planned_removal = body.planned_removal();
 
     let (definition, kept_fields_note) = body.read(&api, &id).await?;
-    api.jobs.check(&definition)?;
+    api.jobs.require_public_url_for_job(&definition)?;
     sizes
         .check(&api, options.timeout, Some(&id), &definition.callback)
         .await?;
 
-    // In a create-only `PUT`, an idempotency key distinguishes a retry by the task's creator from another client's
-    // request for an identical task. If the task exists, `Condition::Unclaimed` lets only the creator's retry succeed.
-    let is_keyed_create = condition == Condition::Absent && options.key.is_some() && !options.is_dry_run;
-    let condition = if is_keyed_create && api.tasks.supports(Feature::Lifecycle) {
+    let condition = allow_only_creator_to_retry(&api, &options, condition);
+    let mut response = apply_edit(
+        &api,
+        options,
+        open_runs_policy,
+        id,
+        put_mode.intent(definition, condition),
+    )
+    .await?;
+
+    let WithEtag(_, Upserted { body: written, .. }) = &mut response;
+    written.notes.extend(kept_fields_note);
+    if let (Some(removal), Some(diff)) = (planned_removal, &mut written.diff) {
+        removal.mark_revision(diff);
+    }
+    Ok(response)
+}
+
+/// Tightens the precondition of a create-only `PUT` that has an idempotency key, and returns any other unchanged.
+///
+/// The key distinguishes a retry by the task's creator from another client's request for an identical task. If the task
+/// exists, `Condition::Unclaimed` lets only the former succeed. That condition needs `Feature::Lifecycle` on all nodes.
+fn allow_only_creator_to_retry(api: &ApiState, options: &WriteOptions, condition: Condition) -> Condition {
+    let is_keyed_create = condition == Condition::Absent && options.idempotency_key.is_some() && !options.is_dry_run;
+    if is_keyed_create && api.tasks.supports(Feature::Lifecycle) {
         Condition::Unclaimed
     } else {
         condition
-    };
-    let mut response = change(&api, options, open_runs, id, arming.intent(definition, condition)).await?;
-
-    let Tagged(_, Upserted { body: written, .. }) = &mut response;
-    written.notes.extend(kept_fields_note);
-    if let (Some(removal), Some(diff)) = (planned_removal, &mut written.diff) {
-        removal.mark(diff);
     }
-    Ok(response)
 }
 
 static UPDATE: Operation = Operation {
@@ -211,18 +237,20 @@ static UPDATE: Operation = Operation {
 async fn update(
     State(api): Shared,
     IfMatch(condition): IfMatch,
-    EditOptions(mut options, open_runs): EditOptions,
+    EditOptions(mut options, open_runs_policy): EditOptions,
     body: JsonBytes<TaskPatch>,
     TaskInPath(id): TaskInPath,
-) -> Result<Tagged<Json<WriteResponse>>, ApiError> {
-    options.key = request_key(options.key, "PATCH", condition, &body.bytes);
+) -> Result<WithEtag<Json<WriteResponse>>, ApiError> {
+    options.idempotency_key = request_key(options.idempotency_key, "PATCH", condition, &body.bytes);
 
     let patch = read::check_patch(&body.bytes, id.namespace())?;
-    api.jobs.check_patch(&patch)?;
+    api.jobs.require_public_url_for_patch(&patch)?;
+    // The body can be large, so free it before waiting for the write.
     drop(body);
 
-    let Tagged(revision, response) = change(&api, options, open_runs, id, Intent::Patch(patch, condition)).await?;
-    Ok(Tagged(revision, Json(response.body)))
+    let WithEtag(revision, response) =
+        apply_edit(&api, options, open_runs_policy, id, Intent::Patch(patch, condition)).await?;
+    Ok(WithEtag(revision, Json(response.body)))
 }
 
 static DELETE: Operation = Operation {
@@ -243,8 +271,8 @@ async fn delete(
     IfMatch(condition): IfMatch,
     Query(query): Query<DeleteQuery>,
     Query(mode): Query<WriteQuery>,
-    IdempotencyKey(key): IdempotencyKey,
-) -> Result<Tagged<Json<TaskDeleted>>, ApiError> {
+    IdempotencyKey(idempotency_key): IdempotencyKey,
+) -> Result<WithEtag<Json<TaskDeleted>>, ApiError> {
     if mode.dry_run == Some(true) {
         let preview = Box::pin(dry_run::delete(&api, context.limit, id, condition)).await?;
         let response = TaskDeleted {
@@ -252,7 +280,7 @@ async fn delete(
             ..TaskDeleted::default()
         };
         // Revision 0 omits the `ETag` header.
-        return Ok(Tagged(0, Json(response)));
+        return Ok(WithEtag(0, Json(response)));
     }
 
     let (request_name, intent) = match query.if_unsent {
@@ -260,22 +288,30 @@ async fn delete(
         _ => ("DELETE", Intent::Delete(condition)),
     };
     let empty_body = b"";
-    let key = request_key(key, request_name, condition, empty_body);
-    let Written { revision, fired, .. } = write(&api, context.limit, key, id, intent, &words("deleted")).await?;
+    let idempotency_key = request_key(idempotency_key, request_name, condition, empty_body);
+    let Written { revision, fired, .. } = write(
+        &api,
+        context.limit,
+        idempotency_key,
+        id,
+        intent,
+        &error_wording("deleted"),
+    )
+    .await?;
 
     let response = TaskDeleted {
         deleted: true,
         fired,
         ..TaskDeleted::default()
     };
-    Ok(Tagged(revision, Json(response)))
+    Ok(WithEtag(revision, Json(response)))
 }
 
 /// The options that create, replace and update share: the timeout, the idempotency key and `dry_run`.
 #[derive(Clone, Copy)]
 struct WriteOptions {
     timeout: Option<Duration>,
-    key: Option<u128>,
+    idempotency_key: Option<u128>,
     is_dry_run: bool,
 }
 
@@ -288,7 +324,7 @@ impl Input for WriteOptions {
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(Self {
             timeout: request.context.limit,
-            key: IdempotencyKey::extract(request).await?.0,
+            idempotency_key: IdempotencyKey::extract(request).await?.0,
             is_dry_run: Query::<WriteQuery>::extract(request).await?.0.dry_run == Some(true),
         })
     }
@@ -311,19 +347,19 @@ impl Input for EditOptions {
 
 /// Applies a replace or an update, or explains it in a dry run.
 ///
-/// `open_runs` is the client's choice of what happens to the task's unfinished runs, if it has made one.
-async fn change(
+/// `open_runs_policy` is the client's choice of what happens to the task's unfinished runs, if it has made one.
+async fn apply_edit(
     api: &ApiState,
     WriteOptions {
         timeout,
-        key,
+        idempotency_key,
         is_dry_run,
     }: WriteOptions,
-    open_runs: Option<OpenRuns>,
+    open_runs_policy: Option<OpenRuns>,
     id: TaskId,
     intent: Intent,
-) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
-    let intent = match open_runs {
+) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
+    let intent = match open_runs_policy {
         Some(choice) => Intent::WithOpenRuns(Box::new(intent), choice),
         None => intent,
     };
@@ -339,22 +375,31 @@ async fn change(
         .await;
     }
 
+    // The response warns of likely mistakes, and of a burst: more runs due together than can be sent on time.
     let mut notes = write_notes(api, &id, intent.bare());
-    let burst_note = Note::of(api, &id, intent.bare());
+    let burst_note = BurstNote::prepare(api, &id, intent.bare());
     let has_period = intent.period().is_some();
     // Notes on how an edit affects the task's runs cost an extra read. Skip them for a `PUT` with `restart=true`, which
     // resets a debounce timer: such requests are very frequent, and are meant for tasks that run only once.
-    let may_have_notes = !matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts);
+    let may_have_notes = !restarts_timer(&intent);
 
-    let key = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
-    let written = write(api, timeout, Some(key), id.clone(), intent, &words("updated")).await?;
+    let idempotency_key = idempotency_key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
+    let written = write(
+        api,
+        timeout,
+        Some(idempotency_key),
+        id.clone(),
+        intent,
+        &error_wording("updated"),
+    )
+    .await?;
 
     if written.is_new && has_period {
         notes.extend(Box::pin(new_ledger_notes(api, timeout, &id)).await);
     }
     let has_been_edited = !written.is_new && written.revision > 1;
     if may_have_notes && has_been_edited {
-        let mut run_notes = Box::pin(edit_notes(api, timeout, &id, key)).await;
+        let mut run_notes = Box::pin(edit_notes(api, timeout, &id, idempotency_key)).await;
         run_notes.retain(|note| !notes.contains(note));
         notes.append(&mut run_notes);
     }
@@ -362,11 +407,15 @@ async fn change(
     Ok(response(&id, written, notes))
 }
 
+fn restarts_timer(intent: &Intent) -> bool {
+    matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts)
+}
+
 const RUNS_UNREAD: &str = "The edit is done, but its effect on runs could not be read: check the task's open failures.";
 const LEDGER_UNREAD: &str = "The write is done, but its effect on periods could not be read: check the task's periods.";
 
 async fn new_ledger_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId) -> Vec<String> {
-    match call::show(api, timeout, id.clone(), Consistency::Linearizable, "id").await {
+    match read_task(api, timeout, id.clone()).await {
         Ok(view) => ledger_notes(api, timeout, view).await,
         Err(_) => vec![LEDGER_UNREAD.to_owned()],
     }
@@ -374,14 +423,15 @@ async fn new_ledger_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId
 
 /// Returns notes on how a completed write affects the task's periods (the days, weeks or months that its runs process).
 async fn ledger_notes(api: &ApiState, timeout: Option<Duration>, mut view: TaskView) -> Vec<String> {
+    // The ledger records which periods are done. A task has one if it has, or once had, a `period`.
     if view.state.any_ledger().is_none() {
         return Vec::new();
     }
 
     let preview = async {
         attach_calendar(api, timeout, view.task.id.namespace(), &mut view.task.definition.bounds).await?;
-        let is_changed = true;
-        dry_run::ledger_effect(api, &view, is_changed).await
+        let write_changed_task = true;
+        dry_run::effect_on_periods(api, &view, write_changed_task).await
     };
     match preview.await {
         Ok(preview) => preview.notes,
@@ -389,9 +439,9 @@ async fn ledger_notes(api: &ApiState, timeout: Option<Duration>, mut view: TaskV
     }
 }
 
-/// Rereads the task, and returns notes on how the edit with the idempotency key `key` has affected its runs.
-async fn edit_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId, key: u128) -> Vec<String> {
-    let view = match call::show(api, timeout, id.clone(), Consistency::Linearizable, "id").await {
+/// Rereads the task, and returns notes on how the edit with this `idempotency_key` has affected its runs.
+async fn edit_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId, idempotency_key: u128) -> Vec<String> {
+    let view = match read_task(api, timeout, id.clone()).await {
         Ok(view) => view,
         Err(error) if error.code == Code::TaskNotFound => return Vec::new(),
         Err(_) => return vec![RUNS_UNREAD.to_owned()],
@@ -399,9 +449,7 @@ async fn edit_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId, key:
     let TaskView { task, state } = &view;
 
     // The task keeps only the notes of its latest edit, which may be another client's by now.
-    let is_latest_edit = state
-        .answer_to(key)
-        .is_some_and(|answer| answer.revision == state.revision);
+    let is_latest_edit = revision_written_by(state, idempotency_key) == Some(state.revision);
     if !is_latest_edit {
         return Vec::new();
     }
@@ -413,11 +461,16 @@ async fn edit_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId, key:
     notes
 }
 
+/// The revision that resulted from the write with this key. `None` if the task no longer remembers that write.
+fn revision_written_by(state: &TaskState, idempotency_key: u128) -> Option<u32> {
+    state.answer_to(idempotency_key).map(|answer| answer.revision)
+}
+
 fn response(
     id: &TaskId,
     Written { revision, is_new, .. }: Written,
     notes: Vec<String>,
-) -> Tagged<Upserted<WriteResponse>> {
+) -> WithEtag<Upserted<WriteResponse>> {
     let location = is_new.then(|| location("tasks", id.id(), id.namespace()));
     let body = WriteResponse {
         id: Some(id.id().to_owned()),
@@ -425,5 +478,5 @@ fn response(
         notes,
         ..WriteResponse::default()
     };
-    Tagged(revision, Upserted { body, location })
+    WithEtag(revision, Upserted { body, location })
 }

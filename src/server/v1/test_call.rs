@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use crate::auth::audit::Change;
 use crate::http::call::{random_id, read_if_exists, within};
 use crate::http::output::JsonBytes;
-use crate::http::search::run_search;
-use crate::http::{ApiError, Context, DEFINITIONS, Extended, Json, Operation, READS, Routes};
+use crate::http::search::offload_if_slow;
+use crate::http::{ApiError, Context, DEFINITIONS, Json, Operation, READS, Routes, WithExtension};
 use crate::v1::directory::fresh;
 use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
@@ -136,7 +136,7 @@ async fn rendered(api: &ApiState, namespace: &Namespace, view: TaskView, fire: F
     if !view.task.definition.callback.is_template() {
         return Ok(view.task.definition.callback);
     }
-    run_search(api, namespace.as_str(), move || {
+    offload_if_slow(api, namespace.as_str(), move || {
         Ok(template::render(&view.task, &view.state, fire))
     })
     .await
@@ -150,7 +150,7 @@ async fn test(
     }: Context,
     namespace: Namespace,
     body: JsonBytes<TestCallRequest>,
-) -> Result<Extended<Json<TestCallResult>, Change>, ApiError> {
+) -> Result<WithExtension<Json<TestCallResult>, Change>, ApiError> {
     let mut members = JsonMembers::parse(&body.bytes)?;
     let request = WithPeriod {
         fields: PeriodFields::take(&mut members)?,
@@ -172,7 +172,7 @@ async fn test(
 
     let origin = origin_text(&callback.url).unwrap_or_default();
     let audit_change = Change::of(&format!("test call to {origin}"), &result.reason);
-    Ok(Extended(Json(result), Some(audit_change)))
+    Ok(WithExtension(Json(result), Some(audit_change)))
 }
 
 /// Sends a test call, and describes how it ended. Fails only if this node lacks the resources to try.
@@ -248,7 +248,7 @@ async fn tested_task(
     spec.flow = request.flow;
     let spec = serde_json::to_vec(&WithPeriod::new(spec, fields)).expect("a body that was read from JSON encodes");
     let mut definition = read::whole(&spec, namespace.as_str(), now_ms)?;
-    api.jobs.check(&definition)?;
+    api.jobs.require_public_url_for_job(&definition)?;
 
     // A masked secret in the request stands for the stored task's value.
     let stored = match request.id {

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use crate::Shared;
 use crate::auth::access::{ANYBODY, Caller, OPERATOR};
 use crate::auth::audit::Change;
-use crate::http::{ApiError, Context, Created, Extended, Json, Operation, Path, PathParameter, Routes};
+use crate::http::{ApiError, Context, Created, Json, Operation, Path, PathParameter, Routes, WithExtension};
 use crate::v1::directory::{edit_for, known};
 use xcron_core::access::{self, TOKEN_PREFIX, TokenDigest};
 use xcron_core::directory::{Directory, Edit};
@@ -70,7 +70,7 @@ async fn create(
     caller: Caller,
     only: Option<Namespace>,
     Json(new): Json<NewToken>,
-) -> Result<Extended<Created<CreatedToken>, Change>, ApiError> {
+) -> Result<WithExtension<Created<CreatedToken>, Change>, ApiError> {
     validate(&new)?;
     if let (Some(only), Some(named)) = (&only, &new.namespace)
         && only != named
@@ -108,7 +108,7 @@ async fn create(
     edit_for(&api, caller.namespace.as_ref(), context.limit, add, &conflict).await?;
     let covered = details.namespace.as_deref().unwrap_or("all namespaces");
     let change = Change(format!("token {}: {} for {covered}", details.name, details.scope).into());
-    Ok(Extended(Created(CreatedToken { token, details }), Some(change)))
+    Ok(WithExtension(Created(CreatedToken { token, details }), Some(change)))
 }
 
 fn validate(new: &NewToken) -> Result<(), Invalid> {

@@ -23,12 +23,12 @@ use xcron_types::problem::Code;
 pub(super) const RETRY_NEEDS_KEY: &str = "Retrying may apply it twice, unless the request had an Idempotency-Key";
 
 /// The wording of a write's errors. `done` completes "the task was not …".
-pub(super) fn words(done: &'static str) -> Words {
-    words_with(done, "It is safe to retry the request".to_owned())
+pub(super) fn error_wording(done: &'static str) -> Words {
+    error_wording_with_advice(done, "It is safe to retry the request".to_owned())
 }
 
-/// Like [`words`], but uses `if_unknown` as the advice when the write may or may not have been applied.
-pub(super) fn words_with(done: &'static str, if_unknown: String) -> Words {
+/// Like [`error_wording`], but uses `if_unknown` as the advice when the write may or may not have been applied.
+pub(super) fn error_wording_with_advice(done: &'static str, if_unknown: String) -> Words {
     Words {
         done,
         id: "id",
@@ -59,7 +59,7 @@ pub(super) fn id_from_key(key: u128, namespace: &Namespace) -> TaskId {
 
 /// Rewords an "id taken" error as a reuse of the `Idempotency-Key`. Use this when the task's id comes from
 /// [`id_from_key`]: the client did not choose that id, so an error about it would be confusing.
-pub(super) fn key_reused(mut error: ApiError) -> ApiError {
+pub(super) fn reword_if_id_taken(mut error: ApiError) -> ApiError {
     if error.code == Code::IdTaken {
         let cause = "this Idempotency-Key has already created a task, which has another definition or was deleted since: use a \
                          new key for a new task";

@@ -18,7 +18,7 @@ pub(crate) enum Party {
     /// One cluster-wide token, identified by its name.
     Token(Arc<str>),
     /// The requests for this namespace on a node that needs no token.
-    Open(Namespace),
+    NoTokenNeeded(Namespace),
     /// All callers that are not identified.
     Unknown,
 }
@@ -29,6 +29,7 @@ impl Party {
     pub(crate) fn of(Identified(caller): &Identified, query: &str) -> Self {
         let caller = match caller {
             Ok(caller) => caller,
+            // A job's report has no API token, but its signed URL proves the namespace.
             Err(Unidentified::Job(namespace)) => return Self::Jobs(namespace.clone()),
             Err(_) => return Self::Unknown,
         };
@@ -36,7 +37,8 @@ impl Party {
         if let Some(namespace) = &caller.namespace {
             return Self::Team(namespace.clone());
         }
-        if &*caller.name != ANYBODY {
+        let has_token = &*caller.name != ANYBODY;
+        if has_token {
             return Self::Token(caller.name.clone());
         }
 
@@ -45,12 +47,12 @@ impl Party {
             Some((_, value)) => Namespace::parse(&value).unwrap_or_default(),
             None => Namespace::default(),
         };
-        Self::Open(namespace)
+        Self::NoTokenNeeded(namespace)
     }
 
     /// Whether this party's callers may use every namespace.
     pub(crate) fn is_of_cluster(&self) -> bool {
-        matches!(self, Self::Token(_) | Self::Open(_))
+        matches!(self, Self::Token(_) | Self::NoTokenNeeded(_))
     }
 }
 
@@ -60,7 +62,7 @@ impl fmt::Display for Party {
             Self::Team(namespace) => write!(f, "namespace {namespace}"),
             Self::Jobs(namespace) => write!(f, "the jobs of namespace {namespace}"),
             Self::Token(name) => write!(f, "token {name}"),
-            Self::Open(namespace) => write!(f, "{ANYBODY} in {namespace}"),
+            Self::NoTokenNeeded(namespace) => write!(f, "{ANYBODY} in {namespace}"),
             Self::Unknown => f.write_str("callers without a valid token"),
         }
     }

@@ -28,7 +28,7 @@ pub(crate) struct RecurringTrail(Trail);
 
 impl RecurringTrail {
     /// Runs a handler, which can then find `trail` with [`Self::current`].
-    pub(crate) async fn provide<T>(trail: Trail, handler: impl Future<Output = T>) -> T {
+    pub(crate) async fn run_handler<T>(trail: Trail, handler: impl Future<Output = T>) -> T {
         trail.expect_no_entry();
         TRAIL.scope(Self(trail), handler).await
     }
@@ -66,7 +66,7 @@ pub(crate) async fn among(api: &ApiState, timeout: Option<Duration>, requests: &
 }
 
 /// Runs a handler, and returns its response with the recurring task that it has tried to write, if any.
-pub(crate) async fn watch<T>(handler: impl Future<Output = T>) -> (T, Option<TaskId>) {
+pub(crate) async fn run_and_detect_write<T>(handler: impl Future<Output = T>) -> (T, Option<TaskId>) {
     let watched = async {
         let response = handler.await;
         (response, WRITTEN.with(Cell::take))

@@ -41,7 +41,8 @@ struct Inner {
     note: Note,
     /// The request's actions that have not been written to the audit log yet.
     deeds: Mutex<Vec<Deed>>,
-    is_answered: AtomicBool,
+    /// Whether dropping the trail without any action logs the request as cancelled.
+    logs_cancellation_on_drop: AtomicBool,
 }
 
 impl Trail {
@@ -51,7 +52,7 @@ impl Trail {
             clock,
             note,
             deeds: Mutex::default(),
-            is_answered: AtomicBool::new(false),
+            logs_cancellation_on_drop: AtomicBool::new(true),
         }))
     }
 
@@ -62,9 +63,9 @@ impl Trail {
 
     /// Runs a handler, and writes its actions to the audit log. `default_result` is the result to log if the handler
     /// succeeds without noting any action.
-    pub(crate) async fn follow(self, default_result: &str, handler: impl Future<Output = Response>) -> Response {
+    pub(crate) async fn run_and_log(self, default_result: &str, handler: impl Future<Output = Response>) -> Response {
         let response = CURRENT.scope(self.clone(), handler).await;
-        self.0.is_answered.store(true, Ordering::Relaxed);
+        self.0.logs_cancellation_on_drop.store(false, Ordering::Relaxed);
 
         // Each `Deed` is one action, and becomes one entry. Every audited request gets at least one.
         let mut deeds = self.take();
@@ -86,9 +87,9 @@ impl Trail {
         response
     }
 
-    /// Keeps the end of the request from being logged as a cancellation, for a trail that does not follow a handler.
+    /// Keeps the end of the request from being logged as a cancellation, for a trail that does not run a handler.
     pub(crate) fn expect_no_entry(&self) {
-        self.0.is_answered.store(true, Ordering::Relaxed);
+        self.0.logs_cancellation_on_drop.store(false, Ordering::Relaxed);
     }
 
     /// Adds an action, to be logged when the handler responds or the request is cancelled. Returns the action's index
@@ -120,7 +121,7 @@ impl Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         let mut deeds = std::mem::take(self.deeds.get_mut());
-        if deeds.is_empty() && !*self.is_answered.get_mut() {
+        if deeds.is_empty() && *self.logs_cancellation_on_drop.get_mut() {
             deeds.push(Deed::unknown(None));
         }
         for deed in &deeds {

@@ -71,7 +71,7 @@ enum Account {
 
 impl ResponseMemory {
     /// Reserves memory for a list request, and then runs its handler. `wait_max` is the longest wait for the memory.
-    pub(crate) async fn collect(
+    pub(crate) async fn reserve_then_run(
         &self,
         tenant: Tenant,
         wait_max: Option<Duration>,
@@ -87,7 +87,7 @@ impl ResponseMemory {
 
     /// Runs a write's handler, unless the tenant already exceeds its share of response memory. A completed write cannot
     /// be rejected, so its response is charged to that share whatever its size.
-    pub(crate) async fn write(
+    pub(crate) async fn run_unless_full(
         &self,
         tenant: Tenant,
         handler: impl Future<Output = Response>,
@@ -99,7 +99,7 @@ impl ResponseMemory {
     }
 
     /// Reserves memory for the response to a read. If it does not fit, drops the response and returns an error.
-    pub(crate) async fn read(&self, tenant: Tenant, response: Response) -> Result<Response, ApiError> {
+    pub(crate) async fn keep_if_fits(&self, tenant: Tenant, response: Response) -> Result<Response, ApiError> {
         let Some(bytes) = counted_bytes(&response) else {
             return Ok(response);
         };
@@ -234,7 +234,7 @@ mod tests {
 
     async fn page(responses: &ResponseMemory, tenant: Tenant) -> Result<Response, ApiError> {
         responses
-            .collect(tenant, None, ready(response(LIST_PAGE_BYTES_MAX)))
+            .reserve_then_run(tenant, None, ready(response(LIST_PAGE_BYTES_MAX)))
             .await
     }
 
@@ -252,8 +252,8 @@ mod tests {
         let refusal = refused[0].as_ref().expect_err("refused");
         assert!(refusal.code == Code::TooManyRequests && refusal.message.contains("answers_bytes"));
         assert!(page(&responses, B).await.is_ok());
-        assert!(responses.read(A, response(LIST_PAGE_BYTES_MAX)).await.is_ok());
-        assert!(responses.write(A, ready(response(0))).await.is_ok());
+        assert!(responses.keep_if_fits(A, response(LIST_PAGE_BYTES_MAX)).await.is_ok());
+        assert!(responses.run_unless_full(A, ready(response(0))).await.is_ok());
         // Simulate a connection that has written all of the body except one byte.
         let body = unread.pop().expect("there").expect("a page").into_body();
         let last = body.collect().await.expect("bytes").to_bytes().slice(..1);
@@ -271,16 +271,18 @@ mod tests {
             tokio::time::sleep(2 * UNREAD_WAIT).await;
             response(0)
         };
-        let lists = join_all((0..10 * TURNS).map(|_| responses.collect(A, None, handler()))).await;
+        let lists = join_all((0..10 * TURNS).map(|_| responses.reserve_then_run(A, None, handler()))).await;
         assert!(lists.iter().all(Result::is_ok));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_list_waits_for_its_turn_no_longer_than_its_limit() {
         let responses = ResponseMemory::default();
-        let mut hanging = Box::pin(join_all((0..TURNS).map(|_| responses.collect(A, None, pending()))));
+        let mut hanging = Box::pin(join_all(
+            (0..TURNS).map(|_| responses.reserve_then_run(A, None, pending())),
+        ));
         assert!((&mut hanging).now_or_never().is_none());
-        let list = responses.collect(A, Some(3 * UNREAD_WAIT), ready(response(0)));
+        let list = responses.reserve_then_run(A, Some(3 * UNREAD_WAIT), ready(response(0)));
         assert!(timeout(4 * UNREAD_WAIT, list).await.expect("in time").is_err());
         drop(hanging);
         assert!(page(&responses, A).now_or_never().is_some_and(|page| page.is_ok()));
@@ -291,21 +293,31 @@ mod tests {
         let responses = ResponseMemory::default();
         let mut unread = Vec::new();
         for _ in 0..2 {
-            unread.push(responses.read(A, response(SHARE / 2)).await.expect("there is room"));
+            unread.push(
+                responses
+                    .keep_if_fits(A, response(SHARE / 2))
+                    .await
+                    .expect("there is room"),
+            );
         }
-        assert!(responses.read(A, response(ANSWER_UNCOUNTED_BYTES_MAX)).await.is_ok());
         assert!(
             responses
-                .read(A, response(ANSWER_UNCOUNTED_BYTES_MAX + 1))
+                .keep_if_fits(A, response(ANSWER_UNCOUNTED_BYTES_MAX))
+                .await
+                .is_ok()
+        );
+        assert!(
+            responses
+                .keep_if_fits(A, response(ANSWER_UNCOUNTED_BYTES_MAX + 1))
                 .await
                 .is_err()
         );
         let written = responses
-            .write(A, ready(response(ANSWER_UNCOUNTED_BYTES_MAX + 1)))
+            .run_unless_full(A, ready(response(ANSWER_UNCOUNTED_BYTES_MAX + 1)))
             .await;
         unread.push(written.expect("the share is not exceeded yet"));
-        let refused = responses.write(A, async { panic!("it is not done") }).await;
+        let refused = responses.run_unless_full(A, async { panic!("it is not done") }).await;
         assert!(refused.is_err());
-        assert!(responses.write(B, ready(response(0))).await.is_ok());
+        assert!(responses.run_unless_full(B, ready(response(0))).await.is_ok());
     }
 }

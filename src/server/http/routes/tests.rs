@@ -12,7 +12,7 @@ use tower_service::Service;
 use super::*;
 use crate::auth::access::{Caller, Identified};
 use crate::http::bodies::Bodies;
-use crate::http::{Json, JsonBytes, Page, Query, Tagged, TaskInPath, Upserted, next_page};
+use crate::http::{Json, JsonBytes, Page, Query, TaskInPath, Upserted, WithEtag, next_page};
 use xcron_runtime::clock::SystemClock;
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_types::limits::REQUEST_BYTES_MAX;
@@ -142,9 +142,9 @@ async fn the_link_to_the_next_page_replaces_only_the_token() {
 
 #[tokio::test]
 async fn only_a_new_resource_gets_201_and_a_location() {
-    async fn upsert(_: Shared, TaskInPath(id): TaskInPath) -> Result<Tagged<Upserted<()>>, ApiError> {
+    async fn upsert(_: Shared, TaskInPath(id): TaskInPath) -> Result<WithEtag<Upserted<()>>, ApiError> {
         let location = (id.id() == "new").then(|| "/there".to_owned());
-        Ok(Tagged(3, Upserted { body: (), location }))
+        Ok(WithEtag(3, Upserted { body: (), location }))
     }
     let (new, old) = (
         post(upsert, "/v1/notes/new", "").await.0,

@@ -61,11 +61,14 @@ impl Admission {
         let access = &parts.access;
 
         let source = Source::of(headers, peer, parts.certificate.is_some(), access.trusted_proxies());
-        if source.is_forwarded && parts.guard.is_loopback && access.is_open() {
+        let is_exposed_without_auth = source.is_forwarded && parts.guard.is_loopback && access.is_open();
+        if is_exposed_without_auth {
             self.warn_of_proxy(peer);
         }
 
         let caller = access.identify(headers, uri.path(), source.client.ip());
+        // Concurrency is limited per party: a group of callers, such as those of one namespace. On a node that needs
+        // no token, only the query string names the namespace.
         let party = Party::of(&caller, uri.query().unwrap_or_default());
         let context = Context {
             id: new_id(parts.entropy.as_ref()),
@@ -98,7 +101,8 @@ impl Admission {
         };
 
         // A streamed response ends when its token is revoked.
-        let revocation = if caller.0.is_ok() {
+        let is_authenticated = caller.0.is_ok();
+        let revocation = if is_authenticated {
             Some(access.revoked(headers))
         } else {
             None
@@ -123,6 +127,7 @@ impl Admission {
                 None => app.call(request.map(Body::new)).await,
             };
 
+            // Add the request's id as a header, and log the status.
             finish(id, client, &mut response);
             metrics.note_status(response.status());
             Ok(until_end(response, busy, revoked))

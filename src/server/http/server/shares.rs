@@ -71,7 +71,10 @@ impl Shares {
         }))
     }
 
-    /// Acquires the permits for a request, or returns the limit that the caller has reached.
+    /// Acquires the permits for a request, or returns the limit that it has reached.
+    ///
+    /// Requests and event streams count against `party`, the group that the caller belongs to, such as all tokens of
+    /// one namespace. An event stream also counts against the caller's own token.
     pub(super) fn take<B>(
         &self,
         request: &Request<B>,
@@ -87,13 +90,13 @@ impl Shares {
         }
 
         let caller = caller.0.as_ref().ok();
-        let mut token_stream = None;
-        let mut stream = None;
+        let mut token_stream_permit = None;
+        let mut party_stream_permit = None;
         if let Some(caller) = caller
             && path == EVENTS_PATH
         {
-            token_stream = self.take_token_stream(&caller.name)?;
-            stream = Some(self.take_stream(party)?);
+            token_stream_permit = self.take_token_stream(&caller.name)?;
+            party_stream_permit = Some(self.take_stream(party)?);
         }
 
         let mut permit = Pool::take(&pools.requests, party, |held, free| is_within_share(party, held, free));
@@ -101,14 +104,15 @@ impl Shares {
         // An admin must be able to revoke the very token that has used up the pool.
         let is_revocation = request.method() == Method::DELETE && path.starts_with(TOKENS_PATH);
         if permit.is_none() && is_revocation && caller.is_some_and(|caller| caller.scope == Scope::Admin) {
+            // One party gets at most about half of this reserve, which leaves room for other admins.
             permit = Pool::take(&pools.revocations, party, |held, free| held < free);
         }
         let permit = permit.ok_or_else(|| LimitReached::Requests(party.clone()))?;
 
         Ok(Permits {
             _request: Some(permit),
-            _stream: stream,
-            _token_stream: token_stream,
+            _stream: party_stream_permit,
+            _token_stream: token_stream_permit,
         })
     }
 

@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 /// Further shares use one common counter.
 const LOSS_COUNTERS_MAX: usize = 1_000;
 
+/// The key in `Queue::overflow` for all shares beyond `LOSS_COUNTERS_MAX`.
+const OTHER_SHARES: &str = "";
+
 pub(super) struct Queue {
     bytes_max: usize,
     lines: String,
@@ -38,23 +41,29 @@ impl Queue {
     }
 
     /// Queues `line`, a JSON object, for `share` (a per-caller partition of the audit log), and returns whether an
-    /// entry was dropped. Of the entries that do not fit into a share's part of the queue, only the latest is kept.
+    /// entry was dropped.
+    ///
+    /// A share may hold at most as many bytes as the queue still has free. So one share alone can fill about half of
+    /// the queue, a second one half of the rest, and a flood leaves room for other callers.
     pub(super) fn push(&mut self, share: &str, line: &str) -> Pushed {
-        let bytes = line.len() + 1;
-        let free = self.bytes_max - self.lines.len();
-        let queued_bytes = self.queued_bytes.get(share).copied().unwrap_or(0);
+        let line_bytes = line.len() + 1;
+        let free_bytes = self.bytes_max - self.lines.len();
+        let share_bytes = self.queued_bytes.get(share).copied().unwrap_or(0) + line_bytes;
 
         // After an overflow, even a short entry stays out of the queue, so that the share's entries remain in order.
-        if queued_bytes + bytes <= free && !self.overflow.contains_key(share) {
-            self.queued_bytes.insert(share.to_owned(), queued_bytes + bytes);
-            self.lines.extend([line, "\n"]);
-            return Pushed::Kept;
+        if share_bytes > free_bytes || self.overflow.contains_key(share) {
+            return self.keep_as_latest_overflow(share, line);
         }
 
-        // Keep the entry aside as the share's latest, which drops the one kept before. If too many shares overflow, the
-        // rest of them use one common slot, under the empty name.
+        self.queued_bytes.insert(share.to_owned(), share_bytes);
+        self.lines.extend([line, "\n"]);
+        Pushed::Kept
+    }
+
+    /// Sets aside an entry that does not fit into the queue. This drops the share's previous such entry, if any.
+    fn keep_as_latest_overflow(&mut self, share: &str, line: &str) -> Pushed {
         let has_own_counter = self.overflow.len() < LOSS_COUNTERS_MAX || self.overflow.contains_key(share);
-        let share = if has_own_counter { share } else { "" };
+        let share = if has_own_counter { share } else { OTHER_SHARES };
         let dropped = self.overflow.get(share).map_or(0, |(_, dropped)| dropped + 1);
         self.overflow.insert(share.to_owned(), (line.to_owned(), dropped));
 

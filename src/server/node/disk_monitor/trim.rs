@@ -46,7 +46,8 @@ pub(in crate::node) async fn run(
     supervise("trimming histories", &groups, &failure, &start).await;
 }
 
-/// Halves the histories of one group each time that a replica is short of space at two consecutive checks.
+/// Frees disk space in one Raft group whenever the disk of a replica is nearly full at two consecutive checks. Each
+/// time, removes the older half of every task's history, and of the group's lists of runs.
 async fn trim_when_short(
     group: LedGroup,
     space: Space,
@@ -57,19 +58,19 @@ async fn trim_when_short(
     loop {
         tokio::time::sleep(interval).await;
         let view = view.borrow().clone();
-        let short_now = in_reserve(&view, &space);
+        let short_now = nodes_with_nearly_full_disk(&view, &space);
         let short_nodes = &short_now & &short_before;
         short_before = short_now;
 
+        // Trimming goes through the Raft log, so every replica must be new enough to decode the operation.
         let replicas = group.members().members.into_keys().collect();
-        let release_of = |node: NodeId| view.members.get(&node).map(|member| member.facts.commands);
-        if !must_trim(&replicas, &short_nodes, release_of) {
+        if !must_trim(&replicas, &short_nodes, |node| supported_log_version(&view, node)) {
             continue;
         }
 
         // A node trims one group at a time. The work belongs to no namespace, hence the empty name.
         let _permit = group.turn("").await;
-        let removed_pages = halve(&group).await?;
+        let removed_pages = halve_task_histories(&group).await?;
         if removed_pages > 0 {
             tracing::warn!(
                 group = group.id().0,
@@ -79,12 +80,19 @@ async fn trim_when_short(
                  This repeats until there is space"
             );
         }
+
+        // The lists behind `GET /v1/runs` are stored apart from the tasks' histories.
         halve_runs(&group).await?;
     }
 }
 
+/// The newest version of the Raft log's operations that `node` can decode. `None` if the node is unknown.
+fn supported_log_version(view: &ClusterView, node: NodeId) -> Option<u16> {
+    view.members.get(&node).map(|member| member.facts.commands)
+}
+
 /// Returns the nodes whose disks are full except for the reserved space.
-fn in_reserve(view: &ClusterView, space: &Space) -> BTreeSet<NodeId> {
+fn nodes_with_nearly_full_disk(view: &ClusterView, space: &Space) -> BTreeSet<NodeId> {
     let reported = view.live().filter(|member| member.facts.health == Health::DiskReserve);
     // Check the local disk directly, because a node that runs without gossip does not publish its health.
     let this_node = (!space.takes_more()).then_some(view.me);
@@ -96,17 +104,17 @@ fn in_reserve(view: &ClusterView, space: &Space) -> BTreeSet<NodeId> {
 fn must_trim(
     replicas: &BTreeSet<NodeId>,
     short: &BTreeSet<NodeId>,
-    release_of: impl Fn(NodeId) -> Option<u16>,
+    log_version_of: impl Fn(NodeId) -> Option<u16>,
 ) -> bool {
     !replicas.is_disjoint(short)
         && replicas
             .iter()
-            .all(|node| release_of(*node) >= Some(Feature::HistoryTrim.since()))
+            .all(|node| log_version_of(*node) >= Some(Feature::HistoryTrim.since()))
 }
 
 /// Removes the older half of each task's history pages, and returns the number of pages removed. Stops early if this
 /// node loses the leadership.
-pub(in crate::node) async fn halve(group: &Group) -> Result<u64, StoreError> {
+pub(in crate::node) async fn halve_task_histories(group: &Group) -> Result<u64, StoreError> {
     let store = group.store();
     // The empty key starts at the first task, and `None` means that all tasks have been visited.
     let mut cursor = Some(Vec::new());

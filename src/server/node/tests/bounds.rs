@@ -179,7 +179,7 @@ async fn a_trim_removes_the_older_half_of_the_history_of_each_task() {
     }
     let (group, before) = (node.groups.get(GROUP).expect("hosted"), fires(&node, "c").await);
     for (pages, left) in [(2, 11), (1, 7), (1, 3), (0, 3)] {
-        assert_eq!(trim::halve(&group).await, Ok(3 * pages));
+        assert_eq!(trim::halve_task_histories(&group).await, Ok(3 * pages));
         assert_eq!(fires(&node, "a").await.len(), left);
         assert_eq!(fires(&node, "c").await, before[..left]);
     }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use crate::ApiState;
 use crate::http::ApiError;
 use crate::http::call::{timed_out, within};
-use crate::http::error::read_error;
-use crate::http::search::run_search;
+use crate::http::search::offload_if_slow;
 use crate::v1::directory::Editor;
+use crate::v1::reads::failed_read_error;
 use xcron_cluster::router::{Consistency, Cursor};
 use xcron_core::features::calendars::CalendarId;
 use xcron_core::features::periods::notes::of_calendar;
@@ -44,13 +44,13 @@ pub(super) async fn effect(
     };
     let CalendarTasks { tasks, has_more, notes } = calendar_tasks?;
 
-    // Computing the due times can be slow, so `run_search` may move the comparison to another thread.
+    // Computing the due times can be slow, so `offload_if_slow` may move the comparison to another thread.
     let old = Arc::new(old.clone());
     let new = Arc::new(new);
     let now_ms = api.clock.wall_ms();
     let compare_runs = move || Ok(compare(&tasks, &old, &new, now_ms));
 
-    let mut effect = run_search(api, editor.namespace.as_str(), compare_runs).await?;
+    let mut effect = offload_if_slow(api, editor.namespace.as_str(), compare_runs).await?;
     effect.truncated |= has_more;
     Ok((effect, notes))
 }
@@ -86,7 +86,7 @@ pub(super) struct CalendarTasks {
     pub(super) notes: Vec<String>,
 }
 
-/// Reads the pending tasks that use a calendar, up to the limits on their number and on time.
+/// Reads the unfinished tasks that use a calendar, up to the limits on their number and on time.
 ///
 /// Also collects notes on how the change from `old` to `new` affects the past dates of the calendar's tasks.
 pub(super) async fn read_calendar_tasks(
@@ -106,13 +106,15 @@ pub(super) async fn read_calendar_tasks(
         let Some(from) = next_page.take() else { break };
         let index = Some(Facet::Label(calendar_id.label()));
         let reading = api.tasks.page_of(&editor.namespace, index, from, Consistency::Stale);
-        let page = reading.await.map_err(|failed| read_error(failed, "id"))?;
+        let page = reading.await.map_err(failed_read_error)?;
 
         for mut view in page.tasks {
             if notes.len() < NOTES_MAX {
                 notes.extend(of_calendar(&view, &old.days, &new.days, api.clock.wall_ms()));
             }
-            if view.state.life == Life::Pending && view.state.extract.calendar == Some(calendar_id) {
+            let has_runs_ahead = view.state.life == Life::Pending;
+            let uses_calendar = view.state.extract.calendar == Some(calendar_id);
+            if has_runs_ahead && uses_calendar {
                 // Bodies can be large, and do not affect the schedule.
                 view.task.definition.callback.body = Vec::new();
                 tasks.push(view.task);

@@ -50,7 +50,7 @@ pub(super) fn findings(
 
     let mut findings = Vec::new();
     for file in [NodeSettings::SECRET, NodeSettings::HEADER_KEYS] {
-        findings.extend(public_key(&nodes, file));
+        findings.extend(guessable_key_finding(&nodes, file));
     }
     for key in MUST_MATCH.iter().chain(SHOULD_MATCH) {
         findings.extend(disagreement(&nodes, key, is_rolling));
@@ -66,8 +66,9 @@ fn finding(message: String, is_warning: bool) -> HealthFinding {
     finding
 }
 
-/// Reports the nodes whose key `file` contains a publicly known key.
-fn public_key(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFinding> {
+/// Reports the nodes whose key `file` contains a key that anybody can guess. Each line of the file is a key, so this
+/// happens if an operator supplies a PEM file, whose `BEGIN` line is always the same.
+fn guessable_key_finding(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFinding> {
     let mut names = Vec::new();
     let mut is_first_key = false;
     for (name, node) in nodes {
@@ -88,7 +89,9 @@ fn public_key(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFindi
     } else {
         "a retired key is public. Replace the credentials that it has encrypted, then remove it"
     };
-    Some(finding(format!("{file} on {}: {advice}", names.join(", ")), is_in_use))
+    let message = format!("{file} on {}: {advice}", names.join(", "));
+    let is_warning = is_in_use;
+    Some(finding(message, is_warning))
 }
 
 /// Returns a finding if the nodes have different values for the setting `key`. It is a warning only if the values must

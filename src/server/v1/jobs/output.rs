@@ -5,9 +5,9 @@ use std::time::Duration;
 use axum::extract::State;
 
 use crate::http::call::{timed_out, within};
-use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Incoming, Input, Json, Operation, Path, READS, Signature, TaskInPath};
-use crate::v1::jobs::{Token, claimant_of, verify_report_url};
+use crate::v1::jobs::{Token, hash_claimant, verify_report_url};
+use crate::v1::reads::failed_read_error;
 use crate::{ApiState, Shared};
 use xcron_core::op::job::JobTicket;
 use xcron_core::op::tracking::ReportSender;
@@ -45,11 +45,12 @@ pub(super) async fn send(
     api.jobs.charge_rate_limit(&ticket, "output")?;
 
     let mut update: OutputUpdate = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
-    sender.claimant = claimant_of(update.claimant.as_deref())?;
-    update.output = cleaned(&update.output, &token);
+    // `claimant` names the worker. The leader discards the output if another worker has claimed the job.
+    sender.claimant = hash_claimant(update.claimant.as_deref())?;
+    update.output = redacted_tail(&update.output, &token);
 
     let forwarding = api.jobs.calls.put_output(sender, ticket, update);
-    let Some(Ok(kept)) = within(Some(FORWARD_TIMEOUT), forwarding).await else {
+    let Some(Ok(is_kept)) = within(Some(FORWARD_TIMEOUT), forwarding).await else {
         return Err(ApiError::new(
             Code::Unavailable,
             "the leader of the job's task has not confirmed the output. Send it again",
@@ -57,7 +58,7 @@ pub(super) async fn send(
     };
 
     let mut receipt = OutputReceipt::default();
-    receipt.kept = kept;
+    receipt.kept = is_kept;
     Ok(Json(receipt))
 }
 
@@ -69,7 +70,7 @@ pub(super) async fn forward_heartbeat_output(api: &ApiState, sender: ReportSende
 
 /// The end of a job's output as plain text, without the `token` of its report URL. Colour codes go first, because they
 /// could split a secret and so hide it from redaction.
-pub(super) fn cleaned(output: &str, token: &str) -> String {
+pub(super) fn redacted_tail(output: &str, token: &str) -> String {
     let plain = plain_text(output).replace(token, HIDDEN);
     tail(&plain, JOB_OUTPUT_BYTES_MAX).into_owned()
 }
@@ -90,7 +91,7 @@ pub(super) async fn read(
 ) -> Result<Json<LiveOutputList>, ApiError> {
     match within(timeout, api.jobs.calls.live_output(id)).await {
         Some(Ok(list)) => Ok(Json(list)),
-        Some(Err(failed)) => Err(read_error(failed, "id")),
+        Some(Err(failed)) => Err(failed_read_error(failed)),
         None => Err(timed_out(timeout, "could not read the output", "retry")),
     }
 }

@@ -4,16 +4,19 @@ use axum::extract::State;
 
 use crate::Shared;
 use crate::http::call::{timed_out, within};
-use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Json, Operation, Query, READS, Routes};
 use crate::v1::list::Filter;
 use crate::v1::list::scan::scan;
+use crate::v1::reads::failed_read_error;
 use xcron_core::task::TaskView;
 use xcron_types::common::MissingGroup;
 use xcron_types::id::Namespace;
 use xcron_types::limits::SORTED_TASKS_MAX;
 use xcron_types::tasks::{self, CountQuery, ListOrder};
 use xcron_types::v1::TaskCounts;
+
+/// The number of tasks that a count reads if the request has no `limit`: as many as a sorted list may have.
+const DEFAULT_READ_MAX: usize = SORTED_TASKS_MAX;
 
 pub(super) fn routes() -> Routes {
     Routes::default().route(&COUNT, count)
@@ -50,14 +53,14 @@ async fn count(
     };
     let scanned = within(
         timeout,
-        scan(&api, &filter, read_max.unwrap_or(SORTED_TASKS_MAX), count_task),
+        scan(&api, &filter, read_max.unwrap_or(DEFAULT_READ_MAX), count_task),
     )
     .await;
     let scanned = scanned.ok_or_else(|| timed_out(timeout, "could not count the tasks", "retry"))?;
 
     counts.more = scanned.has_more;
     for (group, failed) in scanned.failed {
-        let reason = read_error(failed, "id").message;
+        let reason = failed_read_error(failed).message;
         counts.incomplete.push(MissingGroup { group: group.0, reason });
     }
     Ok(Json(counts))

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 
 use crate::ApiState;
-use crate::http::error::{ApiError, read_error};
+use crate::http::error::ApiError;
 use crate::v1::list::scan::scan;
 use crate::v1::list::{Filter, Position, StoredPage};
+use crate::v1::reads::failed_read_error;
 use xcron_cluster::router::{DueCursor, task_bytes};
 use xcron_core::task::TaskView;
 use xcron_types::id::TaskKey;
@@ -75,7 +76,7 @@ async fn sorted<P: Ord>(
 
     // Fail if any group is unreadable, because its tasks could belong on any page.
     if let Some((_, failed)) = scanned.failed.pop() {
-        return Err(read_error(failed, "id"));
+        return Err(failed_read_error(failed));
     }
     if scanned.has_more {
         return Err(ApiError::malformed(format!(

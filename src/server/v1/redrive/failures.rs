@@ -20,8 +20,8 @@ pub(super) struct Position {
 }
 
 impl Position {
-    pub(super) fn first(wanted: &Wanted) -> Self {
-        Self::at(DueCursor::at(wanted.since_ms))
+    pub(super) fn first(filter: &Wanted) -> Self {
+        Self::at(DueCursor::at(filter.since_ms))
     }
 
     fn at(cursor: DueCursor) -> Self {
@@ -63,7 +63,7 @@ impl Position {
 pub(super) struct FailurePage {
     pub(super) fires: Vec<FailedFire>,
     pub(super) next: Option<Position>,
-    pub(super) missing: Vec<Missing>,
+    pub(super) unreadable_groups: Vec<Missing>,
 }
 
 /// The time that separates past failures from future ones. A test clock stands still, so its current millisecond counts
@@ -72,11 +72,11 @@ pub(super) fn cutoff_ms(api: &ApiState) -> u64 {
     api.clock.wall_ms() + u64::from(api.test_clock.is_some())
 }
 
-/// Reads about `page_size` open failures that match both `wanted` and `accepts`, from `start` until `before_ms`. Leaves
+/// Reads about `page_size` open failures that match both `filter` and `accepts`, from `start` until `before_ms`. Leaves
 /// out those that are being retried already. Stops early after `SEARCH_TIME`, or if a group cannot be read.
 pub(super) async fn search(
     api: &ApiState,
-    wanted: &Wanted,
+    filter: &Wanted,
     start: &Position,
     before_ms: u64,
     page_size: usize,
@@ -86,24 +86,26 @@ pub(super) async fn search(
     let mut result = FailurePage {
         fires: Vec::new(),
         next: Some(start.clone()),
-        missing: Vec::new(),
+        unreadable_groups: Vec::new(),
     };
 
     // Each read returns failures of the whole namespace, so filling a page with matching ones can take several.
     while let Some(from) = &result.next
         && result.fires.len() < page_size
-        && result.missing.is_empty()
+        && result.unreadable_groups.is_empty()
         && api.clock.monotonic().saturating_sub(began) < SEARCH_TIME
     {
         let remaining = page_size - result.fires.len();
         let page = api
             .tasks
-            .failures_of(&wanted.namespace, from.cursor, before_ms, remaining)
+            .failures_of(&filter.namespace, from.cursor, before_ms, remaining)
             .await;
 
+        // A position is a cursor plus a period, and many periods can share one cursor. So a read from the cursor can
+        // repeat failures that lie before `start`.
         let mut fires = page.fires;
         fires.retain(|fire| {
-            wanted.includes(fire) && !fire.is_redriven && accepts(&fire.outcome) && Position::of(fire) >= *start
+            filter.includes(fire) && !fire.is_redriven && accepts(&fire.outcome) && Position::of(fire) >= *start
         });
         fires.sort_by_cached_key(Position::of);
 
@@ -114,7 +116,7 @@ pub(super) async fn search(
 
         result.fires.extend(fires);
         result.next = rest.first().map(Position::of).or(page.next.map(Position::at));
-        result.missing = page.missing;
+        result.unreadable_groups = page.missing;
     }
     result
 }

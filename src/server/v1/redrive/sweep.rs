@@ -7,14 +7,14 @@
 //! recognises it, and does not send it again.
 
 use crate::ApiState;
-use crate::http::error::read_error;
 use crate::v1::fires::Wanted;
+use crate::v1::reads::failed_read_error;
 use crate::v1::redrive::failures::{self, Position, SEARCH_TIME};
 use crate::v1::redrive::writes::RunWrites;
 use xcron_cluster::router::{Consistency, Cursor, FailedFire, Missing};
 use xcron_core::reason::Reason;
 use xcron_core::secondary_index::Facet;
-use xcron_core::task::{FireKey, LiveFire, PeriodRun, Phase, TaskView};
+use xcron_core::task::{FireKey, LiveFire, PeriodRun, Phase, TaskState, TaskView};
 use xcron_types::failures::{OmissionCause, RetriedRun, RetryRunsRequest};
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::json::Timestamp;
@@ -33,7 +33,7 @@ pub(super) enum Stage {
 pub(super) struct Sweep<'a> {
     pub(super) api: &'a ApiState,
     pub(super) request: &'a RetryRunsRequest,
-    pub(super) wanted: &'a Wanted,
+    pub(super) filter: &'a Wanted,
     pub(super) writes: &'a RunWrites,
     /// When the sweep's first request arrived. A run that was attempted since then needs no retry.
     pub(super) began_ms: u64,
@@ -43,7 +43,7 @@ pub(super) struct Sweep<'a> {
 pub(super) struct SweepPage {
     pub(super) runs: Vec<Candidate>,
     pub(super) next: Option<Stage>,
-    pub(super) missing: Vec<Missing>,
+    pub(super) unreadable_groups: Vec<Missing>,
 }
 
 /// An unfinished run that matches the sweep's filter.
@@ -53,7 +53,7 @@ pub(super) struct Candidate {
     /// Why the run must be left as it is. `None` means that it is to be retried.
     pub(super) omission: Option<OmissionCause>,
     /// The start of a page that begins with this run. Several runs of one task may share it.
-    pub(super) start: Stage,
+    pub(super) resume_at: Stage,
     fire: FireKey,
     reason: Reason,
     is_waiting: bool,
@@ -90,6 +90,16 @@ impl Sweep<'_> {
         }
     }
 
+    fn includes_runs_in_doubt(&self) -> bool {
+        self.request.in_doubt
+    }
+
+    /// Whether the task remembers the idempotency key with which this sweep retries the run.
+    fn has_retried(&self, state: &TaskState, run: FireId) -> bool {
+        let key = self.writes.idempotency_key_for(run);
+        key.is_some_and(|key| state.answer_to(key).is_some())
+    }
+
     fn until_ms(&self) -> u64 {
         self.request.until.map_or(u64::MAX, Timestamp::as_millis)
     }
@@ -97,10 +107,14 @@ impl Sweep<'_> {
     /// Adds open failures to the page and, after the last one, waiting runs. Returns the start of the next page.
     async fn read_failures(&self, from: &Position, page: &mut SweepPage) -> Option<Stage> {
         let before_ms = self.began_ms.min(self.until_ms());
-        let failure_page = failures::search(self.api, self.wanted, from, before_ms, self.page_size(), &|_| true).await;
-        page.runs
-            .extend(failure_page.fires.into_iter().map(|fire| self.failure(fire)));
-        page.missing = failure_page.missing;
+        let failure_page = failures::search(self.api, self.filter, from, before_ms, self.page_size(), &|_| true).await;
+        page.runs.extend(
+            failure_page
+                .fires
+                .into_iter()
+                .map(|fire| self.candidate_from_failure(fire)),
+        );
+        page.unreadable_groups = failure_page.unreadable_groups;
 
         match failure_page.next {
             Some(next) => Some(Stage::Failures(next)),
@@ -114,11 +128,11 @@ impl Sweep<'_> {
         let ApiState { tasks, clock, .. } = self.api;
         let deadline = clock.monotonic() + SEARCH_TIME;
 
-        while page.missing.is_empty() && clock.monotonic() < deadline {
+        while page.unreadable_groups.is_empty() && clock.monotonic() < deadline {
             // Ask the leader: a replica that is cut off would wrongly report that nothing is waiting.
             let group = from.group;
             let reading = tasks.page_of(
-                &self.wanted.namespace,
+                &self.filter.namespace,
                 Some(Facet::Retrying),
                 from.clone(),
                 Consistency::Linearizable,
@@ -126,17 +140,18 @@ impl Sweep<'_> {
             let task_page = match reading.await {
                 Ok(task_page) => task_page,
                 Err(failed) => {
-                    let reason = read_error(failed, "id").message;
-                    page.missing.push(Missing { group, reason });
+                    let reason = failed_read_error(failed).message;
+                    page.unreadable_groups.push(Missing { group, reason });
                     return Some(Stage::Waiting(from.next_group()));
                 }
             };
 
-            for view in task_page.tasks.iter().filter(|view| self.wanted.includes_task(view)) {
+            for view in task_page.tasks.iter().filter(|view| self.filter.includes_task(view)) {
                 for live in view.state.retrying() {
-                    page.runs.extend(self.waiting_run(view, live, &from));
+                    page.runs.extend(self.candidate_from_waiting_run(view, live, &from));
                 }
 
+                // Continue after this task.
                 from = Cursor::behind(group, view.task.id.key());
                 if page.runs.len() >= self.page_size() {
                     return Some(Stage::Waiting(from));
@@ -150,17 +165,17 @@ impl Sweep<'_> {
         Some(Stage::Waiting(from))
     }
 
-    /// Turns an open failure into a candidate for the bulk retry. Its `omission` is set if it must not be retried.
-    fn failure(&self, fire: FailedFire) -> Candidate {
-        let start = Stage::Failures(Position::of(&fire));
-        let FailedFire { task, outcome, .. } = fire;
+    /// Turns a failed run into a candidate for the bulk retry. Its `omission` is set if it must not be retried.
+    fn candidate_from_failure(&self, failed_run: FailedFire) -> Candidate {
+        let resume_at = Stage::Failures(Position::of(&failed_run));
+        let FailedFire { task, outcome, .. } = failed_run;
 
         let omission = if outcome.reason == Reason::WaitingForParent {
             Some(OmissionCause::Parent)
         } else if outcome.is_count() {
             // The entry only counts failures whose runs are no longer stored.
             Some(OmissionCause::TooOld)
-        } else if outcome.is_in_doubt() && !self.request.in_doubt {
+        } else if outcome.is_in_doubt() && !self.includes_runs_in_doubt() {
             // The run may have done its work, so the client must ask for its retry explicitly.
             Some(OmissionCause::InDoubt)
         } else {
@@ -171,7 +186,7 @@ impl Sweep<'_> {
             id: outcome.run().id(task.key()),
             task,
             omission,
-            start,
+            resume_at,
             fire: outcome.fire,
             reason: outcome.reason,
             is_waiting: false,
@@ -183,7 +198,12 @@ impl Sweep<'_> {
     ///
     /// Returns `None` if the run is not waiting, was due too late for the filter, or has been retried since the bulk
     /// retry began.
-    fn waiting_run(&self, TaskView { task, state }: &TaskView, live: &LiveFire, from: &Cursor) -> Option<Candidate> {
+    fn candidate_from_waiting_run(
+        &self,
+        TaskView { task, state }: &TaskView,
+        live: &LiveFire,
+        from: &Cursor,
+    ) -> Option<Candidate> {
         let Phase::Retrying { reason, .. } = live.phase else {
             return None;
         };
@@ -192,14 +212,14 @@ impl Sweep<'_> {
 
         // Neither test is enough alone: nodes' clocks differ, and a task keeps only its latest idempotency keys.
         let was_attempted = last_attempt.is_some_and(|last| last.at_ms.saturating_sub(last.took_ms) >= self.began_ms);
-        let was_redriven = self.writes.key_of(id).is_some_and(|key| state.answer_to(key).is_some());
-        if was_attempted || was_redriven || live.fire.due_ms >= self.until_ms() {
+        let was_retried = self.has_retried(state, id);
+        if was_attempted || was_retried || live.fire.due_ms >= self.until_ms() {
             return None;
         }
 
-        let omission = if last_attempt.is_some_and(|last| last.at_ms < self.wanted.since_ms) {
+        let omission = if last_attempt.is_some_and(|last| last.at_ms < self.filter.since_ms) {
             Some(OmissionCause::BeforeSince)
-        } else if reason == Reason::HeartbeatLost && !self.request.in_doubt {
+        } else if reason == Reason::HeartbeatLost && !self.includes_runs_in_doubt() {
             // A job that has gone silent may still have done its work.
             Some(OmissionCause::InDoubt)
         } else if state.is_held(live) {
@@ -212,7 +232,7 @@ impl Sweep<'_> {
             task: task.id.clone(),
             id,
             omission,
-            start: Stage::Waiting(from.clone()),
+            resume_at: Stage::Waiting(from.clone()),
             fire: live.fire,
             reason,
             is_waiting: true,

@@ -93,14 +93,14 @@ async fn retry(
     };
 
     let writes = RunWrites {
-        limit: timeout,
+        timeout,
         key: Some(key),
         note: None,
     };
     let sweep = Sweep {
         api: &api,
         request: &request,
-        wanted: &wanted,
+        filter: &wanted,
         writes: &writes,
         began_ms,
     };
@@ -109,7 +109,7 @@ async fn retry(
     };
 
     let mut response = RetryRunsResponse::default();
-    response.incomplete = incomplete(&page.missing);
+    response.incomplete = incomplete(&page.unreadable_groups);
 
     let deadline = api.clock.monotonic() + WRITE_TIME;
     let mut remaining_runs = &page.runs[..];
@@ -123,14 +123,14 @@ async fn retry(
     }
 
     // If the time ran out, the next page starts at the first run that was not handled.
-    let next = remaining_runs.first().map(|run| run.start.clone()).or(page.next);
+    let next = remaining_runs.first().map(|run| run.resume_at.clone()).or(page.next);
     response.next_page_token = next.map(|stage| tokens.sealed(&Progress { began_ms, key, stage }.text()));
     Ok(Json(response))
 }
 
 /// How many of the runs to write together. A batch ends only where the next page could begin.
 fn batch_len(runs: &[Candidate]) -> usize {
-    let end = (AT_ONCE..runs.len()).find(|&index| runs[index].start != runs[index - 1].start);
+    let end = (AT_ONCE..runs.len()).find(|&index| runs[index].resume_at != runs[index - 1].resume_at);
     end.unwrap_or(runs.len())
 }
 
@@ -156,6 +156,8 @@ async fn retry_batch(sweep: &Sweep<'_>, runs: &[Candidate], response: &mut Retry
 }
 
 /// Validates the request's filter. An empty one needs `all`, so that nobody retries everything by mistake.
+///
+/// Returns the conditions on namespace, label, target and `since`. [`Sweep`] reads `until` from the request itself.
 fn parse_filter(namespace: Namespace, request: &RetryRunsRequest) -> Result<Wanted, ApiError> {
     let filter = FailedFilter {
         verdict: None,
@@ -193,7 +195,8 @@ fn record(response: &mut RetryRunsResponse, run: &Candidate, result: Result<(), 
     let run = run.describe();
     match result {
         Ok(()) => response.fires.push(run),
-        // A run with a wider window does this run's work, or the run has moved on since it was read.
+        // Nothing is left to retry: a later run covers this run's work, or the run or its task has changed since the
+        // read.
         Err(error) if matches!(error.code, Code::Covered | Code::NotFailed | Code::TaskNotFound) => {}
         Err(error) => response.refused.push(RefusedFire {
             fire: FireRef {

@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use crate::ApiState;
 use crate::http::ApiError;
 use crate::http::call::write;
-use crate::v1::writes::{request_key, words};
+use crate::v1::writes::{error_wording, request_key};
 use xcron_core::intent::{Condition, Intent};
 use xcron_types::id::{FireId, TaskId};
 
@@ -19,7 +19,7 @@ pub(super) const AT_ONCE: usize = 32;
 /// A redrive, or a resolve, of any number of runs.
 pub(super) struct RunWrites {
     /// The time limit of each write.
-    pub(super) limit: Option<Duration>,
+    pub(super) timeout: Option<Duration>,
     /// The idempotency key from which each run's own key is derived.
     pub(super) key: Option<u128>,
     /// With a note, the runs are resolved. Without one, they are redriven.
@@ -28,7 +28,7 @@ pub(super) struct RunWrites {
 
 impl RunWrites {
     /// The idempotency key that the task records for the write of this run.
-    pub(super) fn key_of(&self, run: FireId) -> Option<u128> {
+    pub(super) fn idempotency_key_for(&self, run: FireId) -> Option<u128> {
         let name = if self.note.is_some() { "resolve" } else { "redrive" };
         request_key(self.key, name, Condition::None, run.to_string().as_bytes())
     }
@@ -36,7 +36,7 @@ impl RunWrites {
     /// Retries each of the runs or, if there is a note, resolves it. Returns one result for each run, in the same
     /// order.
     pub(super) async fn send(&self, api: &ApiState, runs: Vec<(TaskId, FireId)>) -> Vec<Result<(), ApiError>> {
-        let words = words(if self.note.is_some() { "resolved" } else { "redriven" });
+        let error_words = error_wording(if self.note.is_some() { "resolved" } else { "redriven" });
 
         // Write one run of a task at a time: concurrent writes to its ledger of periods would make each other start
         // again.
@@ -48,9 +48,16 @@ impl RunWrites {
                 None => Intent::Redrive(run),
             };
             let _task_guard = task_locks[&task.key()].lock().await;
-            write(api, self.limit, self.key_of(run), task, intent, &words)
-                .await
-                .map(drop)
+            write(
+                api,
+                self.timeout,
+                self.idempotency_key_for(run),
+                task,
+                intent,
+                &error_words,
+            )
+            .await
+            .map(drop)
         });
         stream::iter(writes).buffered(AT_ONCE).collect().await
     }

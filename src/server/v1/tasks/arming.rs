@@ -9,44 +9,49 @@ use xcron_types::tasks::ReplaceQuery;
 /// The `revive`, `restart` and `max_wait` parameters of `PUT /v1/tasks/{id}`. Holds `None` if the request asks for
 /// neither a revive nor a restart.
 #[derive(Clone, Copy)]
-pub(super) struct ArmingOptions(Option<Arming>);
+pub(super) struct PutMode(Option<Arming>);
 
-impl ArmingOptions {
+impl PutMode {
     /// Returns the request name that is hashed into the stored idempotency key. The format is frozen, because a retry
     /// may reach a node of another release.
-    pub(super) fn name(self) -> String {
-        let Some(arming) = self.0 else {
+    pub(super) fn request_name(self) -> String {
+        let Some(options) = self.0 else {
             return "PUT".to_owned();
         };
-        let max_wait_ms = arming.max_wait_ms.unwrap_or(0);
-        format!("PUT {} {} {max_wait_ms}", arming.revives, arming.restarts)
+        let max_wait_ms = options.max_wait_ms.unwrap_or(0);
+        format!("PUT {} {} {max_wait_ms}", options.revives, options.restarts)
     }
 
     pub(super) fn intent(self, definition: Definition, condition: Condition) -> Intent {
         match self.0 {
-            Some(arming) => Intent::Arm(definition, condition, arming),
+            Some(options) => Intent::Arm(definition, condition, options),
             None => Intent::Put(definition, condition),
         }
     }
 }
 
-impl Input for ArmingOptions {
+impl Input for PutMode {
     fn describe(signature: &mut Signature) {
         Query::<ReplaceQuery>::describe(signature);
     }
 
+    /// Reads and validates the query parameters that change what a `PUT` of a task does:
+    ///
+    /// - `revive` allows it to reuse the id of a deleted task.
+    /// - `restart` counts the task's delay from now again, as for a debounce timer.
+    /// - `max_wait` limits how long a series of restarts can postpone the task.
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         let Query(query) = Query::<ReplaceQuery>::extract(request).await?;
-        let arming = Arming {
+        let options = Arming {
             revives: query.revive == Some(true),
             restarts: query.restart == Some(true),
             max_wait_ms: query.max_wait.map(Duration::as_millis),
         };
 
-        match arming.max_wait_ms {
-            Some(_) if !arming.restarts => Err(ApiError::malformed("`max_wait` requires `restart=true`")),
+        match options.max_wait_ms {
+            Some(_) if !options.restarts => Err(ApiError::malformed("`max_wait` requires `restart=true`")),
             Some(0) => Err(ApiError::malformed("`max_wait` must be longer than 0")),
-            _ if arming.revives || arming.restarts => Ok(Self(Some(arming))),
+            _ if options.revives || options.restarts => Ok(Self(Some(options))),
             _ => Ok(Self(None)),
         }
     }

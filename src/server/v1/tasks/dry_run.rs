@@ -5,27 +5,47 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ApiState;
-use crate::http::call::{random_key, read_if_exists, show, within};
-use crate::http::error::read_error;
-use crate::http::search::{bounded, run_search};
-use crate::http::{ApiError, Tagged, Upserted};
-use crate::v1::directory::fresh;
+use crate::http::call::{random_key, read_if_exists, within};
+use crate::http::search::{COMPLEX_SCHEDULE_ADVICE, offload_if_slow, with_step_limit};
+use crate::http::{ApiError, Upserted, WithEtag};
+use crate::v1::directory;
 use crate::v1::explain::explanation;
+use crate::v1::reads::{failed_read_error, read_task};
 use crate::v1::tasks::inspect::rendered;
 use crate::v1::tasks::responses::WriteResponse;
-use crate::v1::writes::{distant_retry_note, words};
+use crate::v1::writes::{distant_retry_note, error_wording};
+use xcron_cluster::router::Failed;
 use xcron_cluster::router::NotDone;
-use xcron_cluster::router::{Consistency, Failed};
+use xcron_core::directory::Directory;
 use xcron_core::features::periods::effect;
 use xcron_core::form;
 use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_over};
 use xcron_core::quota::Exceeded;
 use xcron_core::release::Feature;
-use xcron_core::task::{Definition, FireKey, Task, TaskView};
+use xcron_core::task::{Definition, FireKey, Task, TaskState, TaskView};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::ledgers::LedgerPreview;
 use xcron_types::v1::TaskDiff;
+
+/// A write, with everything that the task's leader would read to decide on it.
+pub(super) struct WriteSimulation {
+    pub(super) request: intent::Request,
+    pub(super) stored_task: Option<TaskView>,
+    /// The remaining state of a deleted task with the same id.
+    pub(super) deleted_task: Option<TaskState>,
+    /// Supplies the calendars.
+    pub(super) directory: Arc<Directory>,
+}
+
+impl WriteSimulation {
+    /// Returns the task as the write would leave it, or `None` if there would be none. This evaluates the task's
+    /// schedule, which can be slow.
+    pub(super) fn run(&self) -> Result<Option<TaskView>, Rejection> {
+        let before = (self.stored_task.clone(), self.deleted_task.clone());
+        rehearse_over(&self.request, before, &self.directory, self.request.received_ms)
+    }
+}
 
 /// Simulates a write, and describes the task that it would produce. `id` is `None` if the node would generate one.
 /// `verb` is the verb for error messages, such as "created".
@@ -36,7 +56,7 @@ pub(super) async fn explain(
     id: Option<TaskId>,
     intent: Intent,
     verb: &'static str,
-) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
+) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
     let stored = match &id {
         Some(id) => read_if_exists(api, timeout, id).await?,
         None => None,
@@ -50,15 +70,15 @@ pub(super) async fn explain(
         intent,
     };
 
-    let rejected = |rejection| words(verb).error(Failed::Rejected(rejection));
+    let rejected = |rejection| error_wording(verb).error(Failed::Rejected(rejection));
     // Each check has two errors: the outer one if it could not be made, and the inner one if it rejects the write.
     if stored.is_none() {
         check_not_deleted(api, timeout, &request).await?.map_err(rejected)?;
     }
-    check_needs(api, timeout, &request).await?.map_err(rejected)?;
+    check_parent_tasks(api, timeout, &request).await?.map_err(rejected)?;
 
     let directory = if may_need_calendar(&request.intent, stored.as_ref()) {
-        fresh(api, timeout).await?
+        directory::fresh(api, timeout).await?
     } else {
         Arc::default()
     };
@@ -67,28 +87,30 @@ pub(super) async fn explain(
     let deleted = match &id {
         Some(id) if stored.is_none() && request.intent.period().is_some() => {
             let result = within(timeout, api.tasks.deleted_with_ledger(id.clone())).await;
-            result
-                .unwrap_or(Err(Failed::Unknown))
-                .map_err(|failed| read_error(failed, "id"))?
+            result.unwrap_or(Err(Failed::Unknown)).map_err(failed_read_error)?
         }
         _ => None,
     };
 
     let old_task = stored.as_ref().map(|view| view.task.clone());
-    let directory_copy = directory.clone();
-    let simulate_write = move || {
-        bounded("use fewer exclusions", || {
-            rehearse_over(&request, (stored.clone(), deleted.clone()), &directory_copy, now_ms)
-        })
+    let simulation = WriteSimulation {
+        request,
+        stored_task: stored,
+        deleted_task: deleted,
+        directory: directory.clone(),
     };
-    let view = run_search(api, namespace, simulate_write).await?.map_err(rejected)?;
+    let simulate_write = move || with_step_limit(COMPLEX_SCHEDULE_ADVICE, || simulation.run());
+    let view = offload_if_slow(api, namespace, simulate_write)
+        .await?
+        .map_err(rejected)?;
     let mut view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
 
     let is_new_definition = old_task
         .as_ref()
         .is_none_or(|old| old.definition != view.task.definition);
     if is_new_definition {
-        check_size(api, &view).map_err(|exceeded| words(verb).error(Failed::NotDone(NotDone::Quota(exceeded))))?;
+        check_size(api, &view)
+            .map_err(|exceeded| error_wording(verb).error(Failed::NotDone(NotDone::Quota(exceeded))))?;
     }
     directory.attach_calendar(namespace, &mut view.task.definition.bounds);
     describe(api, view, id.as_ref(), old_task).await
@@ -100,15 +122,23 @@ fn placeholder_id(namespace: &str, now_ms: u64) -> TaskId {
     TaskId::generate(now_ms, [0; 10]).within(&namespace)
 }
 
-/// Rejects a restart without `revive` if its id belongs to a deleted task. The outer error means that the check failed.
+/// Returns the definition of a `PUT` that has `restart=true` but lacks `revive=true`, and `None` for any other write.
+fn restart_without_revive(intent: &Intent) -> Option<&Definition> {
+    match intent.bare() {
+        Intent::Arm(definition, _, arming) if !arming.revives => Some(definition),
+        _ => None,
+    }
+}
+
+/// Rejects a `PUT` that restarts a timer if its id is still reserved by a deleted task, unless it may revive that task.
+/// The outer error means that the check itself failed.
 async fn check_not_deleted(
     api: &ApiState,
     timeout: Option<Duration>,
     request: &intent::Request,
 ) -> Result<Result<(), Rejection>, ApiError> {
-    let definition = match request.intent.bare() {
-        Intent::Arm(definition, _, arming) if !arming.revives => definition,
-        _ => return Ok(Ok(())),
+    let Some(definition) = restart_without_revive(&request.intent) else {
+        return Ok(Ok(()));
     };
 
     // A read cannot distinguish a deleted id from an unused one, but the rejection of a write can. This write changes
@@ -121,8 +151,8 @@ async fn check_not_deleted(
     match within(timeout, api.tasks.write(probe)).await {
         Some(Err(Failed::Rejected(reserved @ Rejection::Reserved { .. }))) => Ok(Err(reserved)),
         Some(Ok(_) | Err(Failed::Rejected(_))) => Ok(Ok(())),
-        Some(Err(failed)) => Err(read_error(failed, "id")),
-        None => Err(read_error(Failed::Unknown, "id")),
+        Some(Err(failed)) => Err(failed_read_error(failed)),
+        None => Err(failed_read_error(Failed::Unknown)),
     }
 }
 
@@ -132,9 +162,10 @@ async fn describe(
     view: TaskView,
     id: Option<&TaskId>,
     old: Option<Task>,
-) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
+) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
     let now_ms = api.clock.wall_ms();
-    let explained = explanation(api, &view, id, Vec::new(), Language::English).await?;
+    let opening_sentences = Vec::new();
+    let explained = explanation(api, &view, id, opening_sentences, Language::English).await?;
     let mut body = WriteResponse {
         id: explained.id,
         text: Some(explained.text),
@@ -144,8 +175,8 @@ async fn describe(
     };
 
     let is_edited = old.as_ref().is_some_and(|old| old.revision != view.state.revision);
-    let is_changed = old.is_none() || is_edited;
-    let preview = ledger_effect(api, &view, is_changed).await?;
+    let write_changed_task = old.is_none() || is_edited;
+    let preview = effect_on_periods(api, &view, write_changed_task).await?;
     body.periods = preview.periods;
     body.notes.extend(preview.notes);
     if is_edited {
@@ -160,7 +191,7 @@ async fn describe(
     }
 
     // Nothing was stored, and revision 0 omits the `ETag` header.
-    Ok(Tagged(0, Upserted { body, location: None }))
+    Ok(WithEtag(0, Upserted { body, location: None }))
 }
 
 fn diff(old: &Task, new: &Task) -> Option<TaskDiff> {
@@ -180,8 +211,8 @@ pub(super) async fn delete(
     id: TaskId,
     condition: Condition,
 ) -> Result<LedgerPreview, ApiError> {
-    let stored = show(api, timeout, id.clone(), Consistency::Linearizable, "id").await?;
-    let directory = fresh(api, timeout).await?;
+    let stored = read_task(api, timeout, id.clone()).await?;
+    let directory = directory::fresh(api, timeout).await?;
 
     let now_ms = api.clock.wall_ms();
     let request = intent::Request {
@@ -191,32 +222,42 @@ pub(super) async fn delete(
         intent: Intent::Delete(condition),
     };
 
-    let simulate_delete = move || match rehearse_over(&request, (Some(stored.clone()), None), &directory, now_ms) {
+    let simulation = WriteSimulation {
+        request,
+        stored_task: Some(stored),
+        deleted_task: None,
+        directory,
+    };
+    let simulate_delete = move || match simulation.run() {
         Ok(Some(deleted)) => {
-            let is_changed = true;
-            Ok(effect::of_write(&deleted, is_changed, now_ms))
+            let write_changed_task = true;
+            Ok(effect::of_write(&deleted, write_changed_task, now_ms))
         }
         Ok(None) => Ok(LedgerPreview::default()),
-        Err(rejection) => Err(words("deleted").error(Failed::Rejected(rejection))),
+        Err(rejection) => Err(error_wording("deleted").error(Failed::Rejected(rejection))),
     };
-    run_search(api, id.namespace(), simulate_delete).await
+    offload_if_slow(api, id.namespace(), simulate_delete).await
 }
 
 /// Computes a write's effect on the task's periods with [`effect::of_write`], under the usual limits for schedule
 /// searches.
-pub(super) async fn ledger_effect(
+pub(super) async fn effect_on_periods(
     api: &ApiState,
     view: &TaskView,
-    is_changed: bool,
+    write_changed_task: bool,
 ) -> Result<LedgerPreview, ApiError> {
     let task = view.clone();
     let now_ms = api.clock.wall_ms();
-    let search = move || bounded("use fewer exclusions", || effect::of_write(&task, is_changed, now_ms));
-    run_search(api, view.task.id.namespace(), search).await
+    let search = move || {
+        with_step_limit(COMPLEX_SCHEDULE_ADVICE, || {
+            effect::of_write(&task, write_changed_task, now_ms)
+        })
+    };
+    offload_if_slow(api, view.task.id.namespace(), search).await
 }
 
 /// Validates the parent tasks that the write lists in `needs`. The outer error means that the check failed.
-async fn check_needs(
+async fn check_parent_tasks(
     api: &ApiState,
     timeout: Option<Duration>,
     request: &intent::Request,
@@ -224,8 +265,8 @@ async fn check_needs(
     match within(timeout, api.tasks.check_needs(request)).await {
         Some(Ok(())) => Ok(Ok(())),
         Some(Err(Failed::Rejected(rejection))) => Ok(Err(rejection)),
-        Some(Err(failed)) => Err(read_error(failed, "id")),
-        None => Err(read_error(Failed::Unknown, "id")),
+        Some(Err(failed)) => Err(failed_read_error(failed)),
+        None => Err(failed_read_error(Failed::Unknown)),
     }
 }
 

@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use axum::extract::State;
-use xcron_cluster::router::Consistency;
-use xcron_core::task::{BodyForm, FireKey, HIDDEN, TaskView, Trigger, secret};
+use xcron_core::task::{BodyForm, FireKey, HIDDEN, Outcome, TaskView, Trigger, secret};
 use xcron_core::template;
 use xcron_types::failures::RequestQuery;
 use xcron_types::id::FireId;
@@ -15,11 +14,11 @@ use xcron_types::problem::Code;
 use xcron_types::tasks::TaskDeletion;
 use xcron_types::v1::RenderedRequest;
 
-use crate::http::call::{show, timed_out, within};
-use crate::http::error::read_error;
-use crate::http::search::run_search;
+use crate::http::call::{timed_out, within};
+use crate::http::search::offload_if_slow;
 use crate::http::{ApiError, Context, Json, Operation, Query, READS, TaskInPath};
-use crate::v1::directory::fresh;
+use crate::v1::directory;
+use crate::v1::reads::{failed_read_error, read_task};
 use crate::{ApiState, Shared};
 
 pub(super) static REQUEST: Operation = Operation {
@@ -41,9 +40,9 @@ pub(super) async fn request(
     let parse = |text: String| FireId::parse(&text).ok_or_else(|| must_be("fire_id", "32 hexadecimal digits"));
     let wanted = query.fire_id.map(parse).transpose()?;
 
-    let mut view = show(&api, timeout, id.clone(), Consistency::Linearizable, "id").await?;
+    let mut view = read_task(&api, timeout, id.clone()).await?;
     // Placeholders can count business days, so they need the dates of the task's calendar.
-    fresh(&api, timeout)
+    directory::fresh(&api, timeout)
         .await?
         .attach_calendar(id.namespace(), &mut view.task.definition.bounds);
 
@@ -57,11 +56,12 @@ pub(super) async fn request(
         },
     };
 
-    let request = run_search(&api, id.namespace(), move || Ok(rendered(&view, fire))).await?;
+    let request = offload_if_slow(&api, id.namespace(), move || Ok(rendered(&view, fire))).await?;
     Ok(Json(request))
 }
 
-/// Looks for a run among the task's unfinished runs and failures, and then in its history.
+/// Resolves a run's id, which is a hash, to its `FireKey`: the due time and trigger from which the callback's
+/// placeholders get their values. Searches the task's unfinished runs and failures, and then its history.
 async fn find_run(
     api: &ApiState,
     timeout: Option<Duration>,
@@ -69,7 +69,6 @@ async fn find_run(
     fire_id: FireId,
 ) -> Result<FireKey, ApiError> {
     let key = task.id.key();
-    let unknown_run = || ApiError::new(Code::NotFailed, "the task does not know the values of this run");
 
     if let Some(live) = state.live.iter().find(|live| state.run(live.fire).id(key) == fire_id) {
         return Ok(live.fire);
@@ -78,23 +77,34 @@ async fn find_run(
         return Ok(failure.fire);
     }
 
-    // The history does not record the value that `last_success` had for a run.
+    // The history does not record the value that the placeholder `last_success` had for a run.
     if template::uses_last_success(&task.definition.callback) {
-        return Err(unknown_run());
+        return Err(unknown_run_error());
     }
 
     // Reading back from `u64::MAX` gives the newest runs.
     let history = within(timeout, api.tasks.fires(task.id.clone(), u64::MAX, LIST_TASKS_MAX))
         .await
         .ok_or_else(|| timed_out(timeout, "could not read the history", "retry"))?
-        .map_err(|failed| read_error(failed, "id"))?;
+        .map_err(failed_read_error)?;
 
     let mut outcomes = history.fires.into_iter().map(|run| run.outcome);
     let outcome = outcomes
         .find(|outcome| outcome.run().id(key) == fire_id)
-        .ok_or_else(unknown_run)?;
-    // Describe the finished run as its retry would be sent. That retry is never queued, so its number is left at 0.
-    Ok(outcome.fire.again(outcome.id_revision(), 0))
+        .ok_or_else(unknown_run_error)?;
+    // Only a retry can send a finished run again, so show the request that its retry would make.
+    Ok(key_of_retry(&outcome))
+}
+
+/// The key that a manual retry of a finished run would have. That retry is never queued, so it needs no real number.
+fn key_of_retry(outcome: &Outcome) -> FireKey {
+    let number = 0;
+    outcome.fire.again(outcome.id_revision(), number)
+}
+
+/// The error has the same code as that for retrying an unknown run.
+fn unknown_run_error() -> ApiError {
+    ApiError::new(Code::NotFailed, "the task does not know the values of this run")
 }
 
 /// Returns the HTTP request of a run, with its placeholders filled in and its secrets masked.
@@ -134,7 +144,7 @@ pub(super) async fn deletion(
 ) -> Result<Json<TaskDeletion>, ApiError> {
     let deletion = within(timeout, api.tasks.deletion(id)).await;
     let deletion = deletion.ok_or_else(|| timed_out(timeout, "could not read the task", "retry"))?;
-    let deletion = deletion.map_err(|failed| read_error(failed, "id"))?;
+    let deletion = deletion.map_err(failed_read_error)?;
 
     let (at_ms, fired) =
         deletion.ok_or_else(|| ApiError::new(Code::TaskNotFound, "no recently deleted task has this id"))?;

@@ -19,6 +19,7 @@ fn show_job(fire_id: String, live: &LiveFire, job: &LongJob, visibility: UrlVisi
     shown.fire_id = fire_id;
     shown.due_at = Timestamp::from_millis(job.fire.due_ms);
     shown.trigger = job.fire.trigger.into();
+    // The run's sequence number in the schedule: 1 for the first due time, and 0 for a run outside the schedule.
     shown.run = live.run;
     shown.attempts = live.attempts;
 
@@ -27,8 +28,9 @@ fn show_job(fire_id: String, live: &LiveFire, job: &LongJob, visibility: UrlVisi
     shown.deadline = Timestamp::from_millis(job.deadline_ms());
     shown.progress = job.progress.map(|millionths| f64::from(millionths) / 1e6);
 
-    // A job's message may contain secrets, like a receiver's response.
-    if visibility == UrlVisibility::Whole && !job.message.is_empty() {
+    // A job's message may contain secrets, just as a URL may, so the same permission covers both.
+    let may_see_secrets = visibility == UrlVisibility::Whole;
+    if may_see_secrets && !job.message.is_empty() {
         shown.message = Some(job.message.clone());
     }
     shown

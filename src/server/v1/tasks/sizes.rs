@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::ApiState;
 use crate::auth::access::Caller;
-use crate::http::{ApiError, Incoming, Input, Signature, call};
-use xcron_cluster::router::Consistency;
+use crate::http::{ApiError, Incoming, Input, Signature};
+use crate::v1::reads::read_task;
 use xcron_core::form::sizes;
 use xcron_core::task::Callback;
 use xcron_types::id::TaskId;
@@ -46,6 +46,7 @@ impl SizeLimits {
         id: Option<&TaskId>,
         callback: &Callback,
     ) -> Result<(), ApiError> {
+        // An export may contain tasks that are older than the limits, and importing it must not lose them.
         if self.is_import {
             return Ok(());
         }
@@ -54,7 +55,7 @@ impl SizeLimits {
         };
 
         let Some(id) = id else { return Err(size_error.into()) };
-        match Box::pin(call::show(api, timeout, id.clone(), Consistency::Linearizable, "id")).await {
+        match Box::pin(read_task(api, timeout, id.clone())).await {
             Ok(stored) => Ok(sizes::check(callback, Some(&stored.task.definition.callback))?),
             Err(error) if error.code == Code::TaskNotFound => Err(size_error.into()),
             Err(error) => Err(error),

@@ -6,17 +6,18 @@ use std::time::Duration;
 use axum::extract::State;
 
 use crate::http::call::{random_key, within, write};
-use crate::http::error::read_error;
-use crate::http::search::{bounded, run_search};
+use crate::http::search::{COMPLEX_SCHEDULE_ADVICE, offload_if_slow, with_step_limit};
 use crate::http::{ApiError, Context, DEFINITIONS, Json, JsonBytes, Operation, Query, TaskInPath, WRITES};
-use crate::v1::directory::fresh;
+use crate::v1::directory;
+use crate::v1::reads::failed_read_error;
+use crate::v1::tasks::dry_run::WriteSimulation;
 use crate::v1::tasks::sizes::SizeLimits;
-use crate::v1::writes::words;
+use crate::v1::writes::error_wording;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Failed;
 use xcron_core::features::undelete::{check, was_deleted_in_bulk};
 use xcron_core::form::read;
-use xcron_core::intent::{self, Intent, rehearse_over};
+use xcron_core::intent::{self, Intent};
 use xcron_core::task::{Life, TaskState, TaskView};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::imports::{UndeleteQuery, UndeleteResult, Undeleted};
@@ -72,10 +73,10 @@ pub(super) async fn undelete(
         return Ok(Json(response));
     };
 
-    api.jobs.check(&definition)?;
+    api.jobs.require_public_url_for_job(&definition)?;
     sizes.check(&api, timeout, None, &definition.callback).await?;
     let directory = match definition.bounds.calendar {
-        Some(_) => fresh(&api, timeout).await?,
+        Some(_) => directory::fresh(&api, timeout).await?,
         None => Arc::default(),
     };
 
@@ -87,16 +88,17 @@ pub(super) async fn undelete(
         received_ms: now_ms,
         intent: intent.clone(),
     };
-    let simulate_write = move || {
-        bounded("use fewer exclusions", || {
-            let existing_task = None;
-            rehearse_over(&request, (existing_task, stored_state.clone()), &directory, now_ms)
-        })
+    let simulation = WriteSimulation {
+        request,
+        stored_task: None,
+        deleted_task: stored_state,
+        directory,
     };
-    let revived = run_search(&api, id.namespace(), simulate_write).await?;
+    let simulate_write = move || with_step_limit(COMPLEX_SCHEDULE_ADVICE, || simulation.run());
+    let revived = offload_if_slow(&api, id.namespace(), simulate_write).await?;
 
-    let words = words("revived");
-    if let Some(TaskView { state, .. }) = revived.map_err(|rejection| words.error(Failed::Rejected(rejection)))? {
+    let error_words = error_wording("revived");
+    if let Some(TaskView { state, .. }) = revived.map_err(|rejection| error_words.error(Failed::Rejected(rejection)))? {
         response.next_due_at = state.next_due_ms.map(Timestamp::from_millis);
         response.paused = state.pause.is_some();
         let doubtful_runs = state.failed.iter().filter(|failed| failed.is_in_doubt());
@@ -105,7 +107,7 @@ pub(super) async fn undelete(
 
     if mode.dry_run != Some(true) {
         let idempotency_key = None;
-        Box::pin(write(&api, timeout, idempotency_key, id, intent, &words)).await?;
+        Box::pin(write(&api, timeout, idempotency_key, id, intent, &error_words)).await?;
     }
     Ok(Json(response))
 }
@@ -124,6 +126,7 @@ async fn read_tombstone(
         }
 
         // If no deletion is found, the tombstone expired or the task was revived between the two reads.
+        // `Failed::Unknown` stands for an unknown result, here and after a timeout: the client is told to try again.
         let (at_ms, _) = api.tasks.deletion(id.clone()).await?.ok_or(Failed::Unknown)?;
         Ok((state, Some(at_ms)))
     };
@@ -131,5 +134,5 @@ async fn read_tombstone(
     within(timeout, Box::pin(read))
         .await
         .unwrap_or(Err(Failed::Unknown))
-        .map_err(|failed| read_error(failed, "id"))
+        .map_err(failed_read_error)
 }

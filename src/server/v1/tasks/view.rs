@@ -16,7 +16,7 @@ use xcron_types::problem::Code;
 use xcron_types::v1::{ClaimedRun, Pause, QueuedRun, RetryingRun, TaskInfo, TaskStatus};
 
 /// Converts a stored task for a response. `visibility` decides whether secrets in its URLs are masked.
-pub(crate) fn task(TaskView { task, state }: &TaskView, visibility: UrlVisibility) -> Result<TaskInfo, ApiError> {
+pub(crate) fn task_info(TaskView { task, state }: &TaskView, visibility: UrlVisibility) -> Result<TaskInfo, ApiError> {
     let definition = show::public_spec(&task.definition, |url| visibility.url(url)).map_err(|error| {
         ApiError::new(
             Code::Unavailable,
@@ -76,11 +76,12 @@ pub(crate) fn described(
     visibility: UrlVisibility,
     language: Option<TextLanguage>,
 ) -> Result<TaskInfo, ApiError> {
-    let mut info = task(stored, visibility)?;
+    let mut info = task_info(stored, visibility)?;
     let TaskView { task, state } = stored;
 
     if let Some(language) = language {
         let definition = &task.definition;
+        // In a cron expression, `~` stands for a pseudo-random value, which is derived from the task's id.
         let seed = Seed::of(task.id.key());
         info.schedule_text = explain::schedule(
             &definition.schedule,
@@ -97,10 +98,10 @@ pub(crate) fn described(
     info.unfinished.open_failures = state.open_failures();
     let may_be_overdue = may_owe(state, now_ms);
     if may_be_overdue {
-        let context = api
-            .health
-            .overdue_context(now_ms)
-            .unwrap_or_else(|| OverdueContext::new(now_ms, Arc::default()));
+        let context = api.health.overdue_context(now_ms).unwrap_or_else(|| {
+            let empty_directory = Arc::default();
+            OverdueContext::new(now_ms, empty_directory)
+        });
         info.unfinished.overdue = Assessment::new(Some(task), state, &context).overdue_count();
     }
     Ok(info)
@@ -117,6 +118,7 @@ fn queued(live: &LiveFire) -> Option<QueuedRun> {
     Some(run)
 }
 
+/// Converts an unfinished run for the response, if it is waiting for its next attempt.
 fn retrying(live: &LiveFire) -> Option<RetryingRun> {
     let Phase::Retrying { at_ms, reason, is_sent } = live.phase else {
         return None;
@@ -124,9 +126,11 @@ fn retrying(live: &LiveFire) -> Option<RetryingRun> {
 
     let mut run = RetryingRun::default();
     run.due_at = Timestamp::from_millis(live.fire.due_ms);
+    // The run's sequence number in the schedule: 1 for the first due time, and 0 for a run outside the schedule.
     run.run = live.run;
     run.attempts = live.attempts;
     run.retry_at = Timestamp::from_millis(at_ms);
+    // `reason` says how the last attempt ended. If no response arrived, `cause` may say more precisely why.
     run.reason = reason.name().into_owned();
     run.cause = reason.cause().map(str::to_owned);
     run.sent = is_sent;
