@@ -50,10 +50,13 @@ fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
     })
 }
 
-/// Relays, sends and raises the group's alerts while there are rules, and otherwise waits for a rule to be created.
+/// Runs a Raft group's three alert loops while there are alert rules, and otherwise waits for a rule to be created.
+///
+/// `sweep` raises events for time-based conditions. `relay` forwards events to the group that is responsible for their
+/// namespace. `send` delivers those that arrive in this group to chats, webhooks and mail.
 async fn work(leader: &Leader) -> Result<Infallible, StoreError> {
     let mut relay = relay::Relay::new(leader);
-    let mut directory = leader.shared.parts.directory.clone();
+    let mut cluster_settings = leader.shared.parts.directory.clone();
 
     loop {
         let has_rules = relay.sync_rules().await?;
@@ -62,7 +65,7 @@ async fn work(leader: &Leader) -> Result<Infallible, StoreError> {
             // memory.
             tokio::select! {
                 biased;
-                ended = Box::pin(relay.run()) => ended?,
+                ended = Box::pin(relay.run_while_rules_exist()) => ended?,
                 Err(error) = Box::pin(send::run(leader)) => return Err(error),
                 Err(error) = Box::pin(sweep::run(leader)) => return Err(error),
             }
@@ -70,7 +73,7 @@ async fn work(leader: &Leader) -> Result<Infallible, StoreError> {
 
         tokio::select! {
             biased;
-            Ok(()) = directory.changed() => {}
+            Ok(()) = cluster_settings.changed() => {}
             () = tokio::time::sleep(IDLE_INTERVAL) => {}
         }
     }

@@ -81,19 +81,27 @@ fn leader_loop(parts: Arc<CalendarParts>, group: LedGroup) -> LeaderLoop {
 /// Whether any task of the group still needs its next due time recomputed after a calendar change.
 pub(crate) async fn has_pending_moves(group: &Group) -> Result<bool, StoreError> {
     for (_, copy) in alert_rows::<CalendarCopy>(group.store(), ALL_ROWS).await? {
-        if sweep::is_behind(group.store(), seen(&copy))? {
+        if sweep::has_outdated_tasks(group.store(), version_of(&copy))? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
+/// Reads the calendars that a Raft group stores, by their keys. `alert_rows` reads auxiliary rows of any kind.
+async fn stored_calendars(group: &Group) -> Result<BTreeMap<String, CalendarCopy>, StoreError> {
+    let rows = alert_rows::<CalendarCopy>(group.store(), ALL_ROWS).await?;
+    Ok(rows.into_iter().map(|(_, copy)| (copy.key.clone(), copy)).collect())
+}
+
 impl CalendarParts {
-    fn tick(&self) -> Duration {
-        if self.trusted_clock.is_frozen() {
-            FROZEN_TICK
-        } else {
-            TICK
+    /// The pause between two checks of the calendars. Shorter on the test clock, whose advances wait for these checks.
+    fn poll_interval(&self, expects_work: bool) -> Duration {
+        let uses_test_clock = self.trusted_clock.is_frozen();
+        match (expects_work, uses_test_clock) {
+            (true, true) => FROZEN_TICK,
+            (true, false) | (false, true) => TICK,
+            (false, false) => IDLE_INTERVAL,
         }
     }
 }
@@ -101,15 +109,13 @@ impl CalendarParts {
 impl Leader {
     /// Keeps the group's calendars, and the due times that depend on them, up to date until the store fails.
     async fn work(&self) -> Result<Infallible, StoreError> {
-        let mut directory = self.parts.directory.clone();
+        let mut settings_updates = self.parts.directory.clone();
         let mut sweeps = sweep::Sweeps::default();
         let mut warnings = expiry::ExpiryWarnings::default();
 
         loop {
-            let settings = directory.borrow_and_update().clone().unwrap_or_default();
-            let rows = alert_rows::<CalendarCopy>(self.group.store(), ALL_ROWS).await?;
-            let copies: BTreeMap<String, CalendarCopy> =
-                rows.into_iter().map(|(_, copy)| (copy.key.clone(), copy)).collect();
+            let settings = settings_updates.borrow_and_update().clone().unwrap_or_default();
+            let copies = stored_calendars(&self.group).await?;
 
             let mut has_recent_change = self.sync_calendars(&settings, &copies).await?;
             let now_ms = self.parts.trusted_clock.best_ms();
@@ -124,14 +130,9 @@ impl Leader {
                 continue;
             }
 
-            let interval = if has_recent_change || sweeps.has_missed_tasks() {
-                self.parts.tick()
-            } else if self.parts.trusted_clock.is_frozen() {
-                TICK
-            } else {
-                IDLE_INTERVAL
-            };
-            wait_for_change(&mut directory, &settings, interval).await;
+            let expects_work = has_recent_change || sweeps.has_missed_tasks();
+            let interval = self.parts.poll_interval(expects_work);
+            wait_for_change(&mut settings_updates, &settings, interval).await;
         }
     }
 
@@ -222,7 +223,8 @@ async fn wait_for_change(directory: &mut KnownDirectory, known: &Directory, inte
     }
 }
 
-fn seen(copy: &CalendarCopy) -> SeenCalendar {
+/// Identifies a calendar version by the calendar's id and the time at which the version took effect in the group.
+fn version_of(copy: &CalendarCopy) -> SeenCalendar {
     SeenCalendar {
         id: CalendarId::of_key(&copy.key),
         since_ms: copy.calendar.since_ms,

@@ -65,16 +65,16 @@ struct Leader {
     shared: Arc<Shared>,
     group: LedGroup,
     /// The parent queries being polled and the child tasks waiting on each, by namespace.
-    watched: BTreeMap<String, BTreeMap<Question, ParentQuery>>,
+    watched: BTreeMap<String, BTreeMap<Question, WatchedQuestion>>,
     /// Times at which child tasks must be checked again, even if no parent has changed.
     rechecks: BTreeSet<(u64, TaskKey)>,
     silent_parents: SilentParents,
 }
 
 #[derive(Default)]
-struct ParentQuery {
+struct WatchedQuestion {
     answer: Option<Unmet>,
-    round: u64,
+    last_asked_round: u64,
     children: BTreeSet<TaskKey>,
 }
 
@@ -109,10 +109,11 @@ impl Leader {
     async fn work(mut self) -> Result<Infallible, StoreError> {
         let store = self.group.store().clone();
 
-        // A new leader checks every blocked task at once. After a restore, any task with periods may need an update.
+        // A new leader checks at once every task that waits for a parent (`BLOCKED`). After a restore, any task with
+        // periods may need an update.
         let is_restored = RestoredLedgers::read(store.as_ref())?.epoch > 0;
-        let label = if is_restored { WITH_PERIOD } else { BLOCKED };
-        for key in tasks_with_label(&store, label).await? {
+        let index = if is_restored { WITH_PERIOD } else { BLOCKED };
+        for key in tasks_in_index(&store, index).await? {
             self.rechecks.insert((AT_ONCE_MS, key));
         }
 
@@ -129,15 +130,16 @@ impl Leader {
             if let Some(now_ms) = clock.wall_ms()
                 && !clock.is_frozen()
             {
-                let (mut answers, mut keys) = self.poll_parents(round).await;
-                keys.extend(self.take_due_rechecks(now_ms));
+                let (mut parent_answers, mut tasks_to_check) = self.poll_parents(round).await;
+                tasks_to_check.extend(self.take_due_rechecks(now_ms));
                 if scanned_at_index != applied_index {
                     scanned_at_index = applied_index;
-                    keys.extend(tasks_with_label(&store, UNCHECKED).await?);
+                    // Log entries may have added periods that no leader has checked yet.
+                    tasks_to_check.extend(tasks_in_index(&store, UNCHECKED).await?);
                 }
 
-                for chunk in Vec::from_iter(keys).chunks(TASKS_AT_ONCE) {
-                    self.start_ready_periods(chunk, &mut answers, now_ms).await?;
+                for chunk in Vec::from_iter(tasks_to_check).chunks(TASKS_AT_ONCE) {
+                    self.start_ready_periods(chunk, &mut parent_answers, now_ms).await?;
                 }
             }
 
@@ -166,7 +168,7 @@ impl Leader {
     /// has been silent long enough to count as an unmet dependency.
     ///
     /// In the result, `None` means that the parent has finished all the periods in question.
-    async fn query_parents(&mut self, questions: Vec<Question>) -> ParentAnswers {
+    async fn ask_parents(&mut self, questions: Vec<Question>) -> ParentAnswers {
         let parts = &self.shared.parts;
         self.silent_parents.forget_unasked(parts.trusted_clock.best_ms());
 
@@ -193,65 +195,66 @@ impl Leader {
         answers
     }
 
-    /// Repeats the least recently polled parent queries. Returns the results, and the child tasks whose result has
-    /// changed.
+    /// Asks parent tasks again whether they have finished the dates that their children wait for, starting with the
+    /// least recently asked questions. Returns the answers, and the child tasks whose answer has changed.
     async fn poll_parents(&mut self, round: u64) -> (ParentAnswers, BTreeSet<TaskKey>) {
         let mut questions = Vec::new();
-        for namespace_queries in self.watched.values_mut() {
-            let mut oldest_first = Vec::from_iter(namespace_queries);
-            oldest_first.sort_by_key(|(_, watched)| watched.round);
-            oldest_first.truncate(self.group.part_of(QUESTIONS_PER_ROUND));
+        for namespace_questions in self.watched.values_mut() {
+            let mut oldest_first = Vec::from_iter(namespace_questions);
+            oldest_first.sort_by_key(|(_, watched)| watched.last_asked_round);
+            let budget_of_group = self.group.part_of(QUESTIONS_PER_ROUND);
+            oldest_first.truncate(budget_of_group);
 
             for (question, watched) in oldest_first {
-                watched.round = round;
+                watched.last_asked_round = round;
                 questions.push(question.clone());
             }
         }
-        let answers = self.query_parents(questions).await;
+        let answers = self.ask_parents(questions).await;
 
-        // Occasionally recheck every waiting child task, even if its parent's response is unchanged. This ends the
+        // Occasionally recheck every waiting child task, even if its parent's answer is unchanged. This ends the
         // polling for children that were deleted, or whose periods a user has marked as resolved.
         let rechecks_all = round.is_multiple_of(ROUNDS_PER_FULL_CHECK);
-        let needs_check = |question: &Question, watched: &mut ParentQuery| {
+        let needs_check = |question: &Question, watched: &mut WatchedQuestion| {
             rechecks_all || answers.get(question).is_some_and(|answer| *answer != watched.answer)
         };
 
-        // Stop watching these queries. Checking their children adds back those that are still needed.
+        // Stop watching these questions. Checking their children adds back those that are still needed.
         let mut children = BTreeSet::new();
-        for namespace_queries in self.watched.values_mut() {
-            for (_, watched) in namespace_queries.extract_if(.., needs_check) {
+        for namespace_questions in self.watched.values_mut() {
+            for (_, watched) in namespace_questions.extract_if(.., needs_check) {
                 children.extend(watched.children);
             }
         }
-        self.watched.retain(|_, queries| !queries.is_empty());
+        self.watched.retain(|_, remaining| !remaining.is_empty());
 
         (answers, children)
     }
 
     /// Starts the waiting periods of these tasks whose parents are done, and watches the parents of the others.
     ///
-    /// `answers` caches the parents' responses for this round, and gains those that these tasks need.
+    /// `answers` caches the parents' answers for this round, and gains those that these tasks need.
     async fn start_ready_periods(
         &mut self,
         keys: &[TaskKey],
         answers: &mut ParentAnswers,
         now_ms: u64,
     ) -> Result<(), StoreError> {
-        // A first evaluation only finds the parent queries that have no response yet, so that tasks can share them.
+        // Collect the open questions of all tasks first, so that each is asked only once.
         let mut views = Vec::new();
         let mut questions = BTreeSet::new();
         for key in keys {
             let Some(view) = read_task(&self.group, *key)? else {
                 continue;
             };
+            // Namespaces take turns at background work, so that a large one cannot hold up the others.
             let _turn = self.group.turn(view.task.id.namespace()).await;
-            questions.extend(judge(&view.task, &view.state, answers, now_ms).unanswered);
+            questions.extend(unanswered_questions(&view, answers, now_ms));
             views.push(view);
             tokio::task::yield_now().await;
         }
-        answers.extend(self.query_parents(Vec::from_iter(questions)).await);
+        answers.extend(self.ask_parents(Vec::from_iter(questions)).await);
 
-        // Evaluate each task again, now with its parents' responses.
         let mut changed_keys = Vec::new();
         let mut ops = Vec::new();
         for view in views {
@@ -260,10 +263,10 @@ impl Leader {
 
             for question in verdict.blocked_by {
                 let answer = answers[&question].clone();
-                let queries = self.watched.entry(view.task.id.namespace().to_owned()).or_default();
-                let watched = queries.entry(question).or_insert(ParentQuery {
+                let namespace_questions = self.watched.entry(view.task.id.namespace().to_owned()).or_default();
+                let watched = namespace_questions.entry(question).or_insert(WatchedQuestion {
                     answer,
-                    ..ParentQuery::default()
+                    ..WatchedQuestion::default()
                 });
                 watched.children.insert(key);
             }
@@ -297,7 +300,7 @@ impl Leader {
         let mut count = 0;
         let mut oldest_ms = None;
 
-        for key in tasks_with_label(store, WITH_OPEN_PERIOD).await? {
+        for key in tasks_in_index(store, WITH_OPEN_PERIOD).await? {
             let Some(state) = store.state(key)? else { continue };
             if let Some(ledger) = state.ledger {
                 count += ledger.open().count() as u64;
@@ -340,6 +343,11 @@ fn read_task(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError
         .map(|(task, state)| TaskView { task, state }))
 }
 
+/// Returns the questions that the task's parents must still answer before its waiting periods can be decided.
+fn unanswered_questions(view: &TaskView, answers: &ParentAnswers, now_ms: u64) -> BTreeSet<Question> {
+    judge(&view.task, &view.state, answers, now_ms).unanswered
+}
+
 /// Decides from the parent tasks' responses which of the task's waiting periods may start. If the task's ledger (its
 /// record of which periods are done) must be updated first, for example to mark periods as in doubt after a restore,
 /// the result has that update as its operation instead.
@@ -354,13 +362,14 @@ fn decide_periods(
     Ok(judged)
 }
 
-/// Returns all tasks that the group's index lists under `label`, yielding between pages.
-async fn tasks_with_label(store: &GroupStore, label: u64) -> Result<Vec<TaskKey>, StoreError> {
+/// Returns all tasks in one of the group's internal indexes of tasks with periods, such as [`BLOCKED`]. Yields between
+/// pages.
+async fn tasks_in_index(store: &GroupStore, index: u64) -> Result<Vec<TaskKey>, StoreError> {
     let mut keys = Vec::new();
     let mut from = Vec::new();
 
     // Read one extra row, at which the next page starts.
-    while let Some(page) = store.with_facet_bounded(Facet::Label(label), &from, TASKS_AT_ONCE + 1)? {
+    while let Some(page) = store.with_facet_bounded(Facet::Label(index), &from, TASKS_AT_ONCE + 1)? {
         keys.extend(page.found.iter().take(TASKS_AT_ONCE).map(|(_, key)| *key));
 
         let extra_row = page.found.get(TASKS_AT_ONCE).map(|(position, _)| position.clone());
@@ -383,15 +392,15 @@ pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Opt
     let mut answers = ParentAnswers::new();
 
     for group in groups.with_tasks().collect::<Vec<_>>() {
+        // Take the tasks that are known to wait for a parent, and those that no leader has checked yet.
         let mut keys = BTreeSet::new();
-        keys.extend(tasks_with_label(group.store(), BLOCKED).await?);
-        keys.extend(tasks_with_label(group.store(), UNCHECKED).await?);
+        keys.extend(tasks_in_index(group.store(), BLOCKED).await?);
+        keys.extend(tasks_in_index(group.store(), UNCHECKED).await?);
 
         for key in keys {
             let Some(view) = read_task(&group, key)? else { continue };
 
-            // A first evaluation only finds out which parents must be read.
-            for question in judge(&view.task, &view.state, &answers, now_ms).unanswered {
+            for question in unanswered_questions(&view, &answers, now_ms) {
                 if let Some(parent_group) = groups.get(groups.group_of(question.parent)) {
                     let answer = answer_as_parent(parent_group.store(), &question)?;
                     answers.insert(question, answer);
@@ -402,7 +411,10 @@ pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Opt
             next_alert_ms = next_alert_ms.into_iter().chain(verdict.alert_ms).min();
             if let Some(op) = verdict.op {
                 let group = group.clone();
-                commits.push(async move { group.propose_waiting(&op).await.is_ok() });
+                commits.push(async move {
+                    let commit_result = group.propose_waiting(&op).await;
+                    commit_result.is_ok()
+                });
             }
         }
     }

@@ -52,7 +52,7 @@ pub(super) struct Shared {
 
     pub log_limit: LogLimit<&'static str>,
     /// The alert rules from the latest known version of the directory (the replicated cluster settings).
-    wanted: Mutex<Arc<RuleSet>>,
+    cluster_rules: Mutex<Arc<RuleSet>>,
     /// Cache of decoded rule sets, keyed by their stored bytes. Most groups store identical rules.
     decoded_rules: Mutex<Vec<(Bytes, Arc<RuleSet>)>>,
 }
@@ -63,7 +63,7 @@ impl Shared {
             parts,
 
             log_limit: LogLimit::default(),
-            wanted: Mutex::default(),
+            cluster_rules: Mutex::default(),
             decoded_rules: Mutex::default(),
         }
     }
@@ -72,22 +72,21 @@ impl Shared {
         self.parts.directory.borrow().clone()
     }
 
-    /// Returns the directory (the replicated cluster settings), or `None` if it is not known yet or says that no node
-    /// may send callbacks now.
-    pub fn directory_if_firing(&self) -> Option<Arc<Directory>> {
-        self.directory().filter(|directory| !directory.holds_firing())
+    /// Whether the cluster settings are known, and allow nodes to send callbacks now.
+    pub fn are_callbacks_allowed(&self) -> bool {
+        self.directory().is_some_and(|directory| !directory.holds_firing())
     }
 
     /// Returns the alert rules that every Raft group should store, according to this node's copy of the directory (the
     /// replicated cluster settings). `None` until the directory is known.
-    pub fn wanted(&self) -> Option<Arc<RuleSet>> {
+    pub fn cluster_rules(&self) -> Option<Arc<RuleSet>> {
         let directory = self.directory()?;
 
-        let mut wanted = self.wanted.lock();
-        if wanted.version != directory.revision {
-            *wanted = Arc::new(RuleSet::of(&directory));
+        let mut cluster_rules = self.cluster_rules.lock();
+        if cluster_rules.version != directory.revision {
+            *cluster_rules = Arc::new(RuleSet::of(&directory));
         }
-        Some(wanted.clone())
+        Some(cluster_rules.clone())
     }
 }
 

@@ -12,7 +12,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use crate::features::alerts::leader::Leader;
-use crate::features::alerts::sweep::{OwnTasks, STEP_INTERVAL, with_facet};
+use crate::features::alerts::sweep::{NamespaceScans, STEP_INTERVAL, read_index_page, recurring_tasks};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::survey::{GroupSurvey, IndexPosition, SurveyedTask, Surveys, WorkIndex};
 use xcron_core::features::alerts::rules::RuleSet;
@@ -21,7 +21,7 @@ use xcron_core::features::overdue::findings::WorkSummary;
 use xcron_core::op::Op;
 use xcron_core::op::alert::{AlertOp, OverdueReport};
 use xcron_core::release::Feature;
-use xcron_core::secondary_index::{Facet, periodic};
+use xcron_core::secondary_index::Facet;
 use xcron_storage::store::StoreError;
 use xcron_types::health::HealthFinding;
 use xcron_types::id::TaskKey;
@@ -29,13 +29,18 @@ use xcron_types::limits::ALERT_SWEEP_TASKS_PER_SECOND;
 
 /// After a full scan of an index, the search for overdue work leaves that index alone for this many steps (iterations
 /// of the search loop) per step that the scan took, up to [`PAUSE_STEPS_MAX`].
-const PAUSE_STEPS: u64 = 5;
+const PAUSE_PER_SCAN_STEP: u64 = 5;
 const PAUSE_STEPS_MAX: u64 = 30;
+/// A scan of an index that has taken this many steps may reach some overdue tasks too late.
+const SLOW_PASS_STEPS: u64 = 5;
+const STEPS_PER_MINUTE: u64 = 60;
+/// A spot check reads a quarter as many tasks of each kind as a regular scan reads in one step.
+const SPOT_CHECK_DIVISOR: usize = 4;
 /// Each step of the search for overdue work may read a limited number of tasks. Checking this many runs or periods
 /// within tasks counts as reading one task.
 const ITEMS_PER_TASK: usize = 32;
 /// A run that was due this recently cannot be overdue, so the start of a burst is not read.
-const YOUNG_MS: u64 = 999;
+const TOO_RECENT_TO_BE_OVERDUE_MS: u64 = 999;
 
 #[derive(Default)]
 struct Pass {
@@ -47,10 +52,20 @@ struct Pass {
     began_ms: u64,
 }
 
+impl Pass {
+    fn is_due(&self, step_number: u64) -> bool {
+        self.first_step <= step_number
+    }
+
+    fn is_slow(&self, step_number: u64) -> bool {
+        self.position.is_some() && step_number - self.first_step >= SLOW_PASS_STEPS
+    }
+}
+
 struct Search<'l> {
     leader: &'l Leader,
     recurring_position: Option<Vec<u8>>,
-    own_tasks: OwnTasks,
+    namespace_scans: NamespaceScans,
 }
 
 /// Searches the leader's group for overdue work, one bounded step each second, until the store fails.
@@ -58,36 +73,29 @@ struct Search<'l> {
 /// Each index that lists unfinished work is scanned in a repeated pass of its own, one page per step.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let parts = &leader.shared.parts;
-    let mut search = Search {
-        leader,
-        recurring_position: None,
-        own_tasks: OwnTasks::default(),
-    };
+    let mut search = Search::new(leader);
     let mut passes = WorkIndex::ALL.map(|index| (index, Pass::default()));
-    let mut step = 0_u64;
+    let mut step_number = 0_u64;
 
     // Stagger the groups, so that their combined scans do not delay a run.
     tokio::time::sleep(STEP_INTERVAL * u32::from(leader.group.id().0 % 64) / 64).await;
 
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
-
-        // Skip the search during a burst. It would have to inspect every waiting run, and so would take much processor
-        // time away from sending callbacks.
-        if parts.groups.is_in_burst() && !parts.trusted_clock.is_frozen() {
+        if search.would_delay_callbacks() {
             continue;
         }
 
-        step += 1;
-        if step.is_multiple_of(60) {
-            // The findings of `inspect_urgent_tasks` are kept for the current minute and the previous one.
-            search.update_survey(|survey| survey.sighted[1] = take(&mut survey.sighted[0]));
+        step_number += 1;
+        if step_number.is_multiple_of(STEPS_PER_MINUTE) {
+            search.expire_spot_check_findings();
         }
 
+        // A step needs a trusted clock, a pass that is not pausing, and the cluster settings.
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
             continue;
         };
-        if passes.iter().all(|(_, pass)| step < pass.first_step) {
+        if !passes.iter().any(|(_, pass)| pass.is_due(step_number)) {
             continue;
         }
         let Some(context) = parts.router.surveys().overdue_context(now_ms) else {
@@ -96,22 +104,27 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 
         let mut reporter = Reporter::new(&leader.group, context, rules_to_report(leader)?);
         for (index, pass) in &mut passes {
-            if pass.first_step <= step {
-                search.advance(*index, pass, step, &mut reporter).await?;
+            if pass.is_due(step_number) {
+                search
+                    .inspect_next_page(*index, pass, step_number, &mut reporter)
+                    .await?;
             }
         }
 
-        let has_slow_pass = passes
-            .iter()
-            .any(|(_, pass)| pass.position.is_some() && step - pass.first_step >= PAUSE_STEPS);
-        search.inspect_urgent_tasks(has_slow_pass, &mut reporter).await?;
+        // Spot checks cover the tasks that the passes miss, or would reach too late.
+        let limit = search.tasks_per_step().div_ceil(SPOT_CHECK_DIVISOR);
+        let mut keys = search.next_recurring_tasks(limit)?;
+        if passes.iter().any(|(_, pass)| pass.is_slow(step_number)) {
+            search.add_priority_tasks(&mut keys, limit, &reporter)?;
+        }
+        search.spot_check(keys, &mut reporter).await?;
 
         reporter.propose().await;
         search.publish_metric();
 
         // Checking tasks with many unfinished runs or periods can use up the budget of several steps, so sleep for that
         // many steps.
-        let steps_spent = reporter.assessed_items / (ITEMS_PER_TASK * search.tasks_per_step());
+        let steps_spent = reporter.unfinished_items_checked / (ITEMS_PER_TASK * search.tasks_per_step());
         for _ in 0..PAUSE_STEPS_MAX.min(steps_spent as u64) {
             tokio::time::sleep(STEP_INTERVAL).await;
         }
@@ -131,22 +144,39 @@ fn rules_to_report(leader: &Leader) -> Result<Arc<RuleSet>, StoreError> {
     leader.rules()
 }
 
-impl Search<'_> {
+impl<'l> Search<'l> {
+    fn new(leader: &'l Leader) -> Self {
+        Self {
+            leader,
+            recurring_position: None,
+            namespace_scans: NamespaceScans::default(),
+        }
+    }
+
+    /// Whether the node is sending a burst, in which the search would have to inspect every waiting run. On the test
+    /// clock, which stands still, that work cannot make a run late.
+    fn would_delay_callbacks(&self) -> bool {
+        let parts = &self.leader.shared.parts;
+        parts.groups.is_in_burst() && !parts.trusted_clock.is_frozen()
+    }
+
+    /// This group's share of the tasks that the node may read in one step.
     fn tasks_per_step(&self) -> usize {
         self.leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND)
     }
 
-    fn update_survey(&self, change: impl FnOnce(&mut GroupSurvey)) {
+    fn update_health_findings(&self, change: impl FnOnce(&mut GroupSurvey)) {
         let mut surveys = self.leader.shared.parts.router.surveys().groups.lock();
         change(surveys.entry(self.leader.group.id()).or_default());
     }
 
-    /// Inspects the next page of an index. At the end of the index, publishes the findings and schedules the next pass.
-    async fn advance(
+    /// Checks the next page of an index for overdue work. At the end of the index, publishes the findings for the
+    /// health report and schedules the next pass. `step_number` counts the iterations of the search loop.
+    async fn inspect_next_page(
         &mut self,
         index: WorkIndex,
         pass: &mut Pass,
-        step: u64,
+        step_number: u64,
         reporter: &mut Reporter<'_>,
     ) -> Result<(), StoreError> {
         if pass.position.is_none() {
@@ -154,7 +184,7 @@ impl Search<'_> {
         }
 
         let from = pass.position.take().unwrap_or_default();
-        let due_before_ms = pass.began_ms.saturating_sub(YOUNG_MS);
+        let due_before_ms = pass.began_ms.saturating_sub(TOO_RECENT_TO_BE_OVERDUE_MS);
         let (candidates, next) = index.read(self.leader.group.store(), &from, due_before_ms, self.tasks_per_step())?;
         let is_complete = next.is_none();
 
@@ -165,51 +195,72 @@ impl Search<'_> {
             findings.extend(reporter.inspect(candidate.key, is_counted_here).await?);
         }
 
-        self.update_survey(|survey| {
-            let partial = survey.partial.entry(index).or_default();
+        self.update_health_findings(|results| {
+            let partial = results.partial.entry(index).or_default();
             for finding in findings {
                 partial.add(finding);
             }
             if is_complete {
-                survey.complete.insert(index, take(partial));
+                results.complete.insert(index, take(partial));
             }
         });
 
         if is_complete {
             // The longer a pass took, the longer the pause before the next one.
-            let steps_taken = (step - pass.first_step).max(1);
-            pass.first_step = step + PAUSE_STEPS_MAX.min(PAUSE_STEPS * steps_taken);
+            let steps_taken = (step_number - pass.first_step).max(1);
+            pass.first_step = step_number + PAUSE_STEPS_MAX.min(PAUSE_PER_SCAN_STEP * steps_taken);
         }
         pass.position = next;
         Ok(())
     }
 
-    /// Checks some tasks for overdue work ahead of the full index scan, which may reach them too late if it `is_slow`.
-    /// A few recurring tasks are checked on every call, because a run that waits for a cancelled job to stop is in no
-    /// other index.
-    async fn inspect_urgent_tasks(&mut self, is_slow: bool, reporter: &mut Reporter<'_>) -> Result<(), StoreError> {
+    /// Returns the next page of the group's recurring tasks, starting over after the last. A recurring task's run may
+    /// be waiting for a cancelled job to stop, and no index of unfinished work lists it then.
+    fn next_recurring_tasks(&mut self, limit: usize) -> Result<Vec<TaskKey>, StoreError> {
         let store = self.leader.group.store();
-        let limit = self.tasks_per_step().div_ceil(4);
-
-        let (mut keys, next) = with_facet(store, Facet::Label(periodic()), self.recurring_position.take(), limit)?;
+        let (keys, next) = read_index_page(store, recurring_tasks(), self.recurring_position.take(), limit)?;
         self.recurring_position = next;
+        Ok(keys)
+    }
 
-        if is_slow {
-            let (oldest, _) = WorkIndex::Due.read(store, &IndexPosition::default(), reporter.context.now_ms, limit)?;
-            keys.extend(oldest.iter().map(|candidate| candidate.key));
+    /// Adds the tasks that should not wait for a slow pass: those that have been due longest, and the next tasks of the
+    /// namespaces that have an alert rule for overdue work. Each kind gets about `limit`.
+    fn add_priority_tasks(
+        &mut self,
+        keys: &mut Vec<TaskKey>,
+        limit: usize,
+        reporter: &Reporter<'_>,
+    ) -> Result<(), StoreError> {
+        let store = self.leader.group.store();
+        let (oldest, _) = WorkIndex::Due.read(store, &IndexPosition::default(), reporter.context.now_ms, limit)?;
+        keys.extend(oldest.iter().map(|candidate| candidate.key));
 
-            let overdue_rules = reporter.rules.rules.iter().filter(|rule| rule.when.reports_overdue());
-            let namespaces = overdue_rules.map(|rule| rule.namespace.as_str()).collect();
-            keys.extend(self.own_tasks.step(store, &namespaces, limit)?);
-        }
+        let overdue_rules = reporter.rules.rules.iter().filter(|rule| rule.when.reports_overdue());
+        let namespaces = overdue_rules.map(|rule| rule.namespace.as_str()).collect();
+        keys.extend(self.namespace_scans.next_pages(store, &namespaces, limit)?);
+        Ok(())
+    }
 
+    /// Checks tasks for overdue work outside the regular passes, and adds their findings to the health report.
+    async fn spot_check(&self, keys: Vec<TaskKey>, reporter: &mut Reporter<'_>) -> Result<(), StoreError> {
+        let wants_findings = |_: &SurveyedTask| true;
         for key in keys {
-            for finding in reporter.inspect(key, |_| true).await? {
-                // Index 0 holds the findings of the current minute.
-                self.update_survey(|survey| survey.sighted[0].add(finding));
+            for finding in reporter.inspect(key, wants_findings).await? {
+                self.update_health_findings(|results| {
+                    let [this_minute, _] = &mut results.sighted;
+                    this_minute.add(finding);
+                });
             }
         }
         Ok(())
+    }
+
+    /// Starts a new minute of spot checks, and drops the findings from before the minute that has just ended.
+    fn expire_spot_check_findings(&self) {
+        self.update_health_findings(|results| {
+            let [this_minute, previous_minute] = &mut results.sighted;
+            *previous_minute = take(this_minute);
+        });
     }
 
     /// Sets the metric of overdue work to the total of all groups that this node leads.
@@ -258,7 +309,7 @@ struct Reporter<'g> {
     /// Tasks already handled in this step. A task can be in several indexes, but must be reported only once.
     seen: BTreeSet<TaskKey>,
     /// Number of runs and periods assessed, which is charged to the step's budget.
-    assessed_items: usize,
+    unfinished_items_checked: usize,
 }
 
 impl<'g> Reporter<'g> {
@@ -269,7 +320,7 @@ impl<'g> Reporter<'g> {
             rules,
             report: OverdueReport::default(),
             seen: BTreeSet::new(),
-            assessed_items: 0,
+            unfinished_items_checked: 0,
         }
     }
 
@@ -288,7 +339,9 @@ impl<'g> Reporter<'g> {
             return Ok(Vec::new());
         };
         let assessment = task.assess(&self.context);
-        self.assessed_items += assessment.owed_count();
+        // The cost of the check grows with the task's unfinished runs and periods, and is charged to the search's
+        // budget.
+        self.unfinished_items_checked += assessment.owed_count();
 
         let is_first_visit = self.seen.insert(key);
         if is_first_visit {
@@ -319,6 +372,7 @@ pub(crate) async fn report_now(
     now_ms: u64,
     until_ms: u64,
 ) -> Result<Option<u64>, StoreError> {
+    // There is no context until this node has loaded the cluster settings.
     let Some(context) = surveys.overdue_context(now_ms) else {
         return Ok(None);
     };
@@ -342,7 +396,9 @@ pub(crate) async fn report_now(
             // Assess the task at the time to which the test clock will jump. That covers the work that is unfinished
             // now too, so most tasks need no second assessment.
             let after_jump = task.assess(&context_after_jump);
-            next_ms = next_ms.into_iter().chain(after_jump.next_report_ms(now_ms)).min();
+            // Only that assessment knows the runs that come due during the jump, whose deadlines count too.
+            let first_deadline_ms = after_jump.next_report_ms(now_ms);
+            next_ms = next_ms.into_iter().chain(first_deadline_ms).min();
             if after_jump.overdue_count() > 0 {
                 // Only raise the alerts. Findings for the health report are not needed here.
                 reporter.inspect(key, |_| false).await?;
@@ -356,21 +412,27 @@ pub(crate) async fn report_now(
 
 /// Reads the group's indexes to their ends, and returns every task that could become overdue by `until_ms`.
 fn all_candidates(group: &Group, until_ms: u64) -> Result<BTreeSet<TaskKey>, StoreError> {
-    let due_before_ms = until_ms.saturating_sub(YOUNG_MS);
-    let recurring = WorkIndex::Facet(Facet::Label(periodic()));
+    const PAGE_SIZE: usize = ALERT_SWEEP_TASKS_PER_SECOND;
+    let due_before_ms = until_ms.saturating_sub(TOO_RECENT_TO_BE_OVERDUE_MS);
 
     let mut keys = BTreeSet::new();
-    for index in WorkIndex::ALL.into_iter().chain([recurring]) {
-        if index == WorkIndex::Facet(Facet::Failed) {
-            continue;
-        }
-
+    for index in indexes_with_overdue_work() {
         let mut position = Some(IndexPosition::default());
         while let Some(from) = position {
-            let (candidates, next) = index.read(group.store(), &from, due_before_ms, ALERT_SWEEP_TASKS_PER_SECOND)?;
+            let (candidates, next) = index.read(group.store(), &from, due_before_ms, PAGE_SIZE)?;
             keys.extend(candidates.iter().map(|candidate| candidate.key));
             position = next;
         }
     }
     Ok(keys)
+}
+
+/// The indexes that together list all tasks with overdue work.
+fn indexes_with_overdue_work() -> impl Iterator<Item = WorkIndex> {
+    // A run that has failed for good is reported as a failure, and not as overdue.
+    let unfinished = WorkIndex::ALL
+        .into_iter()
+        .filter(|index| *index != WorkIndex::Facet(Facet::Failed));
+    // None of those lists a recurring task whose run waits for a cancelled job to stop.
+    unfinished.chain([WorkIndex::Facet(recurring_tasks())])
 }

@@ -30,7 +30,7 @@ pub(super) struct Relay<'l> {
     leader: &'l Leader,
     /// The version of the alert rules stored in this Raft group, and the version of the cluster-wide rules, when the
     /// two sets were last found equal.
-    equal_versions: Option<(u64, u64)>,
+    versions_known_in_sync: Option<(u64, u64)>,
     /// Monotonic time since which the alert rules stored in this Raft group have been newer than this node's copy of
     /// the cluster-wide rules.
     ahead_since: Option<Duration>,
@@ -44,7 +44,7 @@ impl<'l> Relay<'l> {
     pub fn new(leader: &'l Leader) -> Self {
         Self {
             leader,
-            equal_versions: None,
+            versions_known_in_sync: None,
             ahead_since: None,
             tidied_version: None,
             empty_at_index: None,
@@ -52,7 +52,7 @@ impl<'l> Relay<'l> {
     }
 
     /// Syncs rules and forwards events on every tick. Returns once there are no rules.
-    pub async fn run(&mut self) -> Result<(), StoreError> {
+    pub async fn run_while_rules_exist(&mut self) -> Result<(), StoreError> {
         while self.sync_rules().await? {
             self.forward_all().await?;
             tokio::time::sleep(TICK).await;
@@ -65,7 +65,8 @@ impl<'l> Relay<'l> {
     pub async fn sync_rules(&mut self) -> Result<bool, StoreError> {
         let shared = &self.leader.shared;
         let mut stored = self.leader.rules()?;
-        let Some(wanted) = shared.wanted() else {
+        let Some(wanted) = shared.cluster_rules() else {
+            // This node has not loaded the cluster settings yet.
             return Ok(!stored.rules.is_empty());
         };
         let has_rules = !stored.rules.is_empty() || !wanted.rules.is_empty();
@@ -78,8 +79,8 @@ impl<'l> Relay<'l> {
             return Ok(has_rules);
         }
 
-        if self.equal_versions != Some((stored.version, wanted.version)) {
-            self.update(&stored, &wanted).await;
+        if self.versions_known_in_sync != Some((stored.version, wanted.version)) {
+            self.replace_rules_if_outdated(&stored, &wanted).await;
             stored = self.leader.rules()?;
         }
 
@@ -92,13 +93,15 @@ impl<'l> Relay<'l> {
     }
 
     /// Replaces the rules `stored` in this group if they differ from the cluster-wide rules, `wanted`.
-    async fn update(&mut self, stored: &RuleSet, wanted: &RuleSet) {
+    async fn replace_rules_if_outdated(&mut self, stored: &RuleSet, wanted: &RuleSet) {
         let parts = &self.leader.shared.parts;
         let now = parts.clock.monotonic();
         let ahead_since = self.ahead_since.take().unwrap_or(now);
 
         if stored.version <= wanted.version && stored.rules == wanted.rules {
-            self.equal_versions = Some((stored.version, wanted.version));
+            // Any change of the cluster settings raises `wanted.version`, so equal rules can have different versions.
+            // Remember the pair, to avoid comparing the rules again.
+            self.versions_known_in_sync = Some((stored.version, wanted.version));
             return;
         }
 
@@ -111,8 +114,8 @@ impl<'l> Relay<'l> {
 
         let op = if is_ahead {
             // The group's rules have stayed newer than this node's cluster settings, perhaps because a disaster
-            // recovery rolled the settings back. Rules fetched from the settings' leader after reading the group's
-            // rules are current, even if their version is lower.
+            // recovery rolled the settings back. Ask the settings' leader, and accept its rules even if their version
+            // is lower. They cannot be stale, because they are read after `stored`.
             let Some(rules) = parts.router.newest_rules().await.filter(|newest| newest != stored) else {
                 return;
             };
@@ -138,10 +141,11 @@ impl<'l> Relay<'l> {
         let store = self.leader.group.store();
 
         // A restore into a different number of groups leaves rule copies that belonged to the old groups.
+        // A row's `home` is the key that assigns it to a group, and each group has one such key of its own.
         let mut unneeded = keys(alert_rows::<RuleSet>(store, ALL_ROWS).await?);
         unneeded.retain(|row| row.home != store.home());
 
-        // The keys of these rows begin with the id of their rule.
+        // The sort keys (`order`) of these rows begin with the id of their rule.
         let outboxes = keys(alert_rows::<Outbox>(store, ALL_ROWS).await?);
         let collected = keys(alert_rows::<Collected>(store, ALL_ROWS).await?);
         let sent = keys(alert_rows::<SentMessages>(store, ALL_ROWS).await?);
@@ -152,7 +156,7 @@ impl<'l> Relay<'l> {
             }
         }
 
-        // These rows are shared by all rules of a namespace.
+        // These rows are shared by all rules of a namespace, whose name is their sort key.
         let shared_outboxes = keys(alert_rows::<SharedOutbox>(store, ALL_ROWS).await?);
         let inboxes = keys(alert_rows::<EventInbox>(store, ALL_ROWS).await?);
         for row in shared_outboxes.into_iter().chain(inboxes) {
@@ -255,8 +259,8 @@ async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Forwards one batch from the outbox that a namespace's rules share to its home group, the Raft group that sends its
-/// messages. The batch stays in the outbox until the home group has committed it.
+/// Forwards one batch of alert events from the outbox that a namespace's rules share to the Raft group that sends the
+/// namespace's messages. The batch stays in the outbox until that group has committed it.
 async fn forward_shared(leader: &Leader, row: AuxKey) -> Result<(), StoreError> {
     let parts = &leader.shared.parts;
 
@@ -274,22 +278,24 @@ async fn forward_shared(leader: &Leader, row: AuxKey) -> Result<(), StoreError> 
 
     // Drop the events whose rules have all been deleted.
     let rules = leader.rules()?;
-    events.0.retain_mut(|(rule_ids, _)| {
+    let events_with_rule_ids = &mut events.0;
+    events_with_rule_ids.retain_mut(|(rule_ids, _)| {
         rule_ids.retain(|rule| rules.get(*rule).is_some());
         !rule_ids.is_empty()
     });
 
     // The row's sort key is the name of its namespace.
     let namespace = String::from_utf8_lossy(&row.order).into_owned();
-    let home = parts.groups.group_of(home_of(&namespace));
+    let destination = parts.groups.group_of(home_of(&namespace));
     let collect = SharedOp::Collect {
         namespace,
+        // The key that assigns the outbox to this group also identifies it to the destination.
         source: row.home,
         number,
         events,
     };
 
-    let is_collected = parts.router.propose_alert(home, AlertOp::Shared(collect)).await == Ok(true);
+    let is_collected = parts.router.propose_alert(destination, AlertOp::Shared(collect)).await == Ok(true);
     if is_collected {
         let acknowledge = SharedOp::Acknowledge(row, number);
         leader.propose(AlertOp::Shared(acknowledge)).await;

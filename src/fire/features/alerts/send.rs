@@ -49,17 +49,18 @@ struct Sender<'l> {
     next_distribution: BTreeMap<String, Duration>,
     /// For each mailbox (one rule's unsent events for one channel), the monotonic time since which its message has been
     /// delayed to collect more events about overdue work.
-    gathering_since: BTreeMap<AuxKey, Duration>,
+    message_delayed_since: BTreeMap<AuxKey, Duration>,
 }
 
-/// Sends the alerts of the namespaces whose home is the leader's group, until the store fails.
+/// Sends the alerts of the namespaces that are assigned to the leader's Raft group, until the store fails. New events
+/// are sorted into mailboxes, one per rule and channel, from which messages are composed and sent.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let mut sender = Sender {
         leader,
         channel_states: BTreeMap::new(),
         sends: JoinSet::new(),
         next_distribution: BTreeMap::new(),
-        gathering_since: BTreeMap::new(),
+        message_delayed_since: BTreeMap::new(),
     };
 
     // The applied log index at which there was nothing to send. Rows are not read again until it changes.
@@ -67,7 +68,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     loop {
         let applied_index = leader.group.applied_index();
         if idle_at_index != Some(applied_index) {
-            let has_new_events = sender.distribute().await?;
+            let has_new_events = sender.move_new_events_to_mailboxes().await?;
             let has_unsent = sender.start_sends().await?;
             idle_at_index = if has_new_events || has_unsent {
                 None
@@ -88,7 +89,7 @@ impl Sender<'_> {
     /// Moves alert events from each namespace's inbox, where they arrive, to its mailboxes, of which there is one per
     /// rule and channel. To limit writes, the namespace's next move is delayed in proportion to the number of
     /// mailboxes. Returns whether any inbox had events.
-    async fn distribute(&mut self) -> Result<bool, StoreError> {
+    async fn move_new_events_to_mailboxes(&mut self) -> Result<bool, StoreError> {
         let leader = self.leader;
         let rules = leader.rules()?;
         let now = leader.shared.parts.clock.monotonic();
@@ -120,12 +121,13 @@ impl Sender<'_> {
         Ok(!inboxes.is_empty())
     }
 
-    /// Starts a send on each channel that is ready for one. Returns whether any mailbox still has unsent events or a
-    /// recorded failure.
+    /// Starts a send on each alert channel that is ready for one. Returns whether any mailbox (one rule's stored events
+    /// for one channel) still has unsent events or a recorded failure.
     async fn start_sends(&mut self) -> Result<bool, StoreError> {
-        // Collect finished sends before reading the mailboxes, so that the rows include their results.
+        // Collect finished sends before reading the mailboxes, so that the mailboxes show their results.
         for channel_state in self.channel_states.values_mut() {
             if channel_state.sending.take_if(|send| send.is_finished()).is_some() {
+                // Charge the send to the channel's rate limit.
                 channel_state.pacer.count(self.leader.shared.parts.clock.monotonic_ms());
             }
         }
@@ -137,9 +139,9 @@ impl Sender<'_> {
         }
         self.channel_states.retain(|key, _| by_channel.contains_key(key));
 
-        let directory = self.leader.shared.directory();
+        let cluster_settings = self.leader.shared.directory();
         for (key, mailboxes) in &by_channel {
-            self.serve_channel(key, mailboxes, directory.as_deref());
+            self.serve_channel(key, mailboxes, cluster_settings.as_deref());
         }
 
         let mut mailboxes = by_channel.values().flatten();
@@ -147,7 +149,7 @@ impl Sender<'_> {
     }
 
     /// Updates whether the channel counts as failing, and starts sending its next message if nothing prevents that.
-    fn serve_channel(&mut self, key: &str, mailboxes: &[Mailbox], directory: Option<&Directory>) {
+    fn serve_channel(&mut self, key: &str, mailboxes: &[Mailbox], cluster_settings: Option<&Directory>) {
         let leader = self.leader;
         let parts = &leader.shared.parts;
 
@@ -155,6 +157,7 @@ impl Sender<'_> {
         if mailboxes.iter().all(|mailbox| mailbox.failure.is_none()) {
             channel_state.failing = None;
         } else if channel_state.failing.is_none() {
+            // The gauge counts the channel until this guard is dropped.
             channel_state.failing = Some(parts.metrics.alert_channels_failing.hold());
         }
         if channel_state.sending.is_some() {
@@ -163,8 +166,10 @@ impl Sender<'_> {
 
         // A channel used by a rule always exists, but this node's copy of the cluster settings may be too old to have
         // it. In that case a later round sends the message.
-        let Some(directory) = directory else { return };
-        let Some(channel) = directory.channels.get(key) else {
+        let Some(cluster_settings) = cluster_settings else {
+            return;
+        };
+        let Some(channel) = cluster_settings.channels.get(key) else {
             return;
         };
 
@@ -172,7 +177,13 @@ impl Sender<'_> {
             return;
         };
         let is_within_rate = channel_state.pacer.allows(channel.pace(), parts.clock.monotonic_ms());
-        if !is_within_rate || !mailboxes.iter().any(|mailbox| hold_allows_sending(directory, mailbox)) {
+        if !is_within_rate {
+            return;
+        }
+        // While an operator has suspended callbacks, alerts wait too. One mailbox that must get through, as with
+        // overdue work, opens the whole channel.
+        let may_send = |mailbox: &Mailbox| cluster_state_allows_sending(cluster_settings, mailbox);
+        if !mailboxes.iter().any(may_send) {
             return;
         }
 
@@ -187,28 +198,47 @@ impl Sender<'_> {
     /// Whether to delay a message whose events are all about overdue work, because other Raft groups may be about to
     /// report more. Work that becomes overdue together, or that is first found after an upgrade, then results in one
     /// message.
-    fn is_gathering(&mut self, row: &AuxKey, Mailbox { pending, .. }: &Mailbox) -> bool {
+    fn waits_for_more_overdue_events(&mut self, row: &AuxKey, Mailbox { pending, .. }: &Mailbox) -> bool {
         let parts = &self.leader.shared.parts;
         if pending.total_overdue() < pending.total() || parts.trusted_clock.is_frozen() {
             return false;
         }
         let now = parts.clock.monotonic();
         let is_arriving = parts.trusted_clock.best_ms() < pending.last_ms + GATHERING_QUIET_MS;
-        is_arriving && now < *self.gathering_since.entry(row.clone()).or_insert(now) + GATHERING_MAX
+        is_arriving && now < *self.message_delayed_since.entry(row.clone()).or_insert(now) + GATHERING_MAX
     }
 
     /// Whether the mailbox's messages are composed by the review of incidents (`server/incidents.rs`).
-    fn gets_incidents(&self, directory: &Directory, rule: &GroupRule, mailbox: &Mailbox) -> bool {
-        let stored = directory.rules.get(&format!("{}/{}", rule.namespace, rule.name));
-        let channel = directory.channels.get(&mailbox.id.channel_key());
+    fn is_composed_by_incident_review(
+        &self,
+        cluster_settings: &Directory,
+        rule: &GroupRule,
+        mailbox: &Mailbox,
+    ) -> bool {
+        let stored = cluster_settings.rules.get(&format!("{}/{}", rule.namespace, rule.name));
+        let channel = cluster_settings.channels.get(&mailbox.id.channel_key());
         self.leader.shared.parts.router.supports(Feature::Incidents)
             && stored
                 .zip(channel)
                 .is_some_and(|(rule, channel)| rule.sends_incidents(channel.kind))
     }
 
-    /// Composes the alert messages that are due, and returns the mailboxes (each holds one rule's unsent events for one
-    /// channel) whose rules still exist.
+    /// Whether to combine the pending events of `mailbox`, which is stored at `row`, into a message now.
+    fn is_message_due(
+        &mut self,
+        cluster_settings: &Directory,
+        rule: &GroupRule,
+        row: &AuxKey,
+        mailbox: &Mailbox,
+        now_ms: u64,
+    ) -> bool {
+        is_digest_due(mailbox, rule.digest_ms, now_ms)
+            && !self.is_composed_by_incident_review(cluster_settings, rule, mailbox)
+            && !self.waits_for_more_overdue_events(row, mailbox)
+    }
+
+    /// Composes the alert messages that are due, and clears outdated send failures. Returns the mailboxes (each holds
+    /// one rule's unsent events for one channel) whose rules still exist.
     async fn compose_due_messages(&mut self) -> Result<Vec<Mailbox>, StoreError> {
         let leader = self.leader;
         let store = leader.group.store();
@@ -219,36 +249,29 @@ impl Sender<'_> {
 
         let rules = leader.rules()?;
         let at_ms = leader.shared.parts.trusted_clock.best_ms();
-        let directory = leader.shared.directory();
+        let cluster_settings = leader.shared.directory();
 
         // A mailbox without pending events has no message to delay.
-        self.gathering_since.retain(|key, _| {
+        self.message_delayed_since.retain(|key, _| {
             rows.iter()
                 .any(|(row, mailbox)| row == key && !mailbox.pending.is_empty())
         });
 
         let mut proposals = Vec::new();
         for (row, mailbox) in &rows {
-            let Some(directory) = &directory else { break };
-            if !hold_allows_sending(directory, mailbox) {
+            let Some(cluster_settings) = &cluster_settings else {
+                break;
+            };
+            if !cluster_state_allows_sending(cluster_settings, mailbox) {
                 continue;
             }
 
-            if let Some(channel) = directory.channels.get(&mailbox.id.channel_key())
-                && is_failure_outdated(mailbox, channel, at_ms)
-            {
-                proposals.push(leader.propose(AlertOp::Close {
-                    mailbox: mailbox.id.clone(),
-                    message: None,
-                    at_ms,
-                    ending: MessageEnd::Forgotten,
-                }));
+            if let Some(op) = op_to_clear_outdated_failure(cluster_settings, mailbox, at_ms) {
+                proposals.push(leader.propose(op));
             }
 
             if let Some(rule) = mailbox.id.rule_in(&rules)
-                && is_digest_due(mailbox, rule.digest_ms, at_ms)
-                && !self.gets_incidents(directory, rule, mailbox)
-                && !self.is_gathering(row, mailbox)
+                && self.is_message_due(cluster_settings, rule, row, mailbox, at_ms)
             {
                 let mailbox = mailbox.id.clone();
                 proposals.push(leader.propose(AlertOp::Compose { mailbox, at_ms }));
@@ -273,11 +296,11 @@ impl Sender<'_> {
 /// While runs are on hold or the cluster is frozen, messages wait until work becomes overdue, which suggests that an
 /// operator forgot to lift the hold. A cluster that was restored as a rehearsal never sends, because its channels are
 /// those of the production cluster.
-fn hold_allows_sending(directory: &Directory, mailbox: &Mailbox) -> bool {
-    if directory.is_rehearsal() {
+fn cluster_state_allows_sending(cluster_settings: &Directory, mailbox: &Mailbox) -> bool {
+    if cluster_settings.is_rehearsal() {
         return false;
     }
-    if !directory.holds_firing() {
+    if !cluster_settings.holds_firing() {
         return true;
     }
 
@@ -290,8 +313,22 @@ fn hold_allows_sending(directory: &Directory, mailbox: &Mailbox) -> bool {
     let composed_events = message.map(|message| &message.events);
     let mut digests = composed_events.into_iter().chain([&mailbox.pending]);
     digests.any(|events| {
-        let is_since_hold = directory.firing_held_ms.is_none_or(|held_ms| events.last_ms > held_ms);
+        let is_since_hold = cluster_settings
+            .firing_held_ms
+            .is_none_or(|held_ms| events.last_ms > held_ms);
         events.total_overdue() > 0 && is_since_hold
+    })
+}
+
+/// Returns the operation that clears the send failure of an abandoned message, once that failure is old or the
+/// channel's settings have changed.
+fn op_to_clear_outdated_failure(cluster_settings: &Directory, mailbox: &Mailbox, at_ms: u64) -> Option<AlertOp> {
+    let channel = cluster_settings.channels.get(&mailbox.id.channel_key())?;
+    is_failure_outdated(mailbox, channel, at_ms).then(|| AlertOp::Close {
+        mailbox: mailbox.id.clone(),
+        message: None,
+        at_ms,
+        ending: MessageEnd::Forgotten,
     })
 }
 
@@ -307,7 +344,8 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
     let label = if result.is_ok() { "sent" } else { "failed" };
     parts.metrics.alert_messages.inc(label);
 
-    // Older releases cannot read `Close`. With them, a message either counts as sent or is retried.
+    // `Close` ends a message that was not fully delivered, and came with the feature `Charging`. While some node lacks
+    // that, a message either counts as sent or is retried.
     let may_close = parts.router.supports(Feature::Charging);
     let close = |ending| AlertOp::Close {
         mailbox: mailbox.id.clone(),
@@ -325,7 +363,8 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
                 reply,
                 "the mail server refused some recipients of an alert"
             );
-            let failure = failed(None, &channel, NotSent::transient(reply), at_ms);
+            let previous_failure = None;
+            let failure = failed(previous_failure, &channel, NotSent::transient(reply), at_ms);
             close(MessageEnd::Partly(failure))
         }
         Ok(_) => {
@@ -339,6 +378,7 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
             }
         }
         Err(error) => {
+            // There is an `ending` if the message should be given up instead of retried.
             let (failure, ending) = after_failure(&mailbox, &channel, error, at_ms);
             let cause = failure.cause.as_str();
 

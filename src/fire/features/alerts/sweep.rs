@@ -16,12 +16,13 @@ use crate::features::alerts::leader::Leader;
 use xcron_core::apply::View;
 use xcron_core::features::alerts::conditions::Look;
 use xcron_core::features::alerts::rule::Conditions;
-use xcron_core::features::alerts::rules::RuleSet;
+use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
 use xcron_core::features::alerts::shared::SharedOp;
 use xcron_core::features::periods::coarse::coarsened;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::release::Feature;
 use xcron_core::secondary_index::{Facet, id_text, periodic};
+use xcron_core::task::{Task, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::{DEFAULT, TaskKey};
 use xcron_types::limits::{ALERT_SWEEP_PAUSE_MS_MAX, ALERT_SWEEP_TASKS_PER_SECOND};
@@ -54,25 +55,28 @@ impl<P> Pass<P> {
         }
     }
 
-    /// Returns whether to scan another page now. `shortest_ms` is the condition's shortest duration in any rule, or
+    /// Returns whether to scan another page now. `threshold_ms` is the condition's shortest duration in any rule, or
     /// `None` if no rule uses it.
-    fn is_due(&mut self, shortest_ms: Option<u64>, now_ms: u64) -> bool {
-        let Some(shortest_ms) = shortest_ms else {
+    fn is_due(&mut self, threshold_ms: Option<u64>, now_ms: u64) -> bool {
+        let Some(threshold_ms) = threshold_ms else {
             self.next = None;
             return false;
         };
-        let pause_ms = ALERT_SWEEP_PAUSE_MS_MAX.min(shortest_ms / PAUSE_DIVISOR);
+        let pause_ms = ALERT_SWEEP_PAUSE_MS_MAX.min(threshold_ms / PAUSE_DIVISOR);
         self.next.is_some() || self.last_step_ms.is_none_or(|ms| now_ms.abs_diff(ms) >= pause_ms)
     }
 
-    /// Reads the next page of candidates if a step is due, and otherwise returns an empty list.
-    fn step(
+    /// Reads the next page of candidate tasks, or returns an empty list while the scan pauses.
+    ///
+    /// `threshold_ms` is the shortest duration that any alert rule sets for the scanned condition, as in "late by 20
+    /// s", and determines the pause between passes. `None` means that no rule uses the condition.
+    fn next_page_if_due(
         &mut self,
-        shortest_ms: Option<u64>,
+        threshold_ms: Option<u64>,
         now_ms: u64,
         read: impl FnOnce(Option<P>) -> CandidatePage<P>,
     ) -> Result<Vec<TaskKey>, StoreError> {
-        if !self.is_due(shortest_ms, now_ms) {
+        if !self.is_due(threshold_ms, now_ms) {
             return Ok(Vec::new());
         }
 
@@ -81,26 +85,44 @@ impl<P> Pass<P> {
         self.last_step_ms = Some(now_ms);
         Ok(keys)
     }
+
+    fn is_unfinished(&self) -> bool {
+        self.next.is_some()
+    }
+}
+
+impl Pass<()> {
+    /// Records a step of a scan that keeps its position elsewhere.
+    fn note_step(&mut self, is_unfinished: bool, now_ms: u64) {
+        self.next = is_unfinished.then_some(());
+        self.last_step_ms = Some(now_ms);
+    }
 }
 
 /// Checks one page of candidate tasks for each time-based alert condition every second, until the store fails.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let shared = &leader.shared;
     let store = leader.group.store();
-    let mut due_pass = Pass::new();
+    let mut due_pass = Pass::<()>::new();
     let mut running_pass = Pass::new();
     let mut recurring_pass = Pass::new();
     let mut late_runs = late::LateRuns::default();
-    let mut own_tasks = OwnTasks::default();
+    let mut namespace_scans = NamespaceScans::default();
 
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
 
-        // Skip the scan while the cluster's callbacks are on hold, because every due task would be reported as late.
-        let Some(now_ms) = shared.directory_if_firing().and(shared.parts.trusted_clock.wall_ms()) else {
+        let are_callbacks_allowed = shared.are_callbacks_allowed();
+        let Some(now_ms) = shared.parts.trusted_clock.wall_ms() else {
             continue;
         };
+        if !are_callbacks_allowed {
+            // Every due task would be reported as late.
+            continue;
+        }
+
         let rules = leader.rules()?;
+        // The groups that this node leads divide one budget among them.
         let tasks_per_step = leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND);
         let mut candidates = BTreeSet::new();
 
@@ -113,28 +135,25 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
                     .step(store, &namespaces, due_before_ms, tasks_per_step)
                     .await?,
             );
-
-            // `late_runs` keeps its own position, so the pass only records whether there is one.
-            due_pass.next = late_runs.has_more().then_some(());
-            due_pass.last_step_ms = Some(now_ms);
+            due_pass.note_step(late_runs.has_more(), now_ms);
         }
 
         // The `late` condition needs a scan of running jobs too, because a job that started late no longer has a past
         // entry in the due index.
         let running_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());
-        let read_running = |from| with_facet(store, Facet::Running, from, tasks_per_step);
-        candidates.extend(running_pass.step(running_ms, now_ms, read_running)?);
+        let read_running = |from| read_index_page(store, Facet::Running, from, tasks_per_step);
+        candidates.extend(running_pass.next_page_if_due(running_ms, now_ms, read_running)?);
 
         let no_success_ms = rules.shortest_ms(|when| when.no_success_for_ms);
-        let read_recurring = |from| with_facet(store, Facet::Label(periodic()), from, tasks_per_step);
-        candidates.extend(recurring_pass.step(no_success_ms, now_ms, read_recurring)?);
+        let read_recurring = |from| read_index_page(store, recurring_tasks(), from, tasks_per_step);
+        candidates.extend(recurring_pass.next_page_if_due(no_success_ms, now_ms, read_recurring)?);
 
         // One namespace's backlog can make those scans long, so meanwhile each namespace also scans its own tasks.
-        if due_pass.next.is_some() || running_pass.next.is_some() || recurring_pass.next.is_some() {
+        if due_pass.is_unfinished() || running_pass.is_unfinished() || recurring_pass.is_unfinished() {
             let namespaces = namespaces_with(&rules, |when| {
                 when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)
             });
-            candidates.extend(own_tasks.step(store, &namespaces, tasks_per_step)?);
+            candidates.extend(namespace_scans.next_pages(store, &namespaces, tasks_per_step)?);
         }
 
         raise_alerts(leader, &rules, candidates, now_ms).await?;
@@ -170,11 +189,11 @@ async fn raise_alerts(
 
 /// Each namespace's resume position in a scan of its own tasks by id.
 #[derive(Default)]
-pub(super) struct OwnTasks(BTreeMap<String, Vec<u8>>);
+pub(super) struct NamespaceScans(BTreeMap<String, Vec<u8>>);
 
-impl OwnTasks {
+impl NamespaceScans {
     /// Returns the next page of each namespace's tasks. The namespaces share `limit` equally.
-    pub(super) fn step(
+    pub(super) fn next_pages(
         &mut self,
         store: &GroupStore,
         namespaces: &BTreeSet<&str>,
@@ -202,68 +221,97 @@ impl OwnTasks {
     }
 }
 
-/// Reads up to `limit` tasks that a secondary index lists under `facet`, starting at `from` or else at the beginning.
-pub(super) fn with_facet(
+/// Reads up to `limit` tasks that the secondary index lists under the key `facet`, such as "has a running job". Starts
+/// at `from`, or else at the beginning.
+pub(super) fn read_index_page(
     store: &GroupStore,
     facet: Facet,
     from: Option<Vec<u8>>,
     limit: usize,
 ) -> CandidatePage<Vec<u8>> {
-    // `None` means that a facet is too common to be indexed, which happens only for target facets.
+    // The store returns `None` only for the key of a very common callback host, which alert scans never ask for.
     let Some(rows) = store.with_facet_bounded(facet, &from.unwrap_or_default(), limit + 1)? else {
         return Ok((Vec::new(), None));
     };
-    // One extra row was read, at which the next page starts.
+    // The next page starts at the extra row, or where the store stopped after skipping too many deleted rows.
     let next = rows.found.get(limit).map(|(position, _)| position.clone());
     let keys = rows.found.iter().take(limit).map(|(_, key)| *key);
     Ok((keys.collect(), next.or(rows.stopped_at)))
 }
 
-/// Returns the operation that raises alerts for the task, or `None` if no rule has anything new to report.
+/// The key under which the secondary index lists all recurring tasks.
+pub(super) fn recurring_tasks() -> Facet {
+    Facet::Label(periodic())
+}
+
+/// Returns the log operation that raises time-based alerts for the task, or `None` if no rule has anything new to
+/// report.
 fn alert_op_for(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Result<Option<AlertOp>, StoreError> {
     // Check for a request in flight before reading the state, so that a request that ends in between is not missed.
-    let window = leader.shared.parts.windows.of(leader.group.id());
-    let is_sending = window.with(|window| window.has_begun(key)) == Some(true);
-    let look = Look { at_ms, is_sending };
+    let is_sending = has_request_in_flight(leader, key);
+    let circumstances = Look { at_ms, is_sending };
 
     let store = leader.group.store();
     let Some(state) = store.state(key)? else {
         return Ok(None);
     };
 
-    // Each check first assumes the earliest creation time, 0. That rules out most tasks without reading their
-    // definition.
-    let has_new_alert = |created_ms| {
-        rules
-            .rules
-            .iter()
-            .any(|rule| !rule.overdue(key, &state, look, created_ms).is_empty())
+    let has_new_alert = |rule: &GroupRule, created_ms| {
+        let unreported_conditions = rule.overdue(key, &state, circumstances, created_ms);
+        !unreported_conditions.is_empty()
     };
-    if has_new_alert(0)
-        && let Some(task) = store.task(key)?
-        && has_new_alert(task.created_ms)
-    {
-        return Ok(Some(AlertOp::Inspect(key, look)));
+    if read_task_if_any_rule(store, key, rules, has_new_alert)?.is_some() {
+        return Ok(Some(AlertOp::Inspect(key, circumstances)));
     }
 
-    // The remaining check is for a task that was edited so that each due time now covers several periods (`coarsened`).
-    // Older releases cannot read its operation.
-    if state.ledger.is_none() || !leader.shared.parts.router.supports(Feature::Incidents) {
+    alert_op_for_sparse_schedule(leader, rules, key, &state, at_ms)
+}
+
+fn has_request_in_flight(leader: &Leader, key: TaskKey) -> bool {
+    let window = leader.shared.parts.windows.of(leader.group.id());
+    window.with(|window| window.has_begun(key)) == Some(true)
+}
+
+/// Checks `no_success_for` on a task whose schedule an edit has made coarser than the periods that it processes, such
+/// as a daily export that now runs weekly. The usual check waits for the next due time, but here that wait is the
+/// fault.
+fn alert_op_for_sparse_schedule(
+    leader: &Leader,
+    rules: &RuleSet,
+    key: TaskKey,
+    state: &TaskState,
+    at_ms: u64,
+) -> Result<Option<AlertOp>, StoreError> {
+    // Releases without the feature `Incidents` cannot read the operation.
+    let processes_periods = state.ledger.is_some();
+    if !processes_periods || !leader.shared.parts.router.supports(Feature::Incidents) {
         return Ok(None);
     }
 
-    let lacks_success = |created_ms| {
-        rules
-            .rules
-            .iter()
-            .any(|rule| !rule.without_success(key, &state, at_ms, created_ms).is_empty())
+    let lacks_success = |rule: &GroupRule, created_ms| {
+        let unreported_conditions = rule.without_success(key, state, at_ms, created_ms);
+        !unreported_conditions.is_empty()
     };
-    if lacks_success(0)
-        && let Some(task) = store.task(key)?
-        && lacks_success(task.created_ms)
-        && coarsened(&task, &state).is_some()
+    if let Some(task) = read_task_if_any_rule(leader.group.store(), key, rules, lacks_success)?
+        && coarsened(&task, state).is_some()
     {
         return Ok(Some(AlertOp::Shared(SharedOp::InspectCoarse { key, at_ms })));
     }
     Ok(None)
+}
+
+/// Returns the task if `raises_alert` holds for some rule, given the task's creation time in milliseconds.
+fn read_task_if_any_rule(
+    store: &GroupStore,
+    key: TaskKey,
+    rules: &RuleSet,
+    raises_alert: impl Fn(&GroupRule, u64) -> bool,
+) -> Result<Option<Task>, StoreError> {
+    let alerts_if_created_at = |created_ms| rules.rules.iter().any(|rule| raises_alert(rule, created_ms));
+
+    // An older task can only raise more alerts, so assuming the earliest time rules out most tasks without a read.
+    if !alerts_if_created_at(0) {
+        return Ok(None);
+    }
+    Ok(store.task(key)?.filter(|task| alerts_if_created_at(task.created_ms)))
 }

@@ -2,15 +2,16 @@
 //! that match a task using the calendar.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
-use crate::features::calendars::{Leader, seen};
+use crate::features::calendars::{Leader, version_of};
 use xcron_core::apply::View;
 use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
 use xcron_core::features::calendars::{CalendarCopy, CalendarId, runs_out_after};
 use xcron_core::flow::parts_of;
-use xcron_core::op::calendar::CalendarOp;
+use xcron_core::op::calendar::{CalendarOp, SeenCalendar};
 use xcron_core::task::Life;
-use xcron_storage::store::StoreError;
+use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::TaskKey;
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
@@ -36,36 +37,54 @@ impl ExpiryWarnings {
         // replica. `has_started_ledgers` proves that: the group has already applied an operation that older releases
         // cannot read.
         let store = leader.group.store();
-        let seen = seen(copy);
+        let calendar_version = version_of(copy);
         let has_end = copy.calendar.days.valid_until.is_some();
         let is_supported = has_end || store.has_started_ledgers();
-        if !is_supported || store.facet_count(seen.id.users())?.tasks == 0 {
+        if !is_supported || count_tasks_using(store, calendar_version.id)? == 0 {
             return Ok(());
         }
 
-        // Search at most once an hour, unless the calendar or the rules have changed.
-        let RuleSet { version, rules } = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
-        self.recent_searches
-            .retain(|_, (searched_ms, rule_version)| now_ms < *searched_ms + HOUR_MS && *rule_version == version);
-        if self.recent_searches.contains_key(&(seen.id, seen.since_ms)) {
+        // Search at most once an hour, unless the calendar or the alert rules have changed.
+        let alert_rules = stored_alert_rules(store)?;
+        if !self.try_start_search(calendar_version, alert_rules.version, now_ms) {
             return Ok(());
         }
-        self.recent_searches.insert((seen.id, seen.since_ms), (now_ms, version));
 
         let (namespace, _) = parts_of(&copy.key);
-        let tasks = matching_tasks(leader, namespace, seen.id, rules).await?;
+        let tasks = matching_tasks(leader, namespace, calendar_version.id, alert_rules.rules).await?;
         if tasks.is_empty() {
             return Ok(());
         }
 
         let at_ms = now_ms;
         let op = if has_end {
-            CalendarOp::Warn { seen, tasks, at_ms }
+            CalendarOp::Warn {
+                seen: calendar_version,
+                tasks,
+                at_ms,
+            }
         } else {
-            CalendarOp::WarnOfMissingYear { seen, tasks, at_ms }
+            CalendarOp::WarnOfMissingYear {
+                seen: calendar_version,
+                tasks,
+                at_ms,
+            }
         };
         leader.propose(op).await;
         Ok(())
+    }
+
+    /// Records a search for the calendar's tasks. Returns `false` instead if there was one within the last hour, with
+    /// the same versions of the calendar and of the alert rules.
+    fn try_start_search(&mut self, calendar: SeenCalendar, rules_version: u64, now_ms: u64) -> bool {
+        self.recent_searches
+            .retain(|_, (searched_ms, version)| now_ms < *searched_ms + HOUR_MS && *version == rules_version);
+
+        let Entry::Vacant(search) = self.recent_searches.entry((calendar.id, calendar.since_ms)) else {
+            return false;
+        };
+        search.insert((now_ms, rules_version));
+        true
     }
 }
 
@@ -105,4 +124,12 @@ async fn matching_tasks(
     }
 
     Ok(tasks)
+}
+
+fn count_tasks_using(store: &GroupStore, calendar: CalendarId) -> Result<u64, StoreError> {
+    Ok(store.facet_count(calendar.users())?.tasks)
+}
+
+fn stored_alert_rules(store: &GroupStore) -> Result<RuleSet, StoreError> {
+    Ok(store.row(&RuleSet::row(store.home()))?.unwrap_or_default())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::features::calendars::{Leader, seen};
+use crate::features::calendars::{Leader, version_of};
 use xcron_core::apply::View;
 use xcron_core::features::calendars::{CalendarCopy, CalendarId, catch_up};
 use xcron_core::features::periods::due::review;
@@ -36,33 +36,33 @@ impl Sweeps {
         self.has_missed_tasks = false;
 
         for (calendar_key, copy) in calendars {
-            let seen = seen(copy);
-            if !is_behind(store, seen)? {
+            let version = version_of(copy);
+            if !has_outdated_tasks(store, version)? {
                 continue;
             }
 
             // Namespaces take turns at background work, so that a large one cannot hold up the others.
             let (namespace, _) = parts_of(calendar_key);
             let turn = leader.group.turn(namespace).await;
-            let from = positions.remove(&seen.id).unwrap_or_default();
-            let (keys, next) = leader.tasks_of(seen.id, &from)?;
+            let from = positions.remove(&version.id).unwrap_or_default();
+            let (keys, next) = leader.tasks_of(version.id, &from)?;
 
             let mut moves = Vec::new();
             for chunk in keys.chunks(TASKS_AT_ONCE) {
                 for key in chunk {
-                    moves.extend(move_of(leader, seen, *key).await?);
+                    moves.extend(plan_reschedule(leader, version, *key).await?);
                 }
                 tokio::task::yield_now().await;
             }
             if !moves.is_empty() {
-                leader.propose(CalendarOp::Move { seen, moves }).await;
+                leader.propose(CalendarOp::Move { seen: version, moves }).await;
             }
             drop(turn);
 
             if let Some(next) = next {
-                self.resume_positions.insert(seen.id, next);
+                self.resume_positions.insert(version.id, next);
             } else {
-                self.has_missed_tasks |= is_behind(store, seen)?;
+                self.has_missed_tasks |= has_outdated_tasks(store, version)?;
             }
         }
 
@@ -75,25 +75,27 @@ impl Sweeps {
     }
 }
 
-/// Whether some task that uses the calendar is still scheduled under another version than `seen`.
-pub(super) fn is_behind(store: &GroupStore, seen: SeenCalendar) -> Result<bool, StoreError> {
-    Ok(store.facet_count(seen.id.users())? != store.facet_count(seen.id.users_as_of(seen.since_ms))?)
+/// Whether some task that uses the calendar is still scheduled under a version other than this one.
+pub(super) fn has_outdated_tasks(store: &GroupStore, version: SeenCalendar) -> Result<bool, StoreError> {
+    Ok(store.facet_count(version.id.users())? != store.facet_count(version.id.users_as_of(version.since_ms))?)
 }
 
-/// Computes a task's next due time under the calendar version `seen`. Returns `None` if the task is up to date, or has
-/// changed meanwhile.
-async fn move_of(leader: &Leader, seen: SeenCalendar, key: TaskKey) -> Result<Option<Move>, StoreError> {
+/// Computes a task's next due time under this `version` of its calendar, for the caller to commit. Returns `None` if
+/// the task is up to date, or has changed meanwhile. Any change to the task's periods is committed here.
+async fn plan_reschedule(leader: &Leader, version: SeenCalendar, key: TaskKey) -> Result<Option<Move>, StoreError> {
     let store = leader.group.store();
     let parts = &leader.parts;
 
     let Some(state) = store.state(key)? else {
         return Ok(None);
     };
-    if state.calendar_ms == seen.since_ms {
+    // A version is identified by the time at which it took effect.
+    let is_up_to_date = state.calendar_ms == version.since_ms;
+    if is_up_to_date {
         return Ok(None);
     }
     let Some(task) = store.task(key)? else { return Ok(None) };
-    if task.revision != state.revision || state.extract.calendar != Some(seen.id) {
+    if task.revision != state.revision || state.extract.calendar != Some(version.id) {
         return Ok(None);
     }
 
@@ -115,6 +117,7 @@ async fn move_of(leader: &Leader, seen: SeenCalendar, key: TaskKey) -> Result<Op
         catch_up(key, &timetable, state, expire_ms)
     };
 
+    // The search for the next due time moves to a blocking thread if it takes long.
     let namespace = task.id.namespace();
     Ok(parts.searches.patiently(namespace, (&task, &state), reschedule).await)
 }

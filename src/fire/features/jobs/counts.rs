@@ -28,25 +28,44 @@ pub fn count_jobs(group: &Group, flow: Option<Target>) -> u64 {
     counts.take_while(|tasks| *tasks > 0).sum()
 }
 
-/// The group and flow pairs whose cached job count is out of date. A flow is identified by `Facet::job(flow, 0)`.
+/// The key under which the secondary index counts the flow's tasks that have a running job.
+fn index_key(flow: Target) -> Facet {
+    Facet::job(Some(flow), 0)
+}
+
+/// The group and flow pairs whose cached job count is out of date. A flow is identified by its [`index_key`].
 #[derive(Debug, Default)]
-pub(crate) struct ChangedJobs(Mutex<BTreeSet<(GroupId, Facet)>>);
+pub(crate) struct ChangedJobs {
+    stale: Mutex<BTreeSet<(GroupId, Facet)>>,
+}
 
 impl ChangedJobs {
     pub(crate) fn note(&self, group: GroupId, changes: &Changes) {
         for flow in changes.facets.iter().filter_map(|change| change.facet.first_job()) {
-            self.0.lock().insert((group, flow));
+            self.stale.lock().insert((group, flow));
         }
     }
+}
+
+struct FlowJobs {
+    flow: Target,
+    /// The number of running jobs in every group that has any.
+    by_group: BTreeMap<GroupId, u64>,
+}
+
+struct Leadership {
+    generation: u64,
+    /// The last time at which this node led the group, in monotonic microseconds.
+    last_seen_us: u64,
 }
 
 pub(crate) struct JobCounts {
     groups: Groups,
     changed: Arc<ChangedJobs>,
-    /// For each watched flow, the number of running jobs in every group that has any.
-    flows: BTreeMap<Facet, (Target, BTreeMap<GroupId, u64>)>,
-    /// For each counted group, its leadership generation and the last time this node led it, in microseconds.
-    led_groups: BTreeMap<GroupId, (u64, u64)>,
+    /// The watched flows, by [`index_key`].
+    flows: BTreeMap<Facet, FlowJobs>,
+    /// The groups whose jobs are counted.
+    led_groups: BTreeMap<GroupId, Leadership>,
 }
 
 impl JobCounts {
@@ -64,23 +83,24 @@ impl JobCounts {
         let mut previous = std::mem::take(&mut self.flows);
 
         for flow in flows {
-            // Changes are reported under this index key, that of the flow's tasks with more than 0 jobs.
-            let facet = Facet::job(Some(flow), 0);
-            if let Some(counts) = previous.remove(&facet) {
-                self.flows.insert(facet, counts);
+            let key = index_key(flow);
+            if let Some(jobs) = previous.remove(&key) {
+                self.flows.insert(key, jobs);
                 continue;
             }
 
             // The flow is new, so the next update must count its jobs in every group.
-            self.flows.insert(facet, (flow, BTreeMap::new()));
-            let uncounted = self.led_groups.keys().map(|group| (*group, facet));
-            self.changed.0.lock().extend(uncounted);
+            let by_group = BTreeMap::new();
+            self.flows.insert(key, FlowJobs { flow, by_group });
+            let uncounted = self.led_groups.keys().map(|group| (*group, key));
+            self.changed.stale.lock().extend(uncounted);
         }
     }
 
-    /// Refreshes the counts affected by applied log entries or leadership changes. `now_us` is monotonic.
+    /// Refreshes the cached numbers of running jobs, per flow and Raft group, that log entries or leadership changes
+    /// have made stale. `now_us` is monotonic.
     pub(crate) fn update(&mut self, now_us: u64) {
-        let mut stale = std::mem::take(&mut *self.changed.0.lock());
+        let mut stale = std::mem::take(&mut *self.changed.stale.lock());
         if self.flows.is_empty() {
             self.led_groups.clear();
             return;
@@ -89,38 +109,50 @@ impl JobCounts {
         // All counts of a group are stale when this node has just become its leader.
         for group in self.groups.with_tasks() {
             let Some(lead) = group.leads() else { continue };
-            let previous = self.led_groups.insert(group.id(), (lead.generation, now_us));
-            if previous.is_none_or(|(generation, _)| generation != lead.generation) {
-                stale.extend(self.flows.keys().map(|flow| (group.id(), *flow)));
+            let leadership = Leadership {
+                generation: lead.generation,
+                last_seen_us: now_us,
+            };
+            let previous = self.led_groups.insert(group.id(), leadership);
+            if previous.is_none_or(|previous| previous.generation != lead.generation) {
+                stale.extend(self.flows.keys().map(|flow_key| (group.id(), *flow_key)));
             }
         }
 
-        // Forget a lost group only once its new leader has had time to report its jobs.
-        for (lost_group, _) in self
+        self.forget_lost_groups(now_us);
+        for (group_id, flow_key) in stale {
+            self.recount(group_id, flow_key);
+        }
+    }
+
+    /// Forgets the groups that this node no longer leads, once their new leaders have had time to report their jobs.
+    fn forget_lost_groups(&mut self, now_us: u64) {
+        let lost = self
             .led_groups
-            .extract_if(.., |_, (_, last_led_us)| now_us >= *last_led_us + LINGER_US)
-        {
-            for (_, jobs) in self.flows.values_mut() {
-                jobs.remove(&lost_group);
-            }
-        }
-
-        for (group_id, facet) in stale {
-            if self.led_groups.contains_key(&group_id)
-                && let Some((flow, jobs)) = self.flows.get_mut(&facet)
-                && let Some(group) = self.groups.get(group_id)
-            {
-                match count_jobs(&group, Some(*flow)) {
-                    0 => jobs.remove(&group_id),
-                    count => jobs.insert(group_id, count),
-                };
+            .extract_if(.., |_, leadership| now_us >= leadership.last_seen_us + LINGER_US);
+        for (group_id, _) in lost {
+            for jobs in self.flows.values_mut() {
+                jobs.by_group.remove(&group_id);
             }
         }
     }
 
+    /// Reads a flow's number of running jobs from a group's store, if both the flow and the group are being counted.
+    fn recount(&mut self, group_id: GroupId, flow_key: Facet) {
+        if self.led_groups.contains_key(&group_id)
+            && let Some(jobs) = self.flows.get_mut(&flow_key)
+            && let Some(group) = self.groups.get(group_id)
+        {
+            match count_jobs(&group, Some(jobs.flow)) {
+                0 => jobs.by_group.remove(&group_id),
+                count => jobs.by_group.insert(group_id, count),
+            };
+        }
+    }
+
     pub(crate) fn of(&self, flow: Target) -> usize {
-        let jobs = self.flows.get(&Facet::job(Some(flow), 0));
-        let count = jobs.map_or(0, |(_, jobs)| jobs.values().sum());
+        let jobs = self.flows.get(&index_key(flow));
+        let count = jobs.map_or(0, |jobs| jobs.by_group.values().sum());
         usize::try_from(count).unwrap_or(usize::MAX)
     }
 }

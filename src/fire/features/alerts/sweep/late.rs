@@ -22,16 +22,16 @@ type Position = (u64, TaskKey);
 pub(super) struct LateRuns {
     /// Where the current pass resumes in the due index. `None` between passes.
     next: Option<Position>,
-    /// Where each namespace ran out of budget in the previous pass, and so resumes in this one.
+    /// Where each namespace reached its quota of tasks in the previous pass, and so resumes in this one.
     resume_from: BTreeMap<String, Position>,
-    /// Where each namespace has run out of budget in this pass.
-    out_of_budget_at: BTreeMap<String, Position>,
+    /// Where each namespace has reached its quota in this pass.
+    quota_reached_at: BTreeMap<String, Position>,
     flow_namespaces: BTreeMap<Target, String>,
 }
 
 impl LateRuns {
     pub(super) fn has_more(&self) -> bool {
-        self.next.is_some() || !self.out_of_budget_at.is_empty()
+        self.next.is_some() || !self.quota_reached_at.is_empty()
     }
 
     /// Continues the scan, and returns up to about `limit` tasks that were due before `before_ms` and belong to the
@@ -44,15 +44,16 @@ impl LateRuns {
         limit: usize,
     ) -> Result<Vec<TaskKey>, StoreError> {
         if self.next.is_none() {
-            // Start a new pass. Each namespace resumes where it ran out of budget in the last one.
-            self.resume_from = std::mem::take(&mut self.out_of_budget_at);
-            self.next = Some((store.low_water_ms(), TaskKey([0; 16])));
+            // Start a new pass. Each namespace resumes where it reached its quota in the last one.
+            self.resume_from = std::mem::take(&mut self.quota_reached_at);
+            let no_timer_before_ms = store.low_water_ms();
+            self.next = Some((no_timer_before_ms, TaskKey([0; 16])));
         }
         if self.flow_namespaces.len() > WATCHED_FLOWS_MAX {
             self.flow_namespaces.clear();
         }
 
-        let tasks_per_namespace = limit.div_ceil(watching.len().max(1));
+        let quota_per_namespace = limit.div_ceil(watching.len().max(1));
         let mut cost_in_rows = 0;
         let mut by_namespace = BTreeMap::<&str, Vec<TaskKey>>::new();
 
@@ -72,14 +73,16 @@ impl LateRuns {
                     continue;
                 }
 
-                // Read one task of each new flow, to learn the flow's namespace.
-                if let Entry::Vacant(owner) = self.flow_namespaces.entry(entry.target) {
+                // A timer names only its flow (its task's queue), so read one task of each new flow to learn the
+                // namespace.
+                let flow = entry.target;
+                if let Entry::Vacant(owner) = self.flow_namespaces.entry(flow) {
                     cost_in_rows += ALERT_SWEEP_ROWS_PER_TASK;
                     if let Some(id) = store.state(key)?.and_then(|state| state.extract.id) {
                         owner.insert(id.namespace().to_owned());
                     }
                 }
-                let owner = self.flow_namespaces.get(&entry.target);
+                let owner = self.flow_namespaces.get(&flow);
                 let Some(&namespace) = owner.and_then(|owner| watching.get(owner.as_str())) else {
                     continue;
                 };
@@ -89,15 +92,15 @@ impl LateRuns {
                     .resume_from
                     .get(namespace)
                     .is_some_and(|resumed| position < *resumed);
-                if was_in_earlier_pass || self.out_of_budget_at.contains_key(namespace) {
+                if was_in_earlier_pass || self.quota_reached_at.contains_key(namespace) {
                     continue;
                 }
 
                 let keys = by_namespace.entry(namespace).or_default();
-                if keys.len() < tasks_per_namespace {
+                if keys.len() < quota_per_namespace {
                     keys.push(key);
                 } else {
-                    self.out_of_budget_at.insert(namespace.to_owned(), position);
+                    self.quota_reached_at.insert(namespace.to_owned(), position);
                 }
             }
             tokio::task::yield_now().await;
