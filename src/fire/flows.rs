@@ -193,8 +193,8 @@ impl Keeper {
         let mut expected = self.parts.dispatcher.take_expected();
         for (target, flow) in &mut self.flows {
             if flow.pace.is_some() {
-                flow.jobs = self.jobs.of(*target);
-                flow.ahead = flow.expected.advance(expected.remove(target), now_us);
+                flow.running_jobs = self.jobs.of(*target);
+                flow.runs_due_soon = flow.upcoming_runs.advance(expected.remove(target), now_us);
             }
         }
 

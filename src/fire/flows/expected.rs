@@ -15,54 +15,58 @@ const ROUND_TRIP_US_MAX: u64 = 400_000;
 const PATIENCE_US: u64 = 10_000;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct ExpectedFires {
-    /// Due times more than one round trip away, each with its number of fires.
-    later: VecDeque<(u64, usize)>,
-    /// Due times within one round trip, each with the number of fires that have not started.
-    near: VecDeque<(u64, usize)>,
-    /// The latest due time taken from `later`, so that a new scan does not count it twice.
-    latest_near_us: u64,
+pub(super) struct UpcomingRuns {
+    /// Due times more than one round trip away, each with its number of runs.
+    beyond_round_trip: VecDeque<(u64, usize)>,
+    /// Due times within one round trip, each with the number of runs that have not started.
+    within_round_trip: VecDeque<(u64, usize)>,
+    /// The latest due time taken from `beyond_round_trip`, so that a new scan does not count it twice.
+    counted_to_us: u64,
     round_trip_us: u64,
 }
 
-impl ExpectedFires {
-    /// Updates the upcoming due times from `scanned`, the result of a new scan if there was one. Returns how many
-    /// rate-limit slots to request now.
+impl UpcomingRuns {
+    /// Returns the total number of runs that are due within one round trip to the flow's limiter and have not started.
+    /// Their rate-limit slots must be requested by now.
+    ///
+    /// `scanned` is the result of a new scan, if there was one: upcoming monotonic due times, each with its number of
+    /// runs.
     pub(super) fn advance(&mut self, scanned: Option<Vec<(Duration, usize)>>, now_us: u64) -> usize {
         if let Some(scanned) = scanned {
-            // Skip the due times that were already moved to `near`. Allow one millisecond of difference, because two
-            // scans may compute the same due time that far apart.
-            self.later = scanned
+            // Skip the due times that were already moved to `within_round_trip`. Allow one millisecond of difference,
+            // because two scans may compute the same due time that far apart.
+            self.beyond_round_trip = scanned
                 .into_iter()
-                .map(|(at, count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), count))
-                .filter(|(at_us, _)| *at_us > self.latest_near_us + 1_000)
+                .map(|(at, run_count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), run_count))
+                .filter(|(due_us, _)| *due_us > self.counted_to_us + 1_000)
                 .collect();
         }
 
-        // A nearby limiter responds fast enough to be asked at the due time.
+        // A limiter that responds this fast can be asked at the due time.
         if self.round_trip_us < ROUND_TRIP_US_MIN {
-            self.later.clear();
+            self.beyond_round_trip.clear();
         }
 
         // Slots must be requested now for the runs that are due within one round trip.
         let horizon_us = now_us + self.round_trip_us;
-        while let Some((at_us, count)) = self.later.pop_front_if(|(at_us, _)| *at_us <= horizon_us) {
-            self.latest_near_us = at_us;
-            if at_us > now_us {
-                self.near.push_back((at_us, count));
+        while let Some((due_us, run_count)) = self.beyond_round_trip.pop_front_if(|(due_us, _)| *due_us <= horizon_us) {
+            self.counted_to_us = due_us;
+            if due_us > now_us {
+                self.within_round_trip.push_back((due_us, run_count));
             }
         }
 
         // Stop expecting runs that should have started by now, because their tasks may have been deleted.
-        self.near.retain(|(at_us, _)| now_us < at_us + PATIENCE_US);
-        self.near.iter().map(|(_, count)| count).sum()
+        self.within_round_trip
+            .retain(|(due_us, _)| now_us < due_us + PATIENCE_US);
+        self.within_round_trip.iter().map(|(_, run_count)| run_count).sum()
     }
 
     pub(super) fn note_begun(&mut self, mut begun: usize) {
-        while let Some((_, count)) = self.near.pop_front_if(|(_, count)| *count <= begun) {
+        while let Some((_, count)) = self.within_round_trip.pop_front_if(|(_, count)| *count <= begun) {
             begun -= count;
         }
-        if let Some((_, count)) = self.near.front_mut() {
+        if let Some((_, count)) = self.within_round_trip.front_mut() {
             *count -= begun;
         }
     }
@@ -75,15 +79,15 @@ impl ExpectedFires {
         }
     }
 
-    /// Returns the next time at which [`Self::advance`] must be called, or `None` if no fire is expected.
+    /// Returns the next time at which [`Self::advance`] must be called, or `None` if no run is expected.
     pub(super) fn next_us(&self) -> Option<u64> {
-        let later = self
-            .later
+        let next_request_us = self
+            .beyond_round_trip
             .front()
             .map(|(at_us, _)| at_us.saturating_sub(self.round_trip_us));
-        later
+        next_request_us
             .into_iter()
-            .chain(self.near.front().map(|(at_us, _)| at_us + PATIENCE_US))
+            .chain(self.within_round_trip.front().map(|(at_us, _)| at_us + PATIENCE_US))
             .min()
     }
 }
@@ -92,11 +96,11 @@ impl ExpectedFires {
 mod tests {
     use super::*;
 
-    /// Sets up three fires due at one second, with the given round-trip time to the limiter.
-    fn expecting(round_trip_us: u64) -> ExpectedFires {
-        let mut expected = ExpectedFires {
+    /// Sets up three runs due at one second, with the given round-trip time to the limiter.
+    fn expecting(round_trip_us: u64) -> UpcomingRuns {
+        let mut expected = UpcomingRuns {
             round_trip_us,
-            ..ExpectedFires::default()
+            ..UpcomingRuns::default()
         };
         assert_eq!(expected.advance(Some(vec![(Duration::from_secs(1), 3)]), 0), 0);
         expected

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::Metrics;
-use crate::flows::expected::ExpectedFires;
+use crate::flows::expected::UpcomingRuns;
 use crate::flows::followers::{LimitedQueue, Stage, share, uncleared_load};
 use crate::flows::{Ledgers, Pass};
 use crate::queues::TargetLoad;
@@ -20,12 +20,12 @@ const REQUEST_GAP_US_MIN: u64 = 1_000;
 /// than the slots that an earlier leader has given.
 const UNREACHABLE_AFTER_US: u64 = 3_000_000;
 /// A request that is open for this long may mean that the limiter's node has died, and its last slots are over. The
-/// node then bridges the election with a part of the rate, in microseconds.
-const BRIDGE_AFTER_US: u64 = 100_000;
-/// The limiter may only be slow. So a bridge has at most the slots that the rate gives in this time, and there is at
-/// most one bridge per [`BRIDGE_EVERY_US`]: 4% extra for each node that gets no response. In microseconds.
-const BRIDGE_US: u64 = 400_000;
-const BRIDGE_EVERY_US: u64 = 10_000_000;
+/// node then grants itself a part of the rate, to bridge the election. In microseconds.
+const SELF_GRANT_AFTER_US: u64 = 100_000;
+/// The limiter may only be slow. So a node grants itself at most the slots that the rate gives in this time, and does
+/// so at most once per [`SELF_GRANT_EVERY_US`]: 4% extra for each node that gets no response. In microseconds.
+const SELF_GRANT_SPAN_US: u64 = 400_000;
+const SELF_GRANT_EVERY_US: u64 = 10_000_000;
 
 /// A limited flow on this node.
 #[derive(Clone, Debug)]
@@ -37,39 +37,45 @@ pub(super) struct Flow {
     /// The flow's limits, or `None` while it is paused.
     pub(super) pace: Option<Pace>,
     /// The slots of each answer, oldest first. Other nodes have those in between.
-    slots: VecDeque<RateSlots>,
+    granted_slots: VecDeque<RateSlots>,
     /// When to ask for more.
-    ask_at_us: u64,
+    next_request_us: u64,
     /// When to ask for more after an answer that gave all that was asked for. The limiter's own time is for those who
     /// got less.
-    may_ask_early_at_us: Option<u64>,
-    /// The number of slots in the latest request, and its time.
-    asked: (u32, u64),
-    pub(super) expected: ExpectedFires,
-    /// How many of the expected fires it should ask for now.
-    pub(super) ahead: usize,
+    early_request_from_us: Option<u64>,
+    last_request: SentRequest,
+    pub(super) upcoming_runs: UpcomingRuns,
+    /// The number of runs that are due so soon that their slots must be requested now.
+    pub(super) runs_due_soon: usize,
     /// The slots that this node held at its last request to the limiter. If it holds fewer now, other nodes can have
     /// them.
-    reported_slots: usize,
-    /// The flow's running jobs on this node. If they exceed `reported_jobs`, the number at the last request, the
-    /// limiter must know at once.
-    pub(super) jobs: usize,
-    reported_jobs: usize,
-    is_asking: bool,
+    slots_known_to_limiter: usize,
+    /// The flow's running jobs on this node. If they exceed `jobs_known_to_limiter`, the number at the last request,
+    /// the limiter must know at once.
+    pub(super) running_jobs: usize,
+    jobs_known_to_limiter: usize,
+    has_request_in_flight: bool,
     /// The time since which requests to the limiter have failed.
-    silent_since_us: Option<u64>,
+    requests_failing_since_us: Option<u64>,
     /// When the oldest request without an answer was asked.
-    unanswered_since_us: Option<u64>,
+    oldest_unanswered_request_us: Option<u64>,
     /// Slots that this node takes without the limiter, and when it may do so again.
-    bridge: RateSlots,
-    next_bridge_from_us: u64,
+    self_granted_slots: RateSlots,
+    may_self_grant_from_us: u64,
     /// The time of the latest slot that was taken.
-    last_us: Option<u64>,
+    last_slot_used_us: Option<u64>,
     pub(super) stage: Stage,
     /// For each queue, the runs that have passed this limit and wait for the next (`flows/followers.rs`).
-    cleared: BTreeMap<Target, usize>,
+    waiting_for_later_limit: BTreeMap<Target, usize>,
     /// Which of the queues under this limit gets the next permit.
-    next_sharer: usize,
+    round_robin_index: usize,
+}
+
+/// A request to the limiter.
+#[derive(Clone, Copy, Debug, Default)]
+struct SentRequest {
+    wanted_slots: u32,
+    sent_us: u64,
 }
 
 /// Callbacks that may begin at fixed times.
@@ -81,9 +87,30 @@ struct RateSlots {
 }
 
 impl RateSlots {
-    /// Takes the slots whose time has come, and returns their number.
-    fn take(&mut self, now_us: u64) -> u32 {
-        let Some(late_us) = now_us.checked_sub(self.next_us) else {
+    /// Returns the slots with which a node bridges an election of the limiter's group. The node leads `led_groups`, at
+    /// least one, of `all_groups`.
+    ///
+    /// For example, at 100 runs a second on three nodes, each survivor gets 40 slots that are 20 ms apart.
+    fn self_granted(rate: Rate, led_groups: usize, all_groups: usize, now_us: u64) -> Self {
+        // The surviving nodes share the whole rate, and the limiter's node is assumed to have led about as many groups
+        // as this one.
+        let surviving_groups = all_groups.saturating_sub(led_groups).max(led_groups);
+        let node_interval_us = rate.interval_us().saturating_mul(surviving_groups as u64) / led_groups as u64;
+
+        // The limiter may only be slow, so the possible excess is bounded in terms of the whole flow's rate.
+        let slot_count = SELF_GRANT_SPAN_US / rate.interval_us();
+        // Make up for the time already spent waiting for the limiter.
+        let waiting_since_us = now_us - SELF_GRANT_AFTER_US;
+        Self {
+            left: u32::try_from(slot_count).unwrap_or(u32::MAX),
+            next_us: waiting_since_us.saturating_add(node_interval_us),
+            interval_us: node_interval_us,
+        }
+    }
+
+    /// Counts the slots whose time is `at_us` or earlier.
+    fn count_due_by(&self, at_us: u64) -> u32 {
+        let Some(late_us) = at_us.checked_sub(self.next_us) else {
             return 0;
         };
 
@@ -91,11 +118,19 @@ impl RateSlots {
         let due = late_us
             .checked_div(self.interval_us)
             .map_or(u64::MAX, |passed| passed + 1);
-        let taken = u32::try_from(due).unwrap_or(u32::MAX).min(self.left);
+        u32::try_from(due).unwrap_or(u32::MAX).min(self.left)
+    }
 
+    /// Takes the slots whose time has come, and returns their number.
+    fn take(&mut self, now_us: u64) -> u32 {
+        let taken = self.count_due_by(now_us);
         self.left -= taken;
         self.next_us += u64::from(taken) * self.interval_us;
         taken
+    }
+
+    fn discard_after(&mut self, at_us: u64) {
+        self.left = self.count_due_by(at_us);
     }
 }
 
@@ -108,24 +143,25 @@ impl Flow {
             waiting: metrics.flow_waiting.of(name),
             in_flight: metrics.flow_in_flight.of(name),
             pace,
-            slots: VecDeque::new(),
-            ask_at_us: 0,
-            may_ask_early_at_us: None,
-            asked: (0, 0),
-            expected: ExpectedFires::default(),
-            ahead: 0,
-            reported_slots: 0,
-            jobs: 0,
-            reported_jobs: 0,
-            is_asking: false,
-            silent_since_us: None,
-            unanswered_since_us: None,
-            bridge: RateSlots::default(),
-            next_bridge_from_us: 0,
-            last_us: None,
+            granted_slots: VecDeque::new(),
+            next_request_us: 0,
+            early_request_from_us: None,
+            last_request: SentRequest::default(),
+            upcoming_runs: UpcomingRuns::default(),
+            runs_due_soon: 0,
+            slots_known_to_limiter: 0,
+            running_jobs: 0,
+            jobs_known_to_limiter: 0,
+            has_request_in_flight: false,
+            requests_failing_since_us: None,
+            oldest_unanswered_request_us: None,
+            self_granted_slots: RateSlots::default(),
+            may_self_grant_from_us: 0,
+            last_slot_used_us: None,
+            // A run may be under several limits, and the flow's name decides when this one is applied.
             stage: Stage::of(name),
-            cleared: BTreeMap::new(),
-            next_sharer: 0,
+            waiting_for_later_limit: BTreeMap::new(),
+            round_robin_index: 0,
         }
     }
 
@@ -136,175 +172,213 @@ impl Flow {
 
         // Slots that were granted at another rate do not fit the new one.
         if self.pace.map(|old| old.rate) != pace.map(|new| new.rate) {
-            self.slots = VecDeque::new();
-            self.bridge = RateSlots::default();
+            self.granted_slots = VecDeque::new();
+            self.self_granted_slots = RateSlots::default();
         }
 
         self.pace = pace;
-        self.ask_at_us = 0;
+        self.next_request_us = 0;
     }
 
-    /// Applies this flow's limits to the `queues` that share them, and lowers each queue's `ready` to the runs that pass.
+    /// Divides this flow's available slots (permissions to start one run each) among the `queues` that are under its
+    /// limit.
     ///
-    /// A queue may be under several limits in turn, such as its handler's and then its host's, and `target` identifies
-    /// this one. A run that has passed it and waits for a later one is *cleared*, and keeps its slot meanwhile.
+    /// A queue's runs may have to clear several limits in turn, such as their handler's and then their host's.
+    /// `flow_key` identifies this one. A queue's last limit sets its `permits`, the runs that may start. An earlier
+    /// limit sets its `ready`, the runs that go on to the next limit.
     pub(super) fn apply(
         &mut self,
-        target: Target,
+        flow_key: Target,
         queues: &mut [&mut LimitedQueue],
-        ledgers: &dyn Ledgers,
-        pass: &mut Pass<'_>,
+        limiter: &dyn Ledgers,
+        round: &mut Pass<'_>,
     ) {
-        self.waiting
-            .set(queues.iter().map(|queue| queue.load.wanting).sum::<usize>());
-        self.in_flight
-            .set(queues.iter().map(|queue| queue.load.held).sum::<usize>());
+        self.update_gauges(queues);
+        let is_last_limit_of = |queue: &LimitedQueue| queue.limits.last() == Some(&flow_key);
 
-        // Add up the queues' demand. Runs that have already cleared this limit, and wait for a later one, need no slot.
-        let cleared_before = std::mem::take(&mut self.cleared);
+        // Add up how many slots the queues want and hold. Runs that cleared this limit in an earlier round already have
+        // theirs, but lose them if the flow is paused.
+        let is_paused = self.pace.is_none();
+        let cleared_earlier = std::mem::take(&mut self.waiting_for_later_limit);
         let mut total = TargetLoad { wanting: 0, held: 0 };
-        let mut wanted = Vec::new();
+        let mut wanted_by_queue = Vec::new();
         let mut oldest_due_ms = u64::MAX;
         for queue in queues.iter_mut() {
-            let mut load = TargetLoad {
-                wanting: queue.ready,
+            let arriving_runs = queue.ready;
+            let mut demand = TargetLoad {
+                wanting: arriving_runs,
                 ..queue.load
             };
-            queue.ready = 0;
-            let has_later_limit = queue.limits.last() != Some(&target);
-            if has_later_limit && self.pace.is_some() {
-                // Runs may have been deleted since they were cleared.
-                queue.ready = cleared_before
+            let mut already_cleared = 0;
+            if !is_last_limit_of(queue) && !is_paused {
+                // Some of those runs may have been deleted since.
+                already_cleared = cleared_earlier
                     .get(&queue.flow)
-                    .map_or(0, |cleared| load.wanting.min(*cleared));
-                load = uncleared_load(load, queue.ready, self.pace);
+                    .map_or(0, |runs| arriving_runs.min(*runs));
+                demand = uncleared_load(demand, already_cleared, self.pace);
             }
+            queue.ready = already_cleared;
 
-            total.wanting += load.wanting;
-            total.held += load.held;
-            wanted.push(load.wanting);
-            if load.wanting > 0 {
+            total.wanting += demand.wanting;
+            total.held += demand.held;
+            wanted_by_queue.push(demand.wanting);
+            if demand.wanting > 0 {
                 oldest_due_ms = oldest_due_ms.min(queue.oldest_due_ms);
             }
         }
 
-        // Divide the available slots. Only a queue's last limit lets its runs start.
-        let available_slots = self.advance(target, total, oldest_due_ms, ledgers, pass);
-        let shares = share(available_slots, &wanted, &mut self.next_sharer);
-        for (queue, passed) in queues.iter_mut().zip(shares) {
-            if queue.limits.last() == Some(&target) {
-                queue.permits = passed;
+        let available_slots = self.take_and_request_slots(flow_key, total, oldest_due_ms, limiter, round);
+        let slots_by_queue = share(available_slots, &wanted_by_queue, &mut self.round_robin_index);
+        for (queue, slots) in queues.iter_mut().zip(slots_by_queue) {
+            if is_last_limit_of(queue) {
+                queue.permits = slots;
             } else {
-                queue.ready += passed as usize;
-                self.cleared.insert(queue.flow, queue.ready);
+                queue.ready += slots as usize;
+                self.waiting_for_later_limit.insert(queue.flow, queue.ready);
             }
         }
     }
 
+    fn update_gauges(&self, queues: &[&mut LimitedQueue]) {
+        self.waiting
+            .set(queues.iter().map(|queue| queue.load.wanting).sum::<usize>());
+        self.in_flight
+            .set(queues.iter().map(|queue| queue.load.held).sum::<usize>());
+    }
+
     /// The runs that have got the queue's `permits` count as in flight from now on, and no longer as cleared.
     pub(super) fn note_permits(&mut self, queue: &LimitedQueue) {
-        if let Some(cleared) = self.cleared.get_mut(&queue.flow) {
+        if let Some(cleared) = self.waiting_for_later_limit.get_mut(&queue.flow) {
             *cleared = cleared.saturating_sub(queue.permits as usize);
         }
     }
 
-    /// Takes the slots whose time has come, and asks the limiter for more. Returns how many callbacks may begin.
+    /// Takes the slots whose time has come, and asks the limiter for more. Returns how many runs may start.
     ///
     /// A slot is the permission to start one run. The limiter, which may be on another node, grants them for the whole
-    /// cluster.
-    fn advance(
+    /// cluster. `round` is the current iteration of the loop over all limited flows, and collects their requests and
+    /// their next wake-up time.
+    fn take_and_request_slots(
         &mut self,
-        target: Target,
-        mut load: TargetLoad,
+        flow_key: Target,
+        load: TargetLoad,
         oldest_due_ms: u64,
-        ledgers: &dyn Ledgers,
-        pass: &mut Pass<'_>,
+        limiter: &dyn Ledgers,
+        round: &mut Pass<'_>,
     ) -> u32 {
-        let Some(pace) = self.pace else { return 0 };
-        let now_us = pass.now_us;
-        load.held += self.jobs;
+        let Some(pace) = self.pace else {
+            // The flow is paused.
+            return 0;
+        };
+        let now_us = round.now_us;
+        let (led_groups, all_groups) = round.led;
+        let waiting_runs = load.wanting;
+        // A long job keeps its slot after its request has ended.
+        let occupied_slots = load.held + self.running_jobs;
 
-        // A slot that was asked for in advance waits for its fire.
-        let is_early = self.ahead > 0 && load.wanting == 0;
-        let starting = if is_early { 0 } else { self.take_due_slots(now_us) };
-        self.expected.note_begun(starting as usize);
-        // While the limiter's response is late, this node bridges the gap with a few slots of its own.
-        let (led_groups, all_groups) = pass.led;
-        let bridged = self.take_bridge_slots(pace, led_groups, all_groups, now_us);
-
-        let wanting = load.wanting.max(self.ahead);
-        if let Some(ask) = self.next_request(TargetLoad { wanting, ..load }, starting, now_us) {
-            self.is_asking = true;
-            self.asked = (ask.wanted, now_us);
-            self.may_ask_early_at_us = None;
-            self.unanswered_since_us.get_or_insert(now_us);
-            self.reported_slots = load.held + starting as usize;
-            self.reported_jobs = self.jobs;
-
-            let response = ledgers.ask_by_age(target, ask, pace, oldest_due_ms);
-            pass.asking.push(Box::pin(async move { (target, response.await) }));
-        } else if self.is_limiter_unreachable(now_us) && load.wanting > 0 && self.slots.is_empty() && self.jobs == 0 {
-            // The limiter has been silent for longer than an election, so continue at this node's share of the rate.
-            self.bridge.left = 0;
-            self.slots.extend(fallback_slot(pace, led_groups, all_groups, now_us));
-        }
-
-        pass.next_us = pass.next_us.min(self.next_pass_us(load, is_early, now_us));
-        if load.wanting > starting as usize {
-            starting + bridged
+        let granted = if self.saves_slots_for_upcoming_runs(waiting_runs) {
+            0
         } else {
-            starting
+            self.take_due_slots(now_us)
+        };
+        self.upcoming_runs.note_begun(granted as usize);
+        // While the limiter's response is late, this node grants itself a few slots.
+        let self_granted = self.take_self_granted_slots(pace, led_groups, all_groups, now_us);
+
+        if let Some(request) = self.next_request(waiting_runs, occupied_slots, granted, now_us) {
+            self.note_request_sent(request, occupied_slots + granted as usize, now_us);
+            let response = limiter.ask_by_age(flow_key, request, pace, oldest_due_ms);
+            round.asking.push(Box::pin(async move { (flow_key, response.await) }));
+        } else if self.is_limiter_unreachable(now_us) && waiting_runs > 0 {
+            self.continue_without_limiter(pace, led_groups, all_groups, now_us);
+        }
+        let wake_up_us = self.next_wake_up_us(waiting_runs, occupied_slots, now_us);
+        round.next_us = round.next_us.min(wake_up_us);
+
+        // Self-granted slots may exceed the rate, so they lapse unless the granted ones leave runs waiting.
+        if waiting_runs > granted as usize {
+            granted + self_granted
+        } else {
+            granted
         }
     }
 
-    /// Returns when the flow must next be advanced even if nothing else happens, or `u64::MAX` for never. `is_early`
-    /// means that its slots were requested for runs that are not due yet, so the times of those slots do not count.
-    fn next_pass_us(&self, load: TargetLoad, is_early: bool, now_us: u64) -> u64 {
-        let next_slot_us = if is_early {
+    /// Whether the flow's slots were requested in advance, and must wait for their runs to come due.
+    fn saves_slots_for_upcoming_runs(&self, waiting_runs: usize) -> bool {
+        self.runs_due_soon > 0 && waiting_runs == 0
+    }
+
+    fn note_request_sent(&mut self, request: Ask, occupied_slots: usize, now_us: u64) {
+        self.has_request_in_flight = true;
+        self.last_request = SentRequest {
+            wanted_slots: request.wanted,
+            sent_us: now_us,
+        };
+        self.early_request_from_us = None;
+        self.oldest_unanswered_request_us.get_or_insert(now_us);
+        self.slots_known_to_limiter = occupied_slots;
+        self.jobs_known_to_limiter = self.running_jobs;
+    }
+
+    /// Schedules one slot at a time at this node's share of the rate, during an outage that is longer than an election.
+    /// Adds none while a long job is running, because jobs would pile up beyond the concurrency limit.
+    fn continue_without_limiter(&mut self, pace: Pace, led_groups: usize, all_groups: usize, now_us: u64) {
+        if self.granted_slots.is_empty() && self.running_jobs == 0 {
+            self.self_granted_slots.left = 0;
+            self.granted_slots
+                .extend(fallback_slot(pace, led_groups, all_groups, now_us));
+        }
+    }
+
+    /// Returns when the flow next needs attention even if nothing else happens, or `u64::MAX` for never. That is when a
+    /// slot (a permission to start one run) comes due, or when it is time for a request to the cluster's limiter.
+    fn next_wake_up_us(&self, waiting_runs: usize, occupied_slots: usize, now_us: u64) -> u64 {
+        let next_granted_slot_us = if self.saves_slots_for_upcoming_runs(waiting_runs) {
             None
         } else {
-            self.slots.front().map(|slots| slots.next_us)
+            self.granted_slots.front().map(|slots| slots.next_us)
         };
-        let must_ask = !self.is_asking && (load.wanting > 0 || load.held > 0 || self.reported_slots > 0);
+        let must_ask = !self.has_request_in_flight && self.has_anything_to_report(waiting_runs, occupied_slots);
 
         let times = [
-            next_slot_us,
-            self.expected.next_us(),
-            self.may_ask_early_at_us.filter(|at_us| *at_us > now_us),
-            self.bridge_at_us(),
-            must_ask.then_some(self.ask_at_us),
+            next_granted_slot_us,
+            self.upcoming_runs.next_us(),
+            self.early_request_from_us.filter(|at_us| *at_us > now_us),
+            self.next_self_granted_slot_us(),
+            must_ask.then_some(self.next_request_us),
         ];
         times.into_iter().flatten().min().unwrap_or(u64::MAX)
     }
 
-    /// Applies the limiter's response to a request for slots. `None` means that the limiter did not respond.
+    /// Whether this node wants slots, holds some, or has yet to tell the limiter that it has freed its last ones.
+    fn has_anything_to_report(&self, wanted_slots: usize, held_slots: usize) -> bool {
+        wanted_slots > 0 || held_slots > 0 || self.slots_known_to_limiter > 0
+    }
+
+    /// Applies the limiter's response to a request for slots (permissions to start one run each). `None` means that the
+    /// request has failed.
     pub(super) fn answered(&mut self, grant: Option<Grant>, now_us: u64) {
-        self.is_asking = false;
+        self.has_request_in_flight = false;
         let Some(grant) = grant else {
-            self.ask_at_us = now_us + RETRY_AFTER_US;
-            self.silent_since_us.get_or_insert(now_us);
+            self.next_request_us = now_us + RETRY_AFTER_US;
+            self.requests_failing_since_us.get_or_insert(now_us);
             return;
         };
-        self.silent_since_us = None;
-        self.unanswered_since_us = None;
+        self.requests_failing_since_us = None;
+        self.oldest_unanswered_request_us = None;
 
         // Of the slots that this node gave itself while waiting, keep only those before the first granted slot.
         let first_slot_us = now_us + grant.after_us;
-        let mut bridge = self.bridge;
-        self.bridge.left = bridge.take(first_slot_us);
+        self.self_granted_slots.discard_after(first_slot_us);
 
-        // A limiter on this node responds at once: without a pause, the loop would leave no time for anything else.
-        self.ask_at_us = now_us + grant.again_us.max(REQUEST_GAP_US_MIN);
+        self.schedule_next_request(grant, now_us);
+        // The round trip decides how far ahead of their due time upcoming runs request their slots.
+        let round_trip_us = now_us.saturating_sub(self.last_request.sent_us);
+        self.upcoming_runs.note_round_trip(round_trip_us);
 
-        let (asked_count, asked_at_us) = self.asked;
-        // A node that got all it asked for may ask again soon. Others wait for the time that the limiter has set.
-        let is_satisfied = grant.count >= asked_count;
-        self.may_ask_early_at_us = is_satisfied.then_some(now_us + REQUEST_GAP_US_MIN);
-        self.expected.note_round_trip(now_us.saturating_sub(asked_at_us));
-
-        self.reported_slots += grant.count as usize;
+        self.slots_known_to_limiter += grant.count as usize;
         if grant.count > 0 {
-            self.slots.push_back(RateSlots {
+            self.granted_slots.push_back(RateSlots {
                 left: grant.count,
                 next_us: first_slot_us,
                 interval_us: grant.interval_us,
@@ -312,36 +386,49 @@ impl Flow {
         }
     }
 
+    fn schedule_next_request(&mut self, grant: Grant, now_us: u64) {
+        // A limiter on this node responds at once: without a pause, the loop would leave no time for anything else.
+        self.next_request_us = now_us + grant.again_us.max(REQUEST_GAP_US_MIN);
+
+        // A node that got all it asked for may ask again soon. Others wait for the time that the limiter has set.
+        let is_satisfied = grant.count >= self.last_request.wanted_slots;
+        self.early_request_from_us = is_satisfied.then_some(now_us + REQUEST_GAP_US_MIN);
+    }
+
     /// Takes the slots whose time has come.
     fn take_due_slots(&mut self, now_us: u64) -> u32 {
         let mut taken = 0;
-        for slots in self.slots.iter_mut().filter(|slots| slots.next_us <= now_us) {
+        for slots in self.granted_slots.iter_mut().filter(|slots| slots.next_us <= now_us) {
             taken += slots.take(now_us);
-            self.last_us = Some(slots.next_us - slots.interval_us);
+            self.last_slot_used_us = Some(slots.next_us - slots.interval_us);
         }
 
-        self.slots.retain(|slots| slots.left > 0);
+        self.granted_slots.retain(|slots| slots.left > 0);
         taken
     }
 
-    /// Returns the request to send to the limiter now, if any. `starting` callbacks begin at this moment.
-    fn next_request(&self, load: TargetLoad, starting: u32, now_us: u64) -> Option<Ask> {
-        if self.is_asking {
+    /// Returns the request to send to the limiter now, if any. A request says how many more slots (permissions to start
+    /// one run each) this node wants, and how many it holds.
+    ///
+    /// `occupied_slots` counts callbacks in flight and running long jobs. Another `starting` runs begin at this moment.
+    fn next_request(&self, waiting_runs: usize, occupied_slots: usize, starting: u32, now_us: u64) -> Option<Ask> {
+        if self.has_request_in_flight {
             return None;
         }
 
-        let unused: usize = self.slots.iter().map(|slots| slots.left as usize).sum();
+        let unused: usize = self.granted_slots.iter().map(|slots| slots.left as usize).sum();
         let granted = starting as usize + unused;
-        let wanted = load.wanting.saturating_sub(granted);
-        let held = load.held + granted;
+        let wanted = waiting_runs.max(self.runs_due_soon).saturating_sub(granted);
+        let held = occupied_slots + granted;
 
         // Under a concurrency limit, a finished callback makes room for another at once, here or on another node.
         let limits_concurrency = self.pace.is_some_and(|pace| pace.concurrency.is_some());
-        let has_freed_slots = limits_concurrency && held < self.reported_slots;
-        let has_new_jobs = self.jobs > self.reported_jobs;
-        let has_new_demand = wanted > 0 && self.may_ask_early_at_us.is_some_and(|at_us| now_us >= at_us);
-        let is_active = wanted > 0 || held > 0 || self.reported_slots > 0;
-        let is_renewal_due = is_active && now_us >= self.ask_at_us;
+        let has_freed_slots = limits_concurrency && held < self.slots_known_to_limiter;
+        // Jobs taken over from another leader raise `held` without a grant, so the limiter must hear of new jobs at
+        // once.
+        let has_new_jobs = self.running_jobs > self.jobs_known_to_limiter;
+        let has_new_demand = wanted > 0 && self.early_request_from_us.is_some_and(|at_us| now_us >= at_us);
+        let is_renewal_due = self.has_anything_to_report(wanted, held) && now_us >= self.next_request_us;
         if !(has_freed_slots || has_new_jobs || has_new_demand || is_renewal_due) {
             return None;
         }
@@ -349,52 +436,49 @@ impl Flow {
         Some(Ask {
             wanted: u32::try_from(wanted).unwrap_or(u32::MAX),
             held: u32::try_from(held).unwrap_or(u32::MAX),
-            last_ago_us: self.last_us.map(|last_us| now_us.saturating_sub(last_us)),
+            last_ago_us: self.last_slot_used_us.map(|used_us| now_us.saturating_sub(used_us)),
         })
     }
 
-    /// When the bridge has its next slot, or begins.
-    fn bridge_at_us(&self) -> Option<u64> {
-        if self.bridge.left > 0 {
-            return Some(self.bridge.next_us);
+    /// When the next self-granted slot is due, or when this node may begin to grant itself slots.
+    fn next_self_granted_slot_us(&self) -> Option<u64> {
+        if self.self_granted_slots.left > 0 {
+            return Some(self.self_granted_slots.next_us);
         }
-        let begins_us = self.unanswered_since_us.map(|since_us| since_us + BRIDGE_AFTER_US);
-        begins_us.filter(|begins_us| *begins_us >= self.next_bridge_from_us)
+        let begins_us = self
+            .oldest_unanswered_request_us
+            .map(|since_us| since_us + SELF_GRANT_AFTER_US);
+        begins_us.filter(|begins_us| *begins_us >= self.may_self_grant_from_us)
     }
 
-    /// Takes the due slots of the bridge: a few slots that this node gives itself while the limiter's group may be
-    /// electing a leader. Only the limiter knows how many callbacks are in flight, so a concurrency limit allows none.
-    fn take_bridge_slots(&mut self, pace: Pace, led_groups: usize, all_groups: usize, now_us: u64) -> u32 {
-        if self.bridge_at_us().is_none_or(|at_us| now_us < at_us) {
+    /// Takes the due slots among the few that this node grants itself while the limiter's response is late, as during
+    /// an election. Starts a new series of them if none is left and one is due.
+    fn take_self_granted_slots(&mut self, pace: Pace, led_groups: usize, all_groups: usize, now_us: u64) -> u32 {
+        if self.next_self_granted_slot_us().is_none_or(|at_us| now_us < at_us) {
             return 0;
         }
 
-        let may_bridge = pace.concurrency.is_none() && led_groups > 0;
-        let rate = if may_bridge { pace.rate } else { None };
-        // Without a rate, the endless interval gives a bridge of no slots.
-        let flow_interval_us = rate.map_or(u64::MAX, Rate::interval_us);
-
-        if self.bridge.left == 0 {
-            // Start a bridge. The surviving nodes share the whole rate, and the limiter's node is assumed to have led
-            // about as many groups as this one.
-            let surviving_groups = all_groups.saturating_sub(led_groups).max(led_groups);
-            let interval_us = flow_interval_us.saturating_mul(surviving_groups as u64) / led_groups.max(1) as u64;
-            self.bridge = RateSlots {
-                left: u32::try_from(BRIDGE_US / flow_interval_us).unwrap_or(u32::MAX),
-                next_us: (now_us - BRIDGE_AFTER_US).saturating_add(interval_us),
-                interval_us,
-            };
-            self.next_bridge_from_us = now_us + BRIDGE_EVERY_US;
+        let starts_series = self.self_granted_slots.left == 0;
+        if starts_series {
+            self.may_self_grant_from_us = now_us + SELF_GRANT_EVERY_US;
         }
 
-        if rate.is_none() {
-            self.bridge.left = 0;
+        // A node can compute its share of a rate from the Raft groups that it leads. Only the limiter knows how many
+        // callbacks are in flight, so a concurrency limit allows no self-granted slots.
+        let can_compute_share = pace.concurrency.is_none() && led_groups > 0;
+        if can_compute_share && let Some(rate) = pace.rate {
+            if starts_series {
+                self.self_granted_slots = RateSlots::self_granted(rate, led_groups, all_groups, now_us);
+            }
+            return self.self_granted_slots.take(now_us);
         }
-        self.bridge.take(now_us)
+
+        self.self_granted_slots.left = 0;
+        0
     }
 
     fn is_limiter_unreachable(&self, now_us: u64) -> bool {
-        self.silent_since_us
+        self.requests_failing_since_us
             .is_some_and(|since_us| now_us >= since_us + UNREACHABLE_AFTER_US)
     }
 }
