@@ -31,7 +31,7 @@ pub struct UpcomingFires {
     pub lane: Target,
     pub at_ms: u64,
     pub count: usize,
-    /// A sample task among these fires.
+    /// A sample task among these runs.
     pub key: TaskKey,
 }
 
@@ -54,10 +54,12 @@ impl Window {
         may_have.then_some(ToPrepare { from_ms, added })
     }
 
-    /// Counts the in-memory fires (runs) due between `now_ms` and `to_ms`, by lane (one flow's queue of timers) and due
+    /// Counts the in-memory runs due between `now_ms` and `to_ms`, by lane (one flow's queue of timers) and due
     /// time. Lanes with a backlog are skipped.
     pub fn upcoming(&self, now_ms: u64, to_ms: u64) -> Vec<UpcomingFires> {
-        let entries = self.lanes.before(to_ms).flat_map(|lane| {
+        // `before` omits the lanes that have already handed the dispatcher as many runs as they may.
+        let lanes_without_backlog = self.lanes.before(to_ms);
+        let entries = lanes_without_backlog.flat_map(|lane| {
             let lane_entries = self.lanes.between(lane, now_ms + 1, to_ms).take(COUNTED_PER_LANE_MAX);
             lane_entries.map(move |(position, entry)| (lane, position, entry))
         });

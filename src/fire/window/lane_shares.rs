@@ -1,7 +1,7 @@
 //! Limits each namespace's share of a window's lanes. A lane holds the timers of one flow.
 //!
-//! Lanes with waiting fires use memory, so a namespace with many hanging or paused flows could fill the window. Beyond
-//! its share, fires that cannot start at once are dropped from memory. They stay in the due index, and are reloaded
+//! Lanes with waiting runs use memory, so a namespace with many hanging or paused flows could fill the window. Beyond
+//! its share, runs that cannot start at once are dropped from memory. They stay in the due index, and are reloaded
 //! from a position saved for the namespace.
 
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub(super) struct LaneShares {
     dropped: BTreeMap<Arc<str>, DroppedRuns>,
     /// When runs that were dropped from memory were last reloaded, for any namespace. The time is kept after a
     /// namespace's reload ends, so that runs which are dropped again also wait for `PROBE_MS`.
-    reloaded_ms: u64,
+    last_reload_ms: u64,
 }
 
 /// Positions in the due index from which to reload the runs that were dropped from memory because their namespace had
@@ -43,13 +43,39 @@ pub(super) struct LaneShares {
 #[derive(Debug, Default)]
 struct DroppedRuns {
     /// Position of the earliest run that was dropped from memory. The next pass of reloading starts here.
-    earliest: Option<DuePosition>,
+    next_pass_from: Option<DuePosition>,
     /// The current pass's resume position and exclusive end time.
-    pass: Option<(DuePosition, u64)>,
-    reloaded_ms: u64,
+    current_pass: Option<(DuePosition, u64)>,
+    last_reload_ms: u64,
 }
 
 impl LaneShares {
+    /// Counts a lane towards its namespace's limit on lanes. Returns `false` instead if that limit is reached.
+    fn try_add(&mut self, lane: Target, namespace: &Arc<str>, entries_max: usize) -> bool {
+        let (lanes, lanes_max) = self.share(namespace, entries_max);
+        if lanes >= lanes_max {
+            return false;
+        }
+
+        self.admitted.insert(lane, namespace.clone());
+        self.lanes.add(namespace.clone(), 1);
+        true
+    }
+
+    /// Makes sure that the namespace's next pass of reloading covers the run at `position` in the due index.
+    fn schedule_reload(&mut self, namespace: &Arc<str>, position: DuePosition) {
+        // Inherit the time of the last reload, or runs that are dropped again would be reloaded in a tight loop.
+        let dropped = self.dropped.entry(namespace.clone()).or_insert(DroppedRuns {
+            last_reload_ms: self.last_reload_ms,
+            ..DroppedRuns::default()
+        });
+
+        // The earliest position is enough, because the reload scans onwards from there.
+        if dropped.next_pass_from.is_none_or(|earliest| position < earliest) {
+            dropped.next_pass_from = Some(position);
+        }
+    }
+
     /// Stops counting a lane (one flow's timer queue) towards its namespace's limit on lanes. Called once the
     /// dispatcher holds none of the lane's runs.
     pub(super) fn leave(&mut self, lane: Target) {
@@ -83,49 +109,45 @@ impl LaneShares {
     /// The earliest position in the due index that may hold a run which was dropped from memory because its namespace
     /// had too many lanes. Such a run is still stored, and a later scan reads it again.
     pub(super) fn oldest(&self) -> Option<DuePosition> {
-        let of = |dropped: &DroppedRuns| dropped.earliest.into_iter().chain(dropped.pass.map(|(at, _)| at));
+        let of = |dropped: &DroppedRuns| {
+            dropped
+                .next_pass_from
+                .into_iter()
+                .chain(dropped.current_pass.map(|(at, _)| at))
+        };
         self.dropped.values().flat_map(of).min()
     }
 }
 
 impl Window {
-    /// Counts the lane (one flow's timer queue) towards its namespace's limit on lanes. Returns `false` if the limit is
-    /// reached; the caller must then pass the lane's queued fires to [`Self::drop_waiting`].
+    /// Counts a lane (one flow's in-memory timer queue, identified by the flow's hash) towards its namespace's limit on
+    /// lanes. Returns `false` if the limit is reached; the caller must then pass the lane's queued runs to
+    /// [`Self::drop_waiting`].
     pub fn admit(&mut self, lane: Target, namespace: &Arc<str>) -> bool {
-        if self.lane_shares.admitted.contains_key(&lane) || !self.lanes.has_taken(lane) {
+        // A lane counts once, and only while the dispatcher has taken some of its runs.
+        let needs_counting = !self.lane_shares.admitted.contains_key(&lane) && self.lanes.has_taken(lane);
+        if !needs_counting {
             return true;
         }
 
-        let (lanes, lanes_max) = self.lane_shares.share(namespace, self.entries_max);
-        if lanes >= lanes_max {
-            return false;
+        let is_admitted = self.lane_shares.try_add(lane, namespace, self.entries_max);
+        if is_admitted {
+            // An admitted lane may be allowed to hand out more runs at once, so have that quota recomputed.
+            self.lanes.forget_quota(lane);
         }
-
-        self.lane_shares.admitted.insert(lane, namespace.clone());
-        self.lane_shares.lanes.add(namespace.clone(), 1);
-        self.lanes.forget_quota(lane);
-        true
+        is_admitted
     }
 
-    /// Remembers a queued fire's position, so that it can be dropped now and reloaded from the due index later. The
-    /// caller must still release the ticket.
+    /// Remembers the position of the queued run that `ticket` identifies, so that it can be dropped from memory now and
+    /// reloaded from the due index later. The caller must still release the ticket.
     pub fn drop_waiting(&mut self, ticket: &Ticket, namespace: &Arc<str>) {
-        let Some(busy) = self.busy.get(&ticket.work) else {
+        let Some(taken) = self.busy.get(&ticket.work) else {
             return;
         };
 
-        if busy.ticket == *ticket && busy.phase == Phase::Queued {
-            let shares = &mut self.lane_shares;
-            let dropped = shares.dropped.entry(namespace.clone()).or_insert(DroppedRuns {
-                reloaded_ms: shares.reloaded_ms,
-                ..DroppedRuns::default()
-            });
-
-            // The earliest position is enough, because the reload scans onwards from there.
-            let position = (busy.at_ms, ticket.work.key);
-            if dropped.earliest.is_none_or(|earliest| position < earliest) {
-                dropped.earliest = Some(position);
-            }
+        if taken.ticket == *ticket && taken.phase == Phase::Queued {
+            self.lane_shares
+                .schedule_reload(namespace, (taken.at_ms, ticket.work.key));
         }
     }
 
@@ -135,29 +157,31 @@ impl Window {
         self.lane_shares.dropped.keys().any(has_room)
     }
 
-    /// Begins to reload runs that were dropped from memory for lack of room. Returns the namespace that has waited
-    /// longest, and the range of the due index that the caller must read and pass to `end_dropped`. `None` if no reload
-    /// is due.
+    /// Begins to reload runs that were dropped from memory because their namespace had exceeded its share of lanes
+    /// (timer queues, one per flow). Returns the namespace that has waited longest, and the range of the due index that
+    /// the caller must read and pass to `end_dropped`. `None` if no reload is due.
     pub fn begin_dropped(&mut self, now_ms: u64) -> Option<(Arc<str>, Refill)> {
         // A namespace without room still reloads a few runs now and then, because their targets may be healthy.
         let candidates = self.lane_shares.dropped.iter().filter_map(|(namespace, dropped)| {
             let room = self.lane_shares.room(namespace, self.entries_max);
-            let is_due = room.is_some() || now_ms.abs_diff(dropped.reloaded_ms) >= PROBE_MS;
-            is_due.then(|| (dropped.reloaded_ms, namespace.clone(), room))
+            let is_due = room.is_some() || now_ms.abs_diff(dropped.last_reload_ms) >= PROBE_MS;
+            is_due.then(|| (dropped.last_reload_ms, namespace.clone(), room))
         });
         // The tuples sort by the time of the last reload.
         let (_, namespace, room) = candidates.min()?;
 
         let dropped = self.lane_shares.dropped.get_mut(&namespace)?;
-        dropped.reloaded_ms = now_ms;
-        self.lane_shares.reloaded_ms = now_ms;
+        dropped.last_reload_ms = now_ms;
+        self.lane_shares.last_reload_ms = now_ms;
 
-        // Continue the pass in progress, or start one at the earliest dropped run.
-        let (from, to_ms) = match dropped.pass {
+        // Continue the pass in progress, or start one at the earliest dropped run. Only runs that were handed to the
+        // dispatcher can have been dropped, so a pass ends after the latest of those.
+        let latest_dispatched_ms = self.taken_to_ms;
+        let (from, to_ms) = match dropped.current_pass {
             Some(pass) => pass,
-            None => (dropped.earliest.take()?, self.taken_to_ms + 1),
+            None => (dropped.next_pass_from.take()?, latest_dispatched_ms + 1),
         };
-        dropped.pass = Some((from, to_ms));
+        dropped.current_pass = Some((from, to_ms));
 
         let refill = Refill {
             from,
@@ -168,32 +192,42 @@ impl Window {
         Some((namespace, refill))
     }
 
-    /// Finishes a reload started by `begin_dropped`, by adding the `entries` read from the due index to the window. The
-    /// index cannot be filtered by namespace, so some entries may already be in the window.
+    /// Finishes one step of reloading the runs that were dropped from memory because their namespace had exceeded its
+    /// share of it. `entries` are the timers that the caller has read from disk for `refill`, the range that
+    /// [`Self::begin_dropped`] returned.
     pub fn end_dropped(&mut self, namespace: &str, refill: Refill, entries: &[(u64, TaskKey, DueEntry)]) {
-        let Some(dropped) = self.lane_shares.dropped.get_mut(namespace) else {
+        let Some(reload) = self.lane_shares.dropped.get_mut(namespace) else {
             return;
         };
 
-        // The pass continues if the read has stopped early or filled its page.
-        let mut resume_at = refill.stopped_at;
-        if resume_at.is_none() && entries.len() >= refill.limit {
-            resume_at = entries.last().map(|(at_ms, key, _)| after((*at_ms, *key)));
-        }
-        dropped.pass = resume_at.map(|position| (position, refill.to_ms));
-        if dropped.pass.is_none() && dropped.earliest.is_none() {
+        // Runs that were dropped during the current pass need another one.
+        reload.current_pass = next_page_start(&refill, entries).map(|position| (position, refill.to_ms));
+        if reload.current_pass.is_none() && reload.next_pass_from.is_none() {
             self.lane_shares.dropped.remove(namespace);
         }
 
+        // Put the timers back into memory. The read cannot select only dropped ones, so some may be in use.
         for &(at_ms, key, entry) in entries {
-            // Skip a timer that the dispatcher already holds, or that is waiting for its task to be released.
-            if let Some(busy) = self.busy.get(&Work::of(key, entry)) {
-                let is_dispatched = busy.at_ms == at_ms && !busy.cancelled;
-                if is_dispatched || busy.again.iter().any(|(again_ms, _)| *again_ms == at_ms) {
-                    continue;
-                }
+            if !self.is_timer_in_use(Work::of(key, entry), at_ms) {
+                self.hold((at_ms, key), entry);
             }
-            self.hold((at_ms, key), entry);
         }
     }
+
+    /// Whether the dispatcher has the timer that is due at `at_ms`, or that timer waits for its task to be released.
+    fn is_timer_in_use(&self, work: Work, at_ms: u64) -> bool {
+        let Some(busy) = self.busy.get(&work) else {
+            return false;
+        };
+        let is_dispatched = busy.at_ms == at_ms && !busy.cancelled;
+        is_dispatched || busy.again.iter().any(|(waiting_ms, _)| *waiting_ms == at_ms)
+    }
+}
+
+/// Returns where to continue if a read has stopped early or filled its page, and `None` at the end of its range.
+fn next_page_start(refill: &Refill, entries: &[(u64, TaskKey, DueEntry)]) -> Option<DuePosition> {
+    if refill.stopped_at.is_none() && entries.len() >= refill.limit {
+        return entries.last().map(|(at_ms, key, _)| after((*at_ms, *key)));
+    }
+    refill.stopped_at
 }

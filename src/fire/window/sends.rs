@@ -18,17 +18,32 @@ pub(super) struct Sends {
     fences: BTreeMap<TaskKey, usize>,
     /// Any run that was due up to this time may have been sent without its attempt being recorded, for example by an
     /// earlier leader. `None` until this node trusts its clock and so can determine the time.
-    doubted_to_ms: Option<u64>,
-    /// Like `doubted_to_ms`, but for individual tasks whose outcome arrived too late to be recorded.
-    doubted: BTreeMap<TaskKey, u64>,
+    maybe_sent_to_ms: Option<u64>,
+    /// Like `maybe_sent_to_ms`, but for individual tasks whose outcome arrived too late to be recorded.
+    maybe_sent_by_task: BTreeMap<TaskKey, u64>,
 }
 
 impl Sends {
     pub(super) fn new(generation: u64) -> Self {
         Self {
             // A group's first leader has no predecessor that could have sent requests without recording them.
-            doubted_to_ms: (generation == 1).then_some(0),
+            maybe_sent_to_ms: (generation == 1).then_some(0),
             ..Self::default()
+        }
+    }
+
+    /// Remembers that the task's runs that were due up to `due_ms` may have been sent without being recorded.
+    fn note_maybe_sent(&mut self, key: TaskKey, due_ms: u64) {
+        let task_ms = self.maybe_sent_by_task.entry(key).or_default();
+        *task_ms = due_ms.max(*task_ms);
+
+        // To bound memory, merge the times of individual tasks into the one that covers the whole group. That time is
+        // unset only until this node trusts its clock, and no run starts before then.
+        if self.maybe_sent_by_task.len() > UNRECORDED_TASKS_MAX
+            && let Some(group_ms) = &mut self.maybe_sent_to_ms
+        {
+            let by_task = std::mem::take(&mut self.maybe_sent_by_task);
+            *group_ms = by_task.into_values().fold(*group_ms, u64::max);
         }
     }
 }
@@ -38,7 +53,7 @@ impl Window {
     /// this one replaces, if both belong to the same leadership. Attempts made under `former` are treated like an
     /// earlier leader's: they may have been sent without being recorded.
     pub fn continue_bars(&mut self, former: &mut Self) {
-        self.sends.doubted_to_ms = None;
+        self.sends.maybe_sent_to_ms = None;
         if former.generation == self.generation {
             self.sends.fences = std::mem::take(&mut former.sends.fences);
         }
@@ -47,7 +62,7 @@ impl Window {
     /// Records that earlier leaders may have sent, without recording it, any run due up to `latest_ms`: the latest time
     /// that their clocks can have shown. Only the first call has an effect.
     pub fn note_earlier_leaders(&mut self, latest_ms: impl FnOnce() -> u64) {
-        self.sends.doubted_to_ms.get_or_insert_with(latest_ms);
+        self.sends.maybe_sent_to_ms.get_or_insert_with(latest_ms);
     }
 
     /// Final step of the pre-send check: returns whether the request for `due_ms` may be sent. If so, the request
@@ -73,26 +88,16 @@ impl Window {
         Some(busy.at_ms)
     }
 
-    /// Notes that the ticket's log operation had no effect, so the task's state may not show a request that was sent.
-    ///
-    /// Remembers the request's due time, so that a later delete does not claim that the run was never sent.
+    /// Notes that the log operation for the run that `ticket` identifies had no effect, so the task's state may not
+    /// show a request that was sent. A later delete then does not claim that the run was never sent.
     pub fn note_unrecorded(&mut self, ticket: &Ticket) {
+        // A delete reports only on the task's callback, and not on notifications to its `on_result` URL.
         if ticket.work.is_result {
             return;
         }
-        let Some(due_ms) = self.busy.get(&ticket.work).and_then(|busy| busy.sent_due_ms) else {
-            return;
-        };
 
-        let doubted_ms = self.sends.doubted.entry(ticket.work.key).or_default();
-        *doubted_ms = due_ms.max(*doubted_ms);
-
-        // To bound memory, replace the times of individual tasks by one that covers the whole group.
-        if self.sends.doubted.len() > UNRECORDED_TASKS_MAX
-            && let Some(group_ms) = &mut self.sends.doubted_to_ms
-        {
-            let by_task = std::mem::take(&mut self.sends.doubted);
-            *group_ms = by_task.into_values().fold(*group_ms, u64::max);
+        if let Some(due_ms) = self.busy.get(&ticket.work).and_then(|busy| busy.sent_due_ms) {
+            self.sends.note_maybe_sent(ticket.work.key, due_ms);
         }
     }
 
@@ -100,14 +105,14 @@ impl Window {
     /// which attempts may have been sent without being recorded. Returns `None` and sets no fence until
     /// `note_earlier_leaders` has been called.
     pub fn bar(&mut self, key: TaskKey) -> Option<Unrecorded> {
-        let group_doubted_ms = self.sends.doubted_to_ms?;
+        let group_ms = self.sends.maybe_sent_to_ms?;
         *self.sends.fences.entry(key).or_default() += 1;
         let busy = self.busy.get(&Work { key, is_result: false });
         if busy.is_some_and(|busy| busy.sent_due_ms.is_some()) {
             return Some(Unrecorded::InFlight);
         }
-        let task_doubted_ms = self.sends.doubted.get(&key).copied().unwrap_or(0);
-        Some(Unrecorded::DueUntil(group_doubted_ms.max(task_doubted_ms)))
+        let task_ms = self.sends.maybe_sent_by_task.get(&key).copied().unwrap_or(0);
+        Some(Unrecorded::DueUntil(group_ms.max(task_ms)))
     }
 
     /// Removes one fence, the block on the task's requests that `bar` set for a delete. An attempt blocked by the fence
