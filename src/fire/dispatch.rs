@@ -323,7 +323,7 @@ impl Dispatcher {
 
     /// Drops the queued fires of a group whose leadership has ended.
     pub fn forget(&self, group: GroupId) {
-        self.0.queues.lock().retain(|waiting| waiting.fire.group != group);
+        self.0.queues.lock().retain(|waiting| waiting.run.group != group);
     }
 
     /// From now on the fires of these targets, and no others, begin only with a permit. Before the first call no fire begins at all: after

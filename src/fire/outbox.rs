@@ -30,9 +30,8 @@ pub(crate) struct Outbox<T> {
     unrecorded_max: usize,
     backlogged_in_tick: usize,
     has_burst_eased: bool,
-    /// Whether one more write may start in this tick even if `WRITING_MAX` is reached, so that stuck writes do not
-    /// block the rest.
-    may_start_extra_write: bool,
+    /// Whether no write has started since the last tick. The first may exceed `WRITING_MAX`.
+    is_first_write_of_tick: bool,
     is_ticking: bool,
 }
 
@@ -53,7 +52,7 @@ impl<T> Outbox<T> {
             unrecorded_max,
             backlogged_in_tick: 0,
             has_burst_eased: false,
-            may_start_extra_write: false,
+            is_first_write_of_tick: false,
             is_ticking: false,
         }
     }
@@ -99,7 +98,7 @@ impl<T> Outbox<T> {
     /// Checks whether the burst has eased, and marks the held outcomes of the `awaited` groups as urgent.
     pub(crate) fn tick(&mut self, awaited: impl Iterator<Item = GroupId>) {
         self.has_burst_eased = std::mem::take(&mut self.backlogged_in_tick) < BURST_PER_TICK;
-        self.may_start_extra_write = true;
+        self.is_first_write_of_tick = true;
         for group in awaited {
             if let Some(held) = self.held.get_mut(&group) {
                 held.urgent_count = held.outcomes.len();
@@ -111,8 +110,9 @@ impl<T> Outbox<T> {
     ///
     /// Outcomes are held during a burst, so that log writes do not slow its callbacks. They are released when a caller
     /// waits for them, the burst eases, the buffer is nearly full, or they have been held for too long.
-    pub(crate) fn next(&mut self, now: Duration) -> Option<Vec<T>> {
-        if self.writing >= WRITING_MAX && !self.may_start_extra_write {
+    pub(crate) fn take_due_write(&mut self, now: Duration) -> Option<Vec<T>> {
+        // Each timer tick allows one write beyond the limit, so that groups with stuck writes do not block the others.
+        if self.writing >= WRITING_MAX && !self.is_first_write_of_tick {
             return None;
         }
 
@@ -141,7 +141,7 @@ impl<T> Outbox<T> {
 
         self.held_count -= count;
         self.writing += count;
-        self.may_start_extra_write = false;
+        self.is_first_write_of_tick = false;
         Some(outcomes)
     }
 
@@ -150,7 +150,7 @@ impl<T> Outbox<T> {
     }
 
     /// Whether [`Self::tick`] must still be called.
-    pub(crate) fn needs_watching(&mut self) -> bool {
+    pub(crate) fn keep_ticking_unless_empty(&mut self) -> bool {
         self.is_ticking = self.held_count > 0;
         self.has_burst_eased &= self.is_ticking;
         self.is_ticking
@@ -174,7 +174,7 @@ mod tests {
     }
 
     fn given(outbox: &mut Outbox<u16>, now: Duration) -> Vec<(u16, usize)> {
-        std::iter::from_fn(|| outbox.next(now))
+        std::iter::from_fn(|| outbox.take_due_write(now))
             .map(|entry| (entry[0], entry.len()))
             .collect()
     }
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(given(&mut outbox, NOW), []);
         outbox.tick(std::iter::empty());
         assert_eq!(given(&mut outbox, NOW), [(0, 60), (1, 60)]);
-        assert!(!outbox.needs_watching());
+        assert!(!outbox.keep_ticking_unless_empty());
     }
 
     #[test]

@@ -62,6 +62,16 @@ struct LastRound {
     lister: RouteLister,
 }
 
+impl LastRound {
+    /// Records the start of a round. Returns whether this node has become the leader of any group since the last one.
+    fn start_next(&mut self, leaderships: BTreeSet<(GroupId, u64)>, now_ms: u64) -> bool {
+        let has_new_groups = !leaderships.is_subset(&self.leaderships);
+        self.leaderships = leaderships;
+        self.at_ms = now_ms;
+        has_new_groups
+    }
+}
+
 impl Recovery {
     pub(crate) fn new(groups: Groups, entropy: Arc<dyn Entropy>) -> Self {
         Self {
@@ -75,7 +85,7 @@ impl Recovery {
 
     /// Passes the result of an attempt to [`Backlog::note_attempt`], if its route has parked runs.
     pub(crate) fn note_attempt(&self, route: Route, position: u128, reception: Reception, was_parked: bool) -> bool {
-        let Some(watched) = self.watched(route) else {
+        let Some(watched) = self.watched_route(route) else {
             return false;
         };
 
@@ -90,7 +100,7 @@ impl Recovery {
     /// Completes when it is time for the next waves, which is never while no route is being swept.
     pub(crate) async fn wave_is_due(&self) {
         let is_sweeping = self
-            .all_watched()
+            .watched_routes()
             .iter()
             .any(|watched| watched.backlog.lock().is_sweeping());
         if !is_sweeping {
@@ -109,34 +119,35 @@ impl Recovery {
         Ok(None)
     }
 
-    /// Tests whether failing receivers work again. For each route (one flow, one host and similar paths) whose runs are
-    /// parked until a distant retry, makes single runs due now as probes.
+    /// Tests whether failing receivers work again, by making single parked runs (runs whose next retry is far away) due
+    /// now as probes.
+    ///
+    /// Runs are grouped by route: one flow, one host and similar paths. Each route has two cohorts, which are probed
+    /// separately: the runs that have failed although the receiver worked, and all others.
     pub(crate) async fn round(&self, now_ms: u64) -> Result<(), StoreError> {
         let groups = self.led_groups();
-        let leaderships: BTreeSet<_> = groups
+        let leaderships = groups
             .iter()
             .filter_map(|group| Some((group.id(), group.leads()?.generation)))
             .collect();
 
         let mut last_round = self.last_round.lock().await;
-        let has_new_groups = !leaderships.is_subset(&last_round.leaderships);
-        last_round.leaderships = leaderships;
-        last_round.at_ms = now_ms;
-        let listed = last_round.lister.list(&groups).await?;
-        self.watch(&listed);
+        let has_new_groups = last_round.start_next(leaderships, now_ms);
+        let routes_with_parked_runs = last_round.lister.list(&groups).await?;
+        self.update_watched_routes(&routes_with_parked_runs);
 
-        for watched in self.all_watched() {
-            self.forget_lost_runs(&watched).await?;
-            let mut backlog = watched.backlog.lock();
+        for route in self.watched_routes() {
+            self.stop_awaiting_abandoned_runs(&route).await?;
+            let mut backlog = route.backlog.lock();
             if has_new_groups {
-                // A newly led group may have runs at positions that this node has already passed.
-                backlog.note_missed_runs();
+                // Runs are retried oldest first, and a newly led group may have runs older than those already retried.
+                backlog.note_overlooked_runs();
             }
             backlog.begin_round();
         }
 
         let mut probes = Vec::new();
-        for route in &listed {
+        for route in &routes_with_parked_runs {
             for cohort in Cohort::ALL {
                 probes.extend(self.choose_probe(route, cohort, now_ms).await?);
             }
@@ -145,20 +156,23 @@ impl Recovery {
         Ok(())
     }
 
-    /// Wakes the next wave of parked runs for each receiver that works again, and returns whether any of these sweeps
-    /// has advanced. `queued_in` returns how many runs already wait for a flow's limits, which makes its wave smaller.
+    /// For each receiver that works again, wakes the next wave of the runs that wait for a distant retry, by making
+    /// them due now. Returns whether any receiver was ready for a wave.
+    ///
+    /// `queued_in` returns how many runs already wait for a flow's limits, which makes its wave smaller.
     pub(crate) async fn waves(&self, now_ms: u64, queued_in: impl Fn(Target) -> usize) -> Result<bool, StoreError> {
         let groups = self.led_groups();
         let mut has_advanced = false;
         let mut runs = Vec::new();
-        for watched in self.all_watched() {
+        for watched in self.watched_routes() {
             let queued = queued_in(watched.flow);
+            // Runs that have failed although the receiver worked form a separate cohort, with waves of its own.
             for cohort in Cohort::ALL {
                 let next = watched.backlog.lock().next_wave(cohort, queued);
                 let Some((scan, size)) = next else { continue };
 
                 let wave = index::read(&groups, watched.route, &scan, size).await?;
-                watched.backlog.lock().take_wave(cohort, &wave, now_ms);
+                watched.backlog.lock().record_wave(cohort, &wave, now_ms);
                 runs.extend(wave);
                 has_advanced = true;
             }
@@ -168,9 +182,9 @@ impl Recovery {
         Ok(has_advanced)
     }
 
-    /// Starts watching the `listed` routes, which have parked runs. Forgets the other routes, except for a bounded
-    /// number per namespace whose runs are still being woken or attempted.
-    fn watch(&self, listed: &[ListedRoute]) {
+    /// Keeps recovery state for the `listed` routes (receiver endpoints), which have runs waiting for a distant retry.
+    /// Drops the state of other routes, except for a bounded number per namespace whose early retries are under way.
+    fn update_watched_routes(&self, listed: &[ListedRoute]) {
         let mut routes = self.routes.lock();
         let mut unlisted = std::mem::take(&mut *routes);
         for &ListedRoute { route, flow, .. } in listed {
@@ -183,10 +197,7 @@ impl Recovery {
 
         let mut kept_by_namespace = BTreeMap::<u64, usize>::new();
         for (route, watched) in unlisted {
-            let backlog = watched.backlog.lock();
-            let is_under_way = backlog.is_sweeping() || backlog.woken().next().is_some();
-            drop(backlog);
-
+            let is_under_way = watched.backlog.lock().has_early_retries_under_way();
             let kept = kept_by_namespace.entry(route.namespace).or_default();
             if is_under_way && *kept < index::ROUTES_PER_NAMESPACE_MAX {
                 *kept += 1;
@@ -196,11 +207,11 @@ impl Recovery {
     }
 
     /// Stops waiting for woken runs that have been deleted or paused, or whose group has another leader.
-    async fn forget_lost_runs(&self, watched: &WatchedRoute) -> Result<(), StoreError> {
-        let woken: Vec<ParkedRun> = watched.backlog.lock().woken().copied().collect();
+    async fn stop_awaiting_abandoned_runs(&self, watched: &WatchedRoute) -> Result<(), StoreError> {
+        let woken: Vec<ParkedRun> = watched.backlog.lock().awaited_runs().copied().collect();
         for run in woken {
             if !self.will_attempt(&run)? {
-                watched.backlog.lock().forget(&run);
+                watched.backlog.lock().stop_awaiting(&run);
             }
             tokio::task::consume_budget().await;
         }
@@ -223,24 +234,27 @@ impl Recovery {
         Ok(live.is_some_and(|live| live.attempts == run.attempts && !state.must_stay(live)))
     }
 
-    /// Chooses the parked run to retry early, as a test of whether the route's receiver works again. `None` if the
-    /// cohort (the untried runs, or those that failed although the receiver worked) needs no test or has no suitable
-    /// run.
+    /// Chooses one waiting run of a route (a receiver endpoint) to retry early, as a test of whether the other runs of
+    /// its `cohort` would succeed now. `None` if the cohort needs no test or has no suitable run.
+    ///
+    /// Runs that failed while others succeeded form a separate cohort, because they may need a fix of their own.
     async fn choose_probe(
         &self,
         listed: &ListedRoute,
         cohort: Cohort,
         now_ms: u64,
     ) -> Result<Option<ParkedRun>, StoreError> {
-        let Some(watched) = self.watched(listed.route) else {
+        let Some(recovery_state) = self.watched_route(listed.route) else {
             return Ok(None);
         };
 
-        let random = (u128::from(self.entropy.next_u64()) << 64) | u128::from(self.entropy.next_u64());
-        let scans = watched.backlog.lock().probe_scans(cohort, random);
-        for scan in scans {
-            let candidates = index::read(&listed.groups, listed.route, &scan, PROBE_CANDIDATES).await?;
-            let probe = watched.backlog.lock().take_probe(cohort, &candidates, now_ms);
+        // Some runs always fail, so the preferred range of the index varies: it starts at the oldest run, at the
+        // newest, or in between, sometimes at a random offset.
+        let random_offset = (u128::from(self.entropy.next_u64()) << 64) | u128::from(self.entropy.next_u64());
+        let ranges_by_preference = recovery_state.backlog.lock().probe_scans(cohort, random_offset);
+        for range in ranges_by_preference {
+            let candidates = index::read(&listed.groups, listed.route, &range, PROBE_CANDIDATES).await?;
+            let probe = recovery_state.backlog.lock().pick_probe(cohort, &candidates, now_ms);
             if probe.is_some() {
                 return Ok(probe);
             }
@@ -264,7 +278,8 @@ impl Recovery {
         futures_util::future::join_all(commits).await;
     }
 
-    /// Makes the runs due at `at_ms` with one log entry, and stops expecting results from those that were not woken.
+    /// Wakes the runs, that is, brings their retries forward to `at_ms`, with one log entry. The recovery state of each
+    /// run's route (its receiver endpoint) awaits that retry's result, and is corrected if the run was not woken.
     async fn wake_in_group(&self, group: GroupId, runs: &[ParkedRun], at_ms: u64) {
         let mut ops = EncodedOps::default();
         for &run in runs {
@@ -277,15 +292,15 @@ impl Recovery {
             if reply == Some(&Reply::Done) {
                 continue;
             }
-            let Some(watched) = self.watched(run.route) else {
+            let Some(recovery_state) = self.watched_route(run.route) else {
                 continue;
             };
 
-            let mut backlog = watched.backlog.lock();
-            backlog.forget(run);
+            let mut backlog = recovery_state.backlog.lock();
+            backlog.stop_awaiting(run);
             if reply.is_none() {
                 // The entry may not have been committed, so a later sweep must return to this run.
-                backlog.note_missed_runs();
+                backlog.note_overlooked_runs();
             }
         }
     }
@@ -308,11 +323,11 @@ impl Recovery {
         self.groups.count().group_of(run.key.shard())
     }
 
-    fn watched(&self, route: Route) -> Option<Arc<WatchedRoute>> {
+    fn watched_route(&self, route: Route) -> Option<Arc<WatchedRoute>> {
         self.routes.lock().get(&route).cloned()
     }
 
-    fn all_watched(&self) -> Vec<Arc<WatchedRoute>> {
+    fn watched_routes(&self) -> Vec<Arc<WatchedRoute>> {
         self.routes.lock().values().cloned().collect()
     }
 }

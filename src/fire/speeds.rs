@@ -84,7 +84,7 @@ impl Speeds {
 
     /// Records the result of connecting in advance. `failed` has the wall-clock time and reason of a failure, or is
     /// `None` on success.
-    pub(crate) fn note_connection(
+    pub(crate) fn note_reachability(
         &mut self,
         target: Target,
         namespace: &str,
@@ -96,7 +96,14 @@ impl Speeds {
 
     /// Handles a 413 response by limiting the flow's batches to half the rejected size. If the batch had only one run,
     /// makes the existing limit expire soon instead.
-    pub(crate) fn note_too_large(&mut self, target: Target, namespace: &str, runs: usize, bytes: usize, now: Duration) {
+    pub(crate) fn adapt_batch_size_limit(
+        &mut self,
+        target: Target,
+        namespace: &str,
+        runs: usize,
+        bytes: usize,
+        now: Duration,
+    ) {
         let known = self.batch_bytes(target, now);
         self.flow(target, namespace, now).batch_bytes = match runs {
             1 => known.map(|known| (known, now + BATCH_SIZE_DOUBTED)),
@@ -207,7 +214,7 @@ mod tests {
     #[test]
     fn a_target_is_unreachable_until_it_responds_or_for_a_minute() {
         let (mut speeds, failed) = (Speeds::default(), Some((5, Reason::None(NoAnswer::Refused))));
-        speeds.note_connection(FLOW, "a", failed, Duration::ZERO);
+        speeds.note_reachability(FLOW, "a", failed, Duration::ZERO);
         assert_eq!(
             [6, 5 + UNREACHABLE_MS].map(|now_ms| speeds.unreachable(FLOW, now_ms)),
             [failed, None]

@@ -1,4 +1,4 @@
-//! Once a second, scans the fires (runs) that are due in the next few seconds. The scan lets the node open their
+//! Once a second, scans the runs that are due in the next few seconds. The scan lets the node open their
 //! connections in advance, and lets rate-limited flows (sets of tasks that share a queue) request their rate-limit
 //! slots early.
 
@@ -21,9 +21,9 @@ const SCAN_OVERLAP_MS: u64 = 1_100;
 /// Maximum number of due times per host for which one scan opens connections.
 const DUE_TIMES_MAX: usize = 8;
 
-/// A flow's number of upcoming fires at each due time, and one sample task from which its URL is read.
+/// A flow's number of upcoming runs at each due time, and one sample task from which its URL is read.
 struct FlowForecast {
-    task: (GroupId, TaskKey),
+    sample_task: (GroupId, TaskKey),
     counts_by_due_ms: BTreeMap<u64, usize>,
 }
 
@@ -36,8 +36,8 @@ struct HostForecast {
 }
 
 impl Dispatcher {
-    /// Scans upcoming fires once a second and opens their connections, until the node stops. A store error stops the
-    /// node.
+    /// Once a second, opens connections and requests rate-limit slots for the runs that are about to be due, so that
+    /// they can start on time. Continues until the node stops. A store error stops the node.
     pub(crate) async fn look_ahead(self) {
         let parts = &self.0.parts;
         let mut connecting = JoinSet::new();
@@ -52,26 +52,28 @@ impl Dispatcher {
             let Some(now_ms) = parts.trusted_clock.wall_ms() else {
                 continue;
             };
-            if !self.may_begin() {
+            let may_start_runs = self.may_begin();
+            if !may_start_runs {
                 continue;
             }
             let now = parts.clock.monotonic();
             let to_monotonic = |at_ms: u64| now + Duration::from_millis(at_ms - now_ms);
 
-            let flows = self.upcoming_flows(now_ms);
-            self.announce_to_limiter(&flows, to_monotonic);
+            // A flow is a set of tasks that share a queue and limits. Several flows may call one host.
+            let flow_forecasts = self.forecast_flows(now_ms);
+            self.announce_to_limiter(&flow_forecasts, to_monotonic);
 
             // Forget the due times that have passed.
             requested = requested.split_off(&(now_ms, Target::default()));
 
-            let hosts = match self.group_by_host(flows).await {
+            let hosts = match self.group_by_host(flow_forecasts).await {
                 Ok(hosts) => hosts,
                 Err(fault) => return parts.failure.report(fault.to_string()),
             };
 
             // One namespace may open connections for at most half of the node's in-flight limit.
             let mut budgets = BTreeMap::<&str, usize>::new();
-            for (target, host) in &hosts {
+            for (host_key, host) in &hosts {
                 let namespace = host.task_id.namespace();
                 let budget = budgets
                     .entry(namespace)
@@ -80,9 +82,10 @@ impl Dispatcher {
                 let peak_requests = host.counts_by_due_ms.values().copied().max().unwrap_or(0);
                 *budget -= peak_requests.min(connections_max);
 
-                for (at_ms, requests) in due_times_needing_connections(&host.counts_by_due_ms) {
+                // The other due times can reuse the connections of earlier requests.
+                for (at_ms, requests) in due_times_with_rising_demand(&host.counts_by_due_ms) {
                     let connections = requests.min(connections_max);
-                    let already_requested = requested.entry((at_ms, *target)).or_default();
+                    let already_requested = requested.entry((at_ms, *host_key)).or_default();
                     if connections > *already_requested {
                         *already_requested = connections;
                         connecting.spawn(self.connect(host, connections, to_monotonic(at_ms)));
@@ -92,27 +95,33 @@ impl Dispatcher {
         }
     }
 
-    /// Counts the fires that are due in the next few seconds, by flow and due time, in all groups that this node leads.
-    fn upcoming_flows(&self, now_ms: u64) -> BTreeMap<Target, FlowForecast> {
+    /// Counts the runs that are due in the next few seconds, by due time, for each flow (a set of tasks that share a
+    /// queue). The result is keyed by the flow's hash, and covers the Raft groups that this node leads.
+    fn forecast_flows(&self, now_ms: u64) -> BTreeMap<Target, FlowForecast> {
         let parts = &self.0.parts;
         let to_ms = now_ms + parts.bursts.preconnect_ms + SCAN_OVERLAP_MS;
 
-        let mut flows = BTreeMap::<Target, FlowForecast>::new();
-        for (group, shared) in parts.windows.all_from(GroupId(0)) {
-            let upcoming = shared.with(|window| window.upcoming(now_ms, to_ms));
-            for fires in upcoming.unwrap_or_default() {
-                if flows.len() >= WATCHED_FLOWS_MAX && !flows.contains_key(&fires.lane) {
+        let mut forecasts = BTreeMap::<Target, FlowForecast>::new();
+        for (group, timers) in parts.windows.all_from(GroupId(0)) {
+            // Only a group's leader holds its next timers in memory.
+            let Some(upcoming) = timers.with(|timers| timers.upcoming(now_ms, to_ms)) else {
+                continue;
+            };
+
+            for runs in upcoming {
+                let flow_key = runs.lane;
+                if forecasts.len() >= WATCHED_FLOWS_MAX && !forecasts.contains_key(&flow_key) {
                     continue;
                 }
 
-                let flow = flows.entry(fires.lane).or_insert(FlowForecast {
-                    task: (group, fires.key),
+                let forecast = forecasts.entry(flow_key).or_insert(FlowForecast {
+                    sample_task: (group, runs.key),
                     counts_by_due_ms: BTreeMap::new(),
                 });
-                *flow.counts_by_due_ms.entry(fires.at_ms).or_default() += fires.count;
+                *forecast.counts_by_due_ms.entry(runs.at_ms).or_default() += runs.count;
             }
         }
-        flows
+        forecasts
     }
 
     /// Stores the upcoming due times of each flow that has limits, and wakes the loop that enforces those limits, so
@@ -126,11 +135,11 @@ impl Dispatcher {
                 .iter()
                 .map(|(at_ms, count)| (to_monotonic(*at_ms), *count));
             self.0.expected.lock().insert(*target, counts_by_due_time.collect());
-            self.0.wanted.notify_one();
+            self.wake_flow_limiter();
         }
     }
 
-    /// Takes each limited flow's upcoming due times and fire counts. Empty if no scan has found any since the last
+    /// Takes each limited flow's upcoming due times and run counts. Empty if no scan has found any since the last
     /// call.
     pub(crate) fn take_expected(&self) -> BTreeMap<Target, Vec<(Duration, usize)>> {
         std::mem::take(&mut self.0.expected.lock())
@@ -141,8 +150,10 @@ impl Dispatcher {
         *self.0.flow_connections.lock() = flows;
     }
 
-    /// Groups upcoming requests by namespace and host, reading one sample task per flow. At-most-once tasks are
-    /// skipped, because they cannot use a pooled connection.
+    /// Adds up the forecasts of flows (sets of tasks that share a queue) by namespace and host. One sample task
+    /// supplies each flow's URL. At-most-once tasks are skipped, because they cannot use a pooled connection.
+    ///
+    /// Both maps are keyed by a [`Target`] hash: of the flow in the input, and of the namespace and host in the result.
     async fn group_by_host(
         &self,
         flows: BTreeMap<Target, FlowForecast>,
@@ -150,7 +161,7 @@ impl Dispatcher {
         let parts = &self.0.parts;
         let mut hosts = BTreeMap::<Target, HostForecast>::new();
 
-        for (index, (flow_target, flow)) in flows.into_iter().enumerate() {
+        for (index, (flow_key, flow)) in flows.into_iter().enumerate() {
             // Reading tasks blocks this thread, which also sends callbacks.
             if index % 64 == 63 {
                 tokio::task::yield_now().await;
@@ -160,14 +171,14 @@ impl Dispatcher {
                 .0
                 .flow_connections
                 .lock()
-                .get(&flow_target)
+                .get(&flow_key)
                 .copied()
                 .unwrap_or(usize::MAX);
             if parts.bursts.preconnect_ms == 0 || connections_max == 0 {
                 continue;
             }
 
-            let (group_id, key) = flow.task;
+            let (group_id, key) = flow.sample_task;
             let Some(group) = parts.groups.get(group_id) else {
                 continue;
             };
@@ -179,15 +190,15 @@ impl Dispatcher {
             let callback = task.definition.callback;
             let runs_per_request = usize::from(callback.batch_max().unwrap_or(1).max(1));
             let namespace = task.id.namespace();
-            let host_target = target_in((namespace != DEFAULT).then_some(namespace), &callback.url);
+            let host_key = target_in((namespace != DEFAULT).then_some(namespace), &callback.url);
 
-            let host = hosts.entry(host_target).or_insert(HostForecast {
+            let host = hosts.entry(host_key).or_insert(HostForecast {
                 task_id: task.id,
                 url: callback.url,
                 flows: Vec::new(),
                 counts_by_due_ms: BTreeMap::new(),
             });
-            host.flows.push(flow_target);
+            host.flows.push(flow_key);
             for (at_ms, runs) in flow.counts_by_due_ms {
                 let requests = runs.div_ceil(runs_per_request);
                 *host.counts_by_due_ms.entry(at_ms).or_default() += requests.min(connections_max);
@@ -197,14 +208,14 @@ impl Dispatcher {
         Ok(hosts)
     }
 
-    /// Opens connections to the host in time for `due`, and records for each of its flows whether the host was
-    /// reachable.
-    fn connect(&self, host: &HostForecast, connections: usize, due: Duration) -> impl Future<Output = ()> + use<> {
+    /// Opens connections to the host before the monotonic time `due_at`. Records whether the host was reachable in the
+    /// statistics of each flow (set of tasks with a common queue) that calls it.
+    fn connect(&self, host: &HostForecast, connections: usize, due_at: Duration) -> impl Future<Output = ()> + use<> {
         let connecting = self.0.parts.deliver.connect_ahead(Expected {
             task_id: host.task_id.clone(),
             url: host.url.as_str().into(),
             connections,
-            due_in: due.saturating_sub(self.0.parts.clock.monotonic()),
+            due_in: due_at.saturating_sub(self.0.parts.clock.monotonic()),
             ahead_max: Duration::from_millis(self.0.parts.bursts.preconnect_ms),
         });
 
@@ -221,9 +232,9 @@ impl Dispatcher {
             }
 
             let now = parts.clock.monotonic();
-            let mut speeds = dispatcher.0.speeds.lock();
+            let mut flow_statistics = dispatcher.0.speeds.lock();
             for flow in flows {
-                speeds.note_connection(flow, task_id.namespace(), failed_at_and_reason, now);
+                flow_statistics.note_reachability(flow, task_id.namespace(), failed_at_and_reason, now);
             }
         }
     }
@@ -231,7 +242,7 @@ impl Dispatcher {
 
 /// Selects the due times that need more connections than earlier requests will leave open, each with its number of
 /// requests. For example, of closely spaced due times with 10, 5 and 20 requests, it selects the first and the last.
-fn due_times_needing_connections(counts_by_due_ms: &BTreeMap<u64, usize>) -> impl Iterator<Item = (u64, usize)> {
+fn due_times_with_rising_demand(counts_by_due_ms: &BTreeMap<u64, usize>) -> impl Iterator<Item = (u64, usize)> {
     let mut open_connections = 0;
     let mut previous_ms = 0;
 
@@ -262,7 +273,7 @@ mod tests {
     fn connections_are_opened_for_the_first_instant_a_larger_one_and_one_after_a_pause() {
         let counts_by_due_ms = [(1_000, 2), (1_010, 1), (1_020, 2), (1_030, 9), (1_400, 3), (1_900, 1)].into();
         assert_eq!(
-            due_times_needing_connections(&counts_by_due_ms).collect::<Vec<_>>(),
+            due_times_with_rising_demand(&counts_by_due_ms).collect::<Vec<_>>(),
             [(1_000, 2), (1_030, 9), (1_900, 1)]
         );
     }

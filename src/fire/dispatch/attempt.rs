@@ -45,9 +45,12 @@ impl Dispatcher {
                 return Ok(AttemptReport::default());
             };
             let (attempt, is_last) = match self.step(group, fire, &task).await {
-                Step::Due { attempt, is_last } => (attempt, is_last),
-                Step::Again => continue,
-                Step::Done(report) => return Ok(report),
+                Step::Due {
+                    attempt,
+                    is_only_due_attempt,
+                } => (attempt, is_only_due_attempt),
+                Step::ReloadTask => continue,
+                Step::SendNothing(report) => return Ok(report),
             };
             let task = task.requesting(attempt.fire, self.searches()).await;
             let claim = if task.at_most_once && attempt.skip.is_none() {
@@ -192,7 +195,7 @@ impl Dispatcher {
                 report_to: self.report_to(fire, task, attempt, now_ms),
                 ..self.extras(task)
             };
-            let request = self.marked(task.request(fire, attempt, now_ms), [(task, attempt)]);
+            let request = self.with_restore_header(task.request(fire, attempt, now_ms), [(task, attempt)]);
             let ((delivered, captured), learned) = self.deliver(fire, (task, attempt), request, extras, may_send).await;
             match delivered {
                 Delivered::Ended { .. } if learned.is_busy => {

@@ -1,6 +1,6 @@
-//! Gathers due fires that can share one request (doc/design/delivery.md#batch-delivery). `batch/send.rs` sends the batch.
+//! Gathers due runs that can share one request (doc/design/delivery.md#batch-delivery). `batch/send.rs` sends the batch.
 //!
-//! The first fire holds the request's concurrency permit. The due index has no URLs, so each candidate's task must be
+//! The first run holds the request's concurrency permit. The due index has no URLs, so each candidate's task must be
 //! read. A candidate that does not match returns to its queue, tagged with the kind of batch that it can join.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::fired::Fired;
-use crate::dispatch::outcomes::Begun;
+use crate::dispatch::outcomes::{AT_ONCE, ActiveRun};
 use crate::dispatch::read::Step;
 use crate::dispatch::{Dispatcher, Pressure, Queued};
 use crate::window::Window;
 use xcron_core::batch::item_bytes;
+use xcron_core::target::Target;
 use xcron_runtime::fast_map::FastMap;
 use xcron_types::limits::{BATCHED_BYTES_IN_FLIGHT_MAX, BATCHED_BYTES_MAX};
 
@@ -26,34 +27,34 @@ const READ_AT_ONCE: usize = 64;
 /// A batch with at least this many runs counts as a burst, so recording its outcomes may be delayed.
 const RUNS_OF_A_BURST: usize = 64;
 
-/// A fire (a due run) that waits in its flow's queue, with what is known about the batches that it can join.
+/// A run that waits in its flow's queue, with what is known about the batches that it can join.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QueuedRun {
-    pub(super) fire: Queued,
-    /// When the fire became due, in milliseconds since the Unix epoch.
+    pub(super) run: Queued,
+    /// When the run became due, in milliseconds since the Unix epoch.
     pub(super) due_ms: u64,
     batch_kind: BatchKind,
 }
 
-/// Which batch a fire can join.
+/// Which batch a run can join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BatchKind {
-    /// The fire's task has not been read yet.
+    /// The run's task has not been read yet.
     Unknown,
     None,
-    /// The fire can only join a batch whose [`Fired::request_settings`] settings have this hash.
+    /// The run can only join a batch whose [`Fired::request_settings`] settings have this hash.
     Only(u64),
 }
 
 impl QueuedRun {
-    pub(super) fn new(fire: Queued, due_ms: u64) -> Self {
-        let batch_kind = if fire.is_result {
+    pub(super) fn new(run: Queued, due_ms: u64) -> Self {
+        let batch_kind = if run.is_result {
             BatchKind::None
         } else {
             BatchKind::Unknown
         };
         Self {
-            fire,
+            run,
             due_ms,
             batch_kind,
         }
@@ -93,7 +94,7 @@ pub(super) struct BatchBytes {
 impl BatchBytes {
     /// Reserves `bytes` for a namespace. Returns `false` if it would then hold more than half of the budget that other
     /// namespaces leave.
-    fn take(&mut self, namespace: &Arc<str>, bytes: usize) -> bool {
+    fn try_reserve(&mut self, namespace: &Arc<str>, bytes: usize) -> bool {
         let used = self.namespaces.entry(namespace.clone()).or_default();
         let left_by_others = BATCHED_BYTES_IN_FLIGHT_MAX.saturating_sub(self.all - *used);
         if *used + bytes > left_by_others / 2 {
@@ -105,7 +106,7 @@ impl BatchBytes {
         true
     }
 
-    fn give_back(&mut self, namespace: &str, bytes: usize) {
+    fn release(&mut self, namespace: &str, bytes: usize) {
         self.all -= bytes;
         match self.namespaces.get_mut(namespace) {
             Some(own) if *own > bytes => *own -= bytes,
@@ -119,40 +120,69 @@ struct OpenBatch {
     members: Vec<Member>,
     /// The lowest `batch.max` among the tasks in the batch.
     runs_max: usize,
-    /// Size of the first run, which is always allowed. `bytes` counts the other runs, which are charged to
-    /// [`BatchBytes`].
-    first_bytes: usize,
-    bytes: usize,
+    /// Size of the first run, which is always allowed and needs no reservation.
+    first_run_bytes: usize,
+    /// Size of the other runs, which is reserved in [`BatchBytes`] until the request ends.
+    reserved_bytes: usize,
     bytes_max: usize,
     is_full: bool,
 }
 
+impl OpenBatch {
+    /// Creates a batch without members, whose size already allows for the run of `first_task`.
+    fn new(first_task: &Fired, candidate_count: usize, bytes_max: usize) -> Self {
+        Self {
+            members: Vec::with_capacity(1 + candidate_count),
+            runs_max: first_task.batch_max.unwrap_or(1).into(),
+            first_run_bytes: item_bytes(&first_task.id, &first_task.body),
+            reserved_bytes: 0,
+            bytes_max,
+            is_full: false,
+        }
+    }
+
+    fn has_room_for(&self, bytes: usize) -> bool {
+        self.first_run_bytes + self.reserved_bytes + bytes <= self.bytes_max
+    }
+}
+
 impl Dispatcher {
-    /// Takes enough candidate runs to fill the batch whose first task is `first`, and which already contains
-    /// `member_count` runs. Candidates come from the flow's queue, then from each Raft group's window (its in-memory
-    /// timers), which may hold due runs that are not queued yet.
-    pub(super) fn candidates(&self, fire: Queued, first: &Fired, member_count: usize) -> Vec<QueuedRun> {
+    /// Takes enough due runs to fill a batch that already has `member_count` runs. The batch began with `first_run`, a
+    /// run of `first_task`.
+    ///
+    /// Candidates come from the queue of the same flow, then from each Raft group's window (its in-memory timers),
+    /// which may hold due runs that are not queued yet.
+    pub(super) fn take_batch_candidates(
+        &self,
+        first_run: Queued,
+        first_task: &Fired,
+        member_count: usize,
+    ) -> Vec<QueuedRun> {
         let parts = &self.0.parts;
-        let batch_kind = first.batch_kind();
-        let room = usize::from(first.batch_max.unwrap_or(0)).saturating_sub(member_count);
+        let flow = first_run.target;
+        let batch_kind = first_task.batch_kind();
+        let room = usize::from(first_task.batch_max.unwrap_or(0)).saturating_sub(member_count);
 
         let may_join = |run: &QueuedRun| run.batch_kind == BatchKind::Unknown || run.batch_kind == batch_kind;
-        let mut candidates = self.0.queues.lock().take_for_batch(fire.target, room, may_join);
+        let mut candidates = self.0.queues.lock().take_for_batch(flow, room, may_join);
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
+            // The clock is not trusted at the moment, so it cannot tell which other runs are due.
             return candidates;
         };
         if candidates.len() >= room {
             return candidates;
         }
 
-        let per_group_max = self.per_group_max(fire.target);
-        let namespace = Arc::from(first.id.namespace());
+        let per_group_max = self.per_group_max(flow);
+        let namespace = Arc::from(first_task.id.namespace());
 
-        // Start with the first fire's group, so that no group is always served last.
-        for (group, shared_window) in parts.windows.all_from(fire.group) {
+        // Start with the first run's group, so that no group is always served last.
+        for (group, shared_window) in parts.windows.all_from(first_run.group) {
             let take_due = |window: &mut Window| {
-                let tickets = window.take_due_of(fire.target, now_ms, room - candidates.len(), per_group_max);
-                window.admit(fire.target, &namespace);
+                let tickets = window.take_due_of(flow, now_ms, room - candidates.len(), per_group_max);
+                // A flow with taken runs counts towards its namespace's limit on flows. A refusal is ignored, because
+                // that limit does not stop runs from starting.
+                window.admit(flow, &namespace);
                 tickets
             };
             let tickets = shared_window.with(take_due).unwrap_or_default();
@@ -161,8 +191,8 @@ impl Dispatcher {
                 shared_window.wake();
             }
 
-            let fires = tickets.into_iter().map(|ticket| Queued::new(group, ticket));
-            candidates.extend(fires.map(|fire| QueuedRun::new(fire, now_ms)));
+            let runs = tickets.into_iter().map(|ticket| Queued::new(group, ticket));
+            candidates.extend(runs.map(|run| QueuedRun::new(run, now_ms)));
             if candidates.len() >= room {
                 break;
             }
@@ -171,53 +201,65 @@ impl Dispatcher {
         candidates
     }
 
-    /// Sends one batch request containing `first`, which holds the concurrency permit, and the fires in `others` that
-    /// fit.
-    pub(super) async fn batch(&self, begun: Begun, first: Box<Fired>, others: Vec<QueuedRun>) {
-        let fire = begun.fire;
-        let namespace = Arc::<str>::from(first.id.namespace());
-        let now = self.0.parts.clock.monotonic();
-        let learned_bytes_max = self.0.speeds.lock().batch_bytes(fire.target, now);
+    /// Sends the run `first` in one request with those `candidates` that fit, and records each run's outcome. `task` is
+    /// the task of `first`, whose concurrency permit covers the whole request.
+    pub(super) async fn gather_and_send_batch(&self, first: ActiveRun, task: Box<Fired>, candidates: Vec<QueuedRun>) {
+        let first_run = first.run;
+        let flow = first_run.target;
+        let namespace = Arc::<str>::from(task.id.namespace());
 
-        let mut batch = OpenBatch {
-            members: Vec::with_capacity(1 + others.len()),
-            runs_max: first.batch_max.unwrap_or(1).into(),
-            first_bytes: item_bytes(&first.id, &first.body),
-            bytes: 0,
-            bytes_max: learned_bytes_max.unwrap_or(BATCHED_BYTES_MAX),
-            is_full: false,
-        };
-        let first_task = first.clone();
-        batch.members.extend(self.prepare_member(begun, first).await);
+        let mut batch = OpenBatch::new(&task, candidates.len(), self.batch_bytes_max(flow));
+        let first_task = task.clone();
+        batch.members.extend(self.prepare_member(first, task).await);
 
-        let left_over = self.fill_batch(&mut batch, fire, &first_task, &namespace, others).await;
-        if !left_over.is_empty() {
-            self.0.queues.lock().put_first(fire.target, left_over);
-            self.0.wanted.notify_one();
-            self.start_allowed();
-        }
+        // Each run that joins reserves its size in the namespace's memory budget, until the request has ended.
+        let left_over = self
+            .fill_batch(&mut batch, first_run, &first_task, &namespace, candidates)
+            .await;
+        self.return_to_queue(flow, left_over);
 
-        let reports = self.send_batch(fire, batch.members).await;
-        self.0.batch_bytes.lock().give_back(&namespace, batch.bytes);
+        let reports = self.send_batch(first_run, batch.members).await;
+        self.0.batch_bytes.lock().release(&namespace, batch.reserved_bytes);
 
-        // A large batch is a burst in itself, so recording its outcomes may wait.
-        let batch_pressure = if reports.len() >= RUNS_OF_A_BURST {
-            Pressure::Backlog
-        } else {
-            Pressure::Calm
-        };
-        let pressure = self.finish(fire).max(batch_pressure);
-        for (begun, report) in reports {
-            self.end(begun, Ok(report), pressure);
+        let pressure = self.free_batch_permit(first_run, reports.len());
+        for (active, report) in reports {
+            self.record_and_release(active, Ok(report), pressure);
         }
     }
 
-    /// Adds the candidates that can share a request with `first_task`, the task of the batch's first `fire`. Returns
-    /// the others, which must go back to their queue.
+    /// The size limit for the flow's batches, which is lower for a while after the receiver has responded 413.
+    fn batch_bytes_max(&self, flow: Target) -> usize {
+        let now = self.0.parts.clock.monotonic();
+        let lowered_limit = self.0.speeds.lock().batch_bytes(flow, now);
+        lowered_limit.unwrap_or(BATCHED_BYTES_MAX)
+    }
+
+    /// Puts runs back at the front of their flow's queue, and starts as many as the limits allow.
+    fn return_to_queue(&self, flow: Target, runs: Vec<QueuedRun>) {
+        if !runs.is_empty() {
+            self.0.queues.lock().put_first(flow, runs);
+            self.wake_flow_limiter();
+            self.start_allowed();
+        }
+    }
+
+    /// Frees the concurrency permit of a finished batch, and returns how busy its flow is. A large batch is a burst in
+    /// itself, so it counts as a backlog.
+    fn free_batch_permit(&self, first_run: Queued, run_count: usize) -> Pressure {
+        let flow_pressure = self.finish(first_run);
+        if run_count >= RUNS_OF_A_BURST {
+            Pressure::Backlog
+        } else {
+            flow_pressure
+        }
+    }
+
+    /// Adds the candidates that can share a request with `first_task`, the task of `first_run`. Returns the others,
+    /// which must go back to their queue.
     async fn fill_batch(
         &self,
         batch: &mut OpenBatch,
-        fire: Queued,
+        first_run: Queued,
         first_task: &Fired,
         namespace: &Arc<str>,
         mut candidates: Vec<QueuedRun>,
@@ -242,7 +284,7 @@ impl Dispatcher {
             if rejected.len() == rejected_before || batch.is_full || tasks_read >= READ_MAX {
                 break;
             }
-            candidates = self.candidates(fire, first_task, batch.members.len());
+            candidates = self.take_batch_candidates(first_run, first_task, batch.members.len());
         }
 
         rejected
@@ -262,9 +304,9 @@ impl Dispatcher {
         }
 
         // An unreadable task is left to the unbatched path, which handles deleted tasks and read errors.
-        let fire = candidate.fire;
-        let group = self.0.parts.groups.get(fire.group);
-        let Some(task) = group.and_then(|group| self.read(&group, fire).ok().flatten()) else {
+        let run = candidate.run;
+        let group = self.0.parts.groups.get(run.group);
+        let Some(task) = group.and_then(|group| self.read(&group, run).ok().flatten()) else {
             candidate.batch_kind = BatchKind::None;
             return Some(candidate);
         };
@@ -279,43 +321,51 @@ impl Dispatcher {
 
         // The run must fit both in this request and in the namespace's budget for all its batches in flight.
         let bytes = item_bytes(&task.id, &task.body);
-        let fits = batch.first_bytes + batch.bytes + bytes <= batch.bytes_max;
-        if !fits || !self.0.batch_bytes.lock().take(namespace, bytes) {
+        if !batch.has_room_for(bytes) || !self.0.batch_bytes.lock().try_reserve(namespace, bytes) {
             batch.is_full = true;
             return Some(candidate);
         }
-        batch.bytes += bytes;
+        batch.reserved_bytes += bytes;
         batch.runs_max = runs_max;
 
-        if let Some(begun) = self.begin(fire) {
-            batch.members.extend(self.prepare_member(begun, task).await);
+        // The run is left out if its task has changed or leadership was lost. Its bytes stay reserved until the batch
+        // ends.
+        if let Some(active) = self.activate(run) {
+            batch.members.extend(self.prepare_member(active, task).await);
             batch.is_full = batch.members.len() >= runs_max;
         }
         None
     }
 
-    /// Turns the task's next attempt into a batch member. If there is nothing to send now, finishes handling the task,
-    /// including recording a skipped run, and returns `None`.
-    async fn prepare_member(&self, begun: Begun, task: Box<Fired>) -> Option<Member> {
-        let report = match self.step(&begun.group, begun.fire, &task).await {
-            Step::Due { attempt, is_last } => {
-                // A task's attempts never overlap. `Defer(0)` makes the task due again at once, for a later batch.
-                let next_step = if is_last { NextStep::Nothing } else { NextStep::Defer(0) };
+    /// Turns the next due attempt of the run's `task` into a batch member. If there is nothing to send now, hands the
+    /// task back to the scheduler and returns `None`.
+    async fn prepare_member(&self, active: ActiveRun, task: Box<Fired>) -> Option<Member> {
+        let revisit_at_once = NextStep::Defer(AT_ONCE);
+
+        let report = match self.step(&active.group, active.run, &task).await {
+            Step::Due {
+                attempt,
+                is_only_due_attempt,
+            } => {
+                // A task's attempts never overlap, so any others must go into a later batch.
+                let next_step = if is_only_due_attempt {
+                    NextStep::Nothing
+                } else {
+                    revisit_at_once
+                };
                 let Some(skip_reason) = attempt.skip else {
-                    return Some(Member::new(begun, task, attempt, next_step));
+                    return Some(Member::new(active, task, attempt, next_step));
                 };
 
-                let skipped = self.skip(begun.fire, &task, attempt, skip_reason);
-                AttemptReport {
-                    settle: Some(skipped.into()),
-                    ..AttemptReport::nothing(next_step)
-                }
+                let skipped_outcome = self.skip(active.run, &task, attempt, skip_reason);
+                AttemptReport::with_outcome(skipped_outcome, next_step)
             }
-            Step::Again => AttemptReport::nothing(NextStep::Defer(0)),
-            Step::Done(report) => report,
+            Step::ReloadTask => AttemptReport::nothing(revisit_at_once),
+            Step::SendNothing(report) => report,
         };
 
-        self.end(begun, Ok(report), Pressure::Calm);
+        let without_delay = Pressure::Calm;
+        self.record_and_release(active, Ok(report), without_delay);
         None
     }
 }
@@ -327,9 +377,10 @@ mod tests {
     #[test]
     fn a_namespace_leaves_bytes_for_the_batches_of_others() {
         let (mut bytes, [a, b]) = (BatchBytes::default(), ["a", "b"].map(Arc::<str>::from));
-        let fill = |bytes: &mut BatchBytes, namespace| (0..100).filter(|_| bytes.take(namespace, 1 << 20)).count();
+        let fill =
+            |bytes: &mut BatchBytes, namespace| (0..100).filter(|_| bytes.try_reserve(namespace, 1 << 20)).count();
         assert_eq!([fill(&mut bytes, &a), fill(&mut bytes, &b)], [32, 16]);
-        bytes.give_back("a", 32 << 20);
+        bytes.release("a", 32 << 20);
         assert_eq!(fill(&mut bytes, &b), 16);
     }
 }

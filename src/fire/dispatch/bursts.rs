@@ -27,6 +27,16 @@ const EXPECTED_RUNS: u64 = 8;
 /// How far before a new task's due second to look for runs that could still be queued ahead of it, in milliseconds.
 const EARLIER_MS: u64 = 3_600_000;
 
+/// The question that a search for a burst answers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    /// Which burst in the span is the largest?
+    LargestBurst,
+    /// Will a burst delay the span's runs by a second or more? A client that creates a task waits for this answer, so
+    /// the search gives up early if it can.
+    DelayWarning,
+}
+
 /// Run counts per second from the groups sampled so far.
 #[derive(Default)]
 struct Sample {
@@ -39,11 +49,12 @@ struct Sample {
 }
 
 impl Dispatcher {
-    /// Forecasts the flow's largest burst (runs that come due faster than they can be sent) within the wall-clock range
-    /// `span_ms`. Reads about `rows_max` entries of the due index, and extrapolates the rest.
+    /// Forecasts a burst (runs that come due faster than they can be sent) of one flow within the wall-clock range
+    /// `span_ms`. Reads about `rows_max` stored timers, and extrapolates the rest.
     ///
-    /// With `only_slow`, the search stops early unless the burst could take a second. It then includes the earlier runs
-    /// that would delay those of the range, and returns the last burst instead of the largest.
+    /// Normally returns the largest burst. `only_slow` asks instead whether the range's runs will be delayed: the
+    /// result is then the last burst, including the earlier runs queued ahead of it. That search may miss a burst that
+    /// is sent in less than a second.
     pub async fn burst(
         &self,
         (directory, flow_key): (&Directory, &str),
@@ -51,98 +62,139 @@ impl Dispatcher {
         (rows_max, only_slow): (usize, bool),
         language: Language,
     ) -> Result<Option<Burst>, StoreError> {
-        let parts = &self.0.parts;
-        let lane = target_of_flow(flow_key);
-
-        // With `only_slow`, read only the Raft groups that this node leads. Reading any other group first applies its
-        // pending log entries, and a request that creates a task should not wait for that.
-        let mut groups: Vec<Group> = parts.groups.with_tasks().collect();
-        groups.sort_by_cached_key(|group| group.leads().is_none());
-        let group_count = parts.windows.count();
-        let led_count = groups.partition_point(|group| group.leads().is_some());
-        groups.truncate(if only_slow { led_count } else { group_count });
-
-        let mut capacity = Capacity {
-            pace: common_pace(directory, &[flow_key.to_owned()]),
-            quota: directory.fire_quota(parts_of(flow_key).0),
-            speed: self.0.speeds.lock().speed(lane),
-            // Estimated by assuming that every node leads as many groups as this one.
-            nodes: ((group_count + led_count / 2) / led_count.max(1)) as u64,
-            in_flight_per_node: parts.limits.in_flight_per_target_max as u64,
-            batch_max: 1,
+        let goal = if only_slow {
+            Goal::DelayWarning
+        } else {
+            Goal::LargestBurst
         };
+        let search = self.plan_burst_search(flow_key, span_ms, rows_max, goal);
+        let mut capacity = self.sending_capacity(directory, flow_key, &search);
 
-        // The faster the flow, the more runs a slow burst has, and the fewer empty groups it takes to rule one out.
-        let run_ns = match capacity.run_ns() {
-            // A full search never gives up early.
-            _ if !only_slow => u64::MAX,
-            Some((run_ns, _)) => run_ns,
-            None => return Ok(None),
-        };
-        let empty_groups_max = run_ns
-            .saturating_mul(EXPECTED_RUNS * group_count as u64)
-            .div_ceil(1_000_000_000);
-
-        let search = BurstSearch {
-            groups,
-            lane,
-            span_ms,
-            rows_max,
-            only_slow,
+        let empty_groups_max = match (goal, capacity.run_ns()) {
+            (Goal::LargestBurst, _) => u64::MAX,
+            (Goal::DelayWarning, Some((ns_per_run, _))) => search.empty_groups_to_rule_out_delay(ns_per_run),
+            // The flow is paused or its speed is unknown, so no delay can be predicted.
+            (Goal::DelayWarning, None) => return Ok(None),
         };
         let sample = search.sample_span(empty_groups_max).await?;
-        capacity.batch_max = sample.batch_max()?;
-        if let Some(keys) = sample.governing_flow_keys()? {
-            capacity.pace = common_pace(directory, &keys);
+        sample.refine_capacity(&mut capacity, directory)?;
+
+        let mut run_counts = sample.scaled(search.cluster_group_count);
+        if goal == Goal::LargestBurst || run_counts.seconds.is_empty() {
+            return Ok(pick(WhichBurst::Largest, flow_key, &run_counts, &capacity, language));
         }
 
-        let mut counted = sample.scaled(group_count);
-        if !only_slow || counted.seconds.is_empty() {
-            return Ok(pick(WhichBurst::Largest, flow_key, &counted, &capacity, language));
-        }
+        let earlier_counts = search.sample_earlier().await?.scaled(search.cluster_group_count);
+        self.add_earlier_runs(&mut run_counts, earlier_counts, search.span_ms.start);
+        Ok(pick(WhichBurst::Last, flow_key, &run_counts, &capacity, language))
+    }
 
-        let earlier = search.sample_earlier().await?.scaled(group_count);
-        let now_ms = parts.trusted_clock.best_ms() / 1_000 * 1_000;
+    /// Chooses the Raft groups in which to count the flow's runs, starting with those that this node leads.
+    fn plan_burst_search(&self, flow_key: &str, span_ms: Range<u64>, rows_max: usize, goal: Goal) -> BurstSearch {
+        let parts = &self.0.parts;
+        let flow = target_of_flow(flow_key);
+
+        let mut groups: Vec<Group> = parts.groups.with_tasks().collect();
+        groups.sort_by_cached_key(|group| group.leads().is_none());
+        let cluster_group_count = parts.windows.count();
+        let led_group_count = groups.partition_point(|group| group.leads().is_some());
+
+        groups.truncate(match goal {
+            Goal::LargestBurst => cluster_group_count,
+            // Reading a follower first applies its pending log entries, and a request that creates a task should not
+            // wait for that.
+            Goal::DelayWarning => led_group_count,
+        });
+
+        BurstSearch {
+            groups,
+            cluster_group_count,
+            led_group_count,
+            flow,
+            span_ms,
+            rows_max,
+            goal,
+        }
+    }
+
+    /// Collects the bounds on how fast the flow's runs can be sent: its configured limits (`pace`), its namespace's
+    /// quota, and the measured speed of its receiver. Assumes one run per request.
+    fn sending_capacity(&self, directory: &Directory, flow_key: &str, search: &BurstSearch) -> Capacity {
+        let (namespace, _) = parts_of(flow_key);
+        Capacity {
+            pace: common_pace(directory, &[flow_key.to_owned()]),
+            quota: directory.fire_quota(namespace),
+            speed: self.0.speeds.lock().speed(search.flow),
+            nodes: search.estimated_node_count(),
+            in_flight_per_node: self.0.parts.limits.in_flight_per_target_max as u64,
+            batch_max: 1,
+        }
+    }
+
+    /// Adds the `earlier` runs, which are due before `span_start_ms`, to the counts per second.
+    fn add_earlier_runs(&self, run_counts: &mut Counted, earlier: Counted, span_start_ms: u64) {
+        let this_second_ms = self.0.parts.trusted_clock.best_ms() / 1_000 * 1_000;
         for (at_ms, runs) in earlier.seconds {
             // Overdue runs still have to be sent, so count them as due now.
-            let second_ms = at_ms.max(now_ms).min(search.span_ms.start);
-            *counted.seconds.entry(second_ms).or_default() += runs;
-            counted.is_estimate |= earlier.is_estimate;
+            let second_ms = at_ms.max(this_second_ms).min(span_start_ms);
+            *run_counts.seconds.entry(second_ms).or_default() += runs;
+            run_counts.is_estimate |= earlier.is_estimate;
         }
-        Ok(pick(WhichBurst::Last, flow_key, &counted, &capacity, language))
     }
 }
 
 /// The groups in which [`Dispatcher::burst`] looks for a flow's runs, and the bounds of that search.
 struct BurstSearch {
     groups: Vec<Group>,
-    lane: Target,
+    cluster_group_count: usize,
+    led_group_count: usize,
+    flow: Target,
     span_ms: Range<u64>,
     rows_max: usize,
-    only_slow: bool,
+    goal: Goal,
 }
 
 impl BurstSearch {
-    /// Samples the runs that are due within the span. Gives up if the first `empty_groups_max` groups have none.
+    /// Assumes that every node leads as many groups as this one, and rounds to the nearest number.
+    fn estimated_node_count(&self) -> u64 {
+        ((self.cluster_group_count + self.led_group_count / 2) / self.led_group_count.max(1)) as u64
+    }
+
+    /// Returns how many groups must have no runs to rule out a burst that takes a second to send.
+    ///
+    /// For example, at 10 ms per run such a burst has 100 runs. With 50 groups that is 2 in each, so 4 groups would
+    /// hold the [`EXPECTED_RUNS`].
+    fn empty_groups_to_rule_out_delay(&self, ns_per_run: u64) -> u64 {
+        ns_per_run
+            .saturating_mul(EXPECTED_RUNS * self.cluster_group_count as u64)
+            .div_ceil(1_000_000_000)
+    }
+
+    /// Whether the sample is large enough to stop reading.
+    fn has_enough_rows(&self, sample: &Sample) -> bool {
+        // The projected total is `rows / groups_read * groups`, compared here without a division.
+        let projects_twice_the_budget =
+            sample.rows * self.groups.len() > 2 * self.rows_max * sample.groups_read as usize;
+        if projects_twice_the_budget && self.goal == Goal::LargestBurst {
+            // The result will be an estimate anyway, and a smaller sample is nearly as accurate.
+            return sample.rows >= self.rows_max / 4;
+        }
+        sample.rows >= self.rows_max
+    }
+
+    /// Counts the flow's runs within the span in one Raft group after another, until the sample is large enough. Gives
+    /// up if the first `empty_groups_max` groups have none.
     async fn sample_span(&self, empty_groups_max: u64) -> Result<Sample, StoreError> {
         let mut sample = Sample::default();
 
         for group in &self.groups {
-            // If reading all groups would far exceed `rows_max`, read only a quarter of `rows_max`. The result is an
-            // estimate anyway, and the smaller sample is nearly as accurate.
-            let would_exceed_budget = sample.rows * self.groups.len() > 2 * self.rows_max * sample.groups_read as usize;
-            let enough_rows = if would_exceed_budget && !self.only_slow {
-                self.rows_max / 4
-            } else {
-                self.rows_max
-            };
             let is_ruled_out = sample.tasks.is_none() && u64::from(sample.groups_read) >= empty_groups_max.max(1);
-            if sample.rows >= enough_rows || is_ruled_out {
+            if self.has_enough_rows(&sample) || is_ruled_out {
                 break;
             }
 
             if group.leads().is_some() || group.is_readable().await {
-                sample.add(group, self.lane, &self.span_ms, self.rows_max).await?;
+                sample.add(group, self.flow, &self.span_ms, self.rows_max).await?;
             }
         }
 
@@ -159,8 +211,9 @@ impl BurstSearch {
                 break;
             }
 
-            let from_ms = to_ms.saturating_sub(EARLIER_MS).max(group.store().low_water_ms());
-            sample.add(group, self.lane, &(from_ms..to_ms), self.rows_max).await?;
+            let no_timer_before_ms = group.store().low_water_ms();
+            let from_ms = to_ms.saturating_sub(EARLIER_MS).max(no_timer_before_ms);
+            sample.add(group, self.flow, &(from_ms..to_ms), self.rows_max).await?;
         }
 
         Ok(sample)
@@ -180,6 +233,15 @@ fn common_pace(directory: &Directory, keys: &[String]) -> Option<Pace> {
 }
 
 impl Sample {
+    /// Corrects `capacity` by the batch size of the sampled tasks, and by all flow limits that apply to them.
+    fn refine_capacity(&self, capacity: &mut Capacity, directory: &Directory) -> Result<(), StoreError> {
+        capacity.batch_max = self.batch_max()?;
+        if let Some(keys) = self.governing_flow_keys()? {
+            capacity.pace = common_pace(directory, &keys);
+        }
+        Ok(())
+    }
+
     /// The flows whose limits apply to the first sampled task.
     fn governing_flow_keys(&self) -> Result<Option<Vec<String>>, StoreError> {
         let Some([(group, key), _]) = &self.tasks else {
@@ -212,11 +274,12 @@ impl Sample {
         Ok(first.batch_max().min(last.batch_max()).unwrap_or(1))
     }
 
-    /// Counts one group's runs of the flow `lane` within `span_ms`, reading about `rows_max` index entries at most.
+    /// Adds to the sample one Raft group's runs of `flow` that are due within `span_ms`. Reads about `rows_max` timers
+    /// at most, each of which names its flow in `target`.
     async fn add(
         &mut self,
         group: &Group,
-        lane: Target,
+        flow: Target,
         span_ms: &Range<u64>,
         rows_max: usize,
     ) -> Result<(), StoreError> {
@@ -229,9 +292,9 @@ impl Sample {
             // Read one extra row, which is not counted here but gives the position at which the next scan starts.
             let page = group.store().dues_bounded(from, span_ms.end, SCAN_ROWS + 1)?;
             for (at_ms, key, entry) in page.found.iter().take(SCAN_ROWS) {
-                if entry.kind == TimerKind::Fire && entry.target == lane {
+                if entry.kind == TimerKind::Fire && entry.target == flow {
                     *runs_by_time.entry(*at_ms).or_default() += 1.0;
-                    self.note_task(group, *key);
+                    self.remember_first_and_last_task(group, *key);
                 }
             }
 
@@ -265,7 +328,7 @@ impl Sample {
         Ok(())
     }
 
-    fn note_task(&mut self, group: &Group, key: TaskKey) {
+    fn remember_first_and_last_task(&mut self, group: &Group, key: TaskKey) {
         let task = (group.clone(), key);
         match &mut self.tasks {
             Some([_, last]) => *last = task,

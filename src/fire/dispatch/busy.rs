@@ -44,33 +44,33 @@ impl Dispatcher {
 
     /// Lowers the flow's limit after a busy response to a request that began at `began`. Pauses if the limit cannot fall
     /// any further.
-    pub(super) async fn slow_down(&self, fire: Queued, began: Duration) {
+    pub(super) async fn slow_down(&self, run: Queued, began: Duration) {
         self.0.busy_responses.inc();
         let nodes = self.0.sending_nodes.load(Ordering::Relaxed);
         let now = self.0.parts.clock.monotonic();
 
         let pause = {
             let mut queues = self.0.queues.lock();
-            queues.record_reaction(fire.target, Reaction::Answer, began);
-            queues.note_load(fire.target, LoadSignal::Busy, nodes, now)
+            queues.record_reaction(run.target, Reaction::Answer, began);
+            queues.note_load(run.target, LoadSignal::Busy, nodes, now)
         };
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
     }
 
-    /// Puts a fire that is still in flight back at the front of its queue. Returns `false` if the task has changed or
+    /// Puts a run that is still in flight back at the front of its queue. Returns `false` if the task has changed or
     /// the leadership has ended.
-    pub(super) fn queue_again(&self, fire: Queued) -> bool {
-        let window = self.0.parts.windows.of(fire.group);
-        let Some(due_ms) = window.with(|window| window.queue_again(&fire.ticket())).flatten() else {
+    pub(super) fn queue_again(&self, run: Queued) -> bool {
+        let window = self.0.parts.windows.of(run.group);
+        let Some(due_ms) = window.with(|window| window.queue_again(&run.ticket())).flatten() else {
             return false;
         };
 
         self.0
             .queues
             .lock()
-            .put_first(fire.target, vec![QueuedRun::new(fire, due_ms)]);
+            .put_first(run.target, vec![QueuedRun::new(run, due_ms)]);
         true
     }
 }

@@ -22,25 +22,27 @@ impl Fired {
 impl Dispatcher {
     /// Brings the task up to date with its calendar, and returns the step to take instead of an attempt. `None` means
     /// that the attempt may proceed: no later calendar version can change what is due at `now_ms`.
-    pub(super) async fn follow_calendar(&self, group: &Group, fire: Queued, task: &Fired, now_ms: u64) -> Option<Step> {
+    pub(super) async fn follow_calendar(&self, group: &Group, run: Queued, task: &Fired, now_ms: u64) -> Option<Step> {
         let seen = task.calendar()?;
 
         // Look for a calendar change that is proposed in the Raft log before reading the stored calendar. A change
         // counts as proposed until it is stored, so this order cannot miss one.
-        let proposed_version = group.proposed_calendar(seen.id, fire.generation, now_ms);
+        let proposed_version = group.proposed_calendar(seen.id, run.generation, now_ms);
         let Ok(Some(CalendarCopy { calendar, .. })) = CalendarCopy::read(group.store().as_ref(), seen.id) else {
-            return Some(Step::requeue());
+            return Some(Step::retry_later());
         };
         if proposed_version.is_some_and(|version| version > calendar.version) {
-            return Some(Step::requeue());
+            return Some(Step::retry_later());
         }
-        if calendar.since_ms != seen.since_ms {
-            // The calendar has changed since the task was read, so the task must be read again.
-            return Some(Step::Again);
+        // The time at which a version took effect, `since_ms`, identifies it within the group.
+        let has_changed_since_task_was_read = calendar.since_ms != seen.since_ms;
+        if has_changed_since_task_was_read {
+            return Some(Step::ReloadTask);
         }
 
-        // Recompute the next due time. There is no result if the task is already up to date.
-        let key = fire.key;
+        // Recompute the next due time, on a blocking thread if that takes long. There is no result if the task is
+        // already up to date.
+        let key = run.key;
         let expire_ms = now_ms.saturating_add(task.retention_ms);
         let reschedule = move |timetable: &Option<Timetable>, state: &TaskState| {
             catch_up(key, timetable.as_ref()?, state, expire_ms)
@@ -52,7 +54,8 @@ impl Dispatcher {
             .await?;
 
         // Most calendar changes leave the task's next due time as it is. The attempt can then proceed without waiting
-        // for a write to the Raft log.
+        // for a write to the Raft log. A paused task has no attempt to hurry, and stores the new version before it is
+        // resumed.
         let is_unchanged =
             rescheduled.next_due_ms == task.state.next_due_ms && rescheduled.moved_from_ms == task.state.moved_from_ms;
         if is_unchanged && task.state.pause.is_none() {
@@ -64,8 +67,8 @@ impl Dispatcher {
             moves: vec![rescheduled],
         }));
         match group.propose_waiting(&op).await {
-            Ok(_) => Some(Step::Again),
-            Err(_) => Some(Step::requeue()),
+            Ok(_) => Some(Step::ReloadTask),
+            Err(_) => Some(Step::retry_later()),
         }
     }
 }

@@ -126,7 +126,9 @@ fn load_signal(answer: &TargetAnswer, learned: Learned) -> Option<LoadSignal> {
         | TargetAnswer::Status {
             code: 429 | 502..=504, ..
         } => None,
-        TargetAnswer::Status { .. } | TargetAnswer::Rejected { .. } => Some(LoadSignal::Served(learned.transit)),
+        TargetAnswer::Status { .. } | TargetAnswer::Rejected { .. } => Some(LoadSignal::Served {
+            transit: learned.transit,
+        }),
     }
 }
 

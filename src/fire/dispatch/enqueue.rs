@@ -1,119 +1,109 @@
-//! Moves a Raft group's due fires (runs) into the queues of their flows (sets of tasks that share limits). The due
+//! Moves a Raft group's due runs into the queues of their flows (sets of tasks that share limits). The due
 //! index, which lists timers by time, does not record a flow's namespace or host, so these are read from the flow's
 //! first task.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 
 use crate::dispatch::batch::QueuedRun;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::queues::FlowOwner;
-use crate::window::Next;
+use crate::window::{Next, Window};
+use crate::windows::GroupWindow;
 use xcron_cluster::raft::Group;
 use xcron_core::apply::View;
 use xcron_core::flow::{flow_key_of, target_of_flow, timers_flow_of};
 use xcron_core::target::{Target, target_in};
 use xcron_storage::store::StoreError;
-use xcron_types::id::Namespace;
+use xcron_types::id::{Namespace, TaskId};
 
-/// The properties of a flow that decide how its fires are queued.
+/// The properties of a flow that decide how its runs are queued.
 struct FlowFacts {
     owner: FlowOwner<Target>,
-    /// The flow `timers-HASH`, if this is that flow or the flow of one of its handlers.
-    timers: Option<Target>,
+    /// For transactional timers, the flow `timers-HASH` whose limits all their handlers share. May be this flow itself.
+    parent_flow: Option<Target>,
 }
 
 impl Dispatcher {
-    /// Like [`Self::queue_of`], but accepts fires from several groups. A store error stops the node.
-    pub fn queue(&self, fires: impl Iterator<Item = (Target, Queued)>) {
+    /// Queues due runs of any Raft groups for sending, and starts as many as the limits allow. Each run joins the queue
+    /// of the [`Target`] that it is paired with, which replaces its own. A store error stops the node.
+    pub fn queue(&self, runs: impl Iterator<Item = (Target, Queued)>) {
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
-        for (target, fire) in fires {
-            by_group.entry(fire.group).or_default().push(Queued { target, ..fire });
+        for (target, run) in runs {
+            by_group.entry(run.group).or_default().push(Queued { target, ..run });
         }
 
-        for (id, fires) in by_group {
+        for (id, runs) in by_group {
             // If this node no longer has a replica of the Raft group, the group's in-memory timers are gone too, so its
-            // fires can be discarded.
+            // runs can be discarded.
             let Some(group) = self.0.parts.groups.get(id) else {
                 continue;
             };
-            if let Err(fault) = self.queue_of(&group, fires) {
+            if let Err(fault) = self.queue_of(&group, runs) {
                 self.0.parts.failure.report(fault.to_string());
             }
         }
     }
 
-    /// Queues fires of one group, and starts as many as the limits allow.
-    pub fn queue_of(&self, group: &Group, fires: Vec<Queued>) -> Result<(), StoreError> {
+    /// Queues runs of one group, and starts as many as the limits allow.
+    pub fn queue_of(&self, group: &Group, runs: Vec<Queued>) -> Result<(), StoreError> {
         let now_ms = self.0.parts.trusted_clock.best_ms();
-        self.queue_due(group, fires.into_iter().map(|fire| (fire, now_ms)))
+        self.queue_due(group, runs.into_iter().map(|run| (run, now_ms)))
     }
 
-    /// Queues due runs of one Raft group by flow, and starts as many as the limits allow. Each run comes with the time
-    /// at which it became due.
-    pub(crate) fn queue_due(
-        &self,
-        group: &Group,
-        fires: impl Iterator<Item = (Queued, u64)>,
-    ) -> Result<(), StoreError> {
-        let mut runs: Vec<_> = fires.map(|(fire, due_ms)| QueuedRun::new(fire, due_ms)).collect();
+    /// Queues due runs of one Raft group for sending, and starts as many as the limits allow. Each run comes with the
+    /// time at which it became due, and joins the queue of its flow (a set of tasks that share limits).
+    pub(crate) fn queue_due(&self, group: &Group, runs: impl Iterator<Item = (Queued, u64)>) -> Result<(), StoreError> {
+        let mut runs: Vec<_> = runs.map(|(run, due_ms)| QueuedRun::new(run, due_ms)).collect();
+        // The window holds the group's next timers in memory, and counts each run as taken until it is released.
         let window = self.0.parts.windows.of(group.id());
         let now_ms = self.0.parts.trusted_clock.best_ms();
 
-        // Find each flow's owner. That may need a task to be read, which may turn out to be deleted.
+        // Find each flow's namespace and host. That may need a task to be read, which may turn out to be deleted.
         let mut flows = BTreeMap::new();
         let mut deleted = Vec::new();
-        for QueuedRun { fire, .. } in &runs {
-            let Entry::Vacant(entry) = flows.entry(fire.target) else {
+        for QueuedRun { run, .. } in &runs {
+            let flow = run.target;
+            let Entry::Vacant(entry) = flows.entry(flow) else {
                 continue;
             };
-            if let Some(facts) = self.flow_facts(group, fire)? {
+            if let Some(facts) = self.flow_facts(group, run)? {
                 entry.insert(facts);
             } else {
-                deleted.push(*fire);
+                deleted.push(*run);
             }
         }
 
-        for fire in &deleted {
-            window.released(&fire.ticket(), Next::Nothing, now_ms);
+        for run in &deleted {
+            release_unstarted(window, run, now_ms);
         }
-        runs.retain(|run| !deleted.contains(&run.fire));
+        runs.retain(|queued| !deleted.contains(&queued.run));
 
-        // The window holds the group's timers in memory, and limits how many flows each namespace has there.
-        let mut flows_over_share = Vec::new();
-        window.with(|window| {
-            for (target, facts) in &flows {
-                if !window.admit(*target, &facts.owner.namespace) {
-                    flows_over_share.push((*target, &facts.owner.namespace));
-                }
-            }
-        });
-
+        let flows_over_limit = admit_flows(window, &flows);
         self.push(&runs, &flows);
         self.start_allowed();
 
-        // A flow beyond its namespace's share of the window may start fires, but not keep any waiting in memory.
-        // They remain in the due index, from which they are read again.
-        for (target, namespace) in flows_over_share {
-            let withdrawn = self
-                .0
-                .queues
-                .lock()
-                .withdraw(target, |run| run.fire.group == group.id());
-            for QueuedRun { fire, .. } in withdrawn {
-                window.with(|window| window.drop_waiting(&fire.ticket(), namespace));
-                window.released(&fire.ticket(), Next::Nothing, now_ms);
+        // A namespace may keep only so many flows waiting in memory. Its other flows may start runs, but those that
+        // could not start are dropped, and reloaded from disk later.
+        for (flow, namespace) in flows_over_limit {
+            let is_of_group = |queued: &QueuedRun| queued.run.group == group.id();
+            let unstarted = self.0.queues.lock().withdraw(flow, is_of_group);
+            for QueuedRun { run, .. } in unstarted {
+                let schedule_reload = |window: &mut Window| window.drop_waiting(&run.ticket(), namespace);
+                window.with(schedule_reload);
+                release_unstarted(window, &run, now_ms);
             }
         }
 
         Ok(())
     }
 
-    /// Takes the facts from the flow's queue if it has one, and otherwise from the fire's task.
-    fn flow_facts(&self, group: &Group, fire: &Queued) -> Result<Option<FlowFacts>, StoreError> {
-        match self.known_facts(fire.target) {
+    /// Takes the facts from the flow's queue if it has one, and otherwise from the run's task.
+    fn flow_facts(&self, group: &Group, run: &Queued) -> Result<Option<FlowFacts>, StoreError> {
+        match self.known_facts(run.target) {
             Some(facts) => Ok(Some(facts)),
-            None => read_facts(group, fire),
+            None => read_facts(group, run),
         }
     }
 
@@ -121,67 +111,100 @@ impl Dispatcher {
         let queues = self.0.queues.lock();
         Some(FlowFacts {
             owner: queues.owner(flow)?,
-            timers: queues.followed_timers(flow),
+            parent_flow: queues.followed_timers(flow),
         })
     }
 
-    /// Appends each fire to its flow's queue, and wakes the loop that enforces flow limits if any fire needs a permit.
-    fn push(&self, fires: &[QueuedRun], flows: &BTreeMap<Target, FlowFacts>) {
+    /// Appends each run to the queue of its flow. `flows` must have an entry for each of those flows.
+    fn push(&self, runs: &[QueuedRun], flows: &BTreeMap<Target, FlowFacts>) {
         let mut queues = self.0.queues.lock();
         let mut throttled = 0;
 
-        for &waiting in fires {
-            let target = waiting.fire.target;
-            let facts = &flows[&target];
-            queues.push_for(target, &facts.owner, waiting);
+        for &queued in runs {
+            let flow = queued.run.target;
+            let facts = &flows[&flow];
+            queues.push_for(flow, &facts.owner, queued);
 
-            // Transactional timers also obey the limits of their common flow, `timers-HASH`, and of their host.
-            if let Some(timers) = facts.timers {
-                queues.follow(target, timers);
+            if let Some(parent_flow) = facts.parent_flow {
+                queues.inherit_limits(flow, parent_flow);
             }
-            if queues.needs_permit(target) {
+            if queues.needs_permit(flow) {
                 throttled += 1;
             }
         }
 
         if throttled > 0 {
             self.0.parts.metrics.throttled.add(throttled);
-            self.0.wanted.notify_one();
+            self.wake_flow_limiter();
         }
+    }
+
+    /// Wakes this node's loop that enforces flow limits, so that it hands out permits to the waiting runs.
+    pub(super) fn wake_flow_limiter(&self) {
+        self.0.wanted.notify_one();
     }
 }
 
-/// Reads from the fire's task the namespace and host whose share of the concurrency permits the fire's flow uses.
-/// Returns `None` if the task was deleted.
-fn read_facts(group: &Group, fire: &Queued) -> Result<Option<FlowFacts>, StoreError> {
-    let Some(task) = group.store().task(fire.key)? else {
+/// Counts each flow towards its namespace's limit on flows in the window. Returns those beyond the limit, each with its
+/// namespace.
+fn admit_flows<'f>(window: &GroupWindow, flows: &'f BTreeMap<Target, FlowFacts>) -> Vec<(Target, &'f Arc<str>)> {
+    let mut over_limit = Vec::new();
+    window.with(|window| {
+        for (flow, facts) in flows {
+            if !window.admit(*flow, &facts.owner.namespace) {
+                over_limit.push((*flow, &facts.owner.namespace));
+            }
+        }
+    });
+    over_limit
+}
+
+/// Tells the window that the dispatcher no longer holds the run, without scheduling another try.
+fn release_unstarted(window: &GroupWindow, run: &Queued, now_ms: u64) {
+    window.released(&run.ticket(), Next::Nothing, now_ms);
+}
+
+/// Reads the run's task to describe its flow (the tasks with which it shares a queue). The flow's requests count
+/// towards the fair shares of a namespace and a host, and may also obey the limits of a parent flow. Returns `None` if
+/// the task was deleted.
+fn read_facts(group: &Group, run: &Queued) -> Result<Option<FlowFacts>, StoreError> {
+    let Some(task) = group.store().task(run.key)? else {
         return Ok(None);
     };
     let namespace = task.id.namespace();
 
     // A result notification goes to its own URL, and is not part of the task's named flow.
-    let named_flow = if fire.is_result {
+    let flow_name = if run.is_result {
         None
     } else {
         task.definition.flow.as_deref()
     };
-
-    // Without a named flow, the fire's target already identifies the host.
-    let host = if named_flow.is_some() {
-        let is_default = namespace == Namespace::default().as_str();
-        let scope = if is_default { None } else { Some(namespace) };
-        target_in(scope, &task.definition.callback.url)
-    } else {
-        fire.target
+    let host = match flow_name {
+        Some(_) => host_key(namespace, &task.definition.callback.url),
+        // Runs without a named flow are already queued under the key of their host.
+        None => run.target,
     };
 
-    let timers_flow = named_flow.and_then(timers_flow_of);
     Ok(Some(FlowFacts {
         owner: FlowOwner {
             namespace: namespace.into(),
             host,
         },
-        // The key of a named flow does not depend on a URL, so none is passed.
-        timers: timers_flow.map(|name| target_of_flow(&flow_key_of(&task.id, Some(name), ""))),
+        parent_flow: flow_name.and_then(|name| parent_flow_of(&task.id, name)),
     }))
+}
+
+/// Hashes the namespace together with the URL's scheme, host and port.
+fn host_key(namespace: &str, url: &str) -> Target {
+    let is_default = namespace == Namespace::default().as_str();
+    let scope = if is_default { None } else { Some(namespace) };
+    target_in(scope, url)
+}
+
+/// Returns the flow `timers-HASH` for the names `timers-HASH` and `timers-HASH:HANDLER`, which the SDKs give to
+/// transactional timers. Other flows have no parent.
+fn parent_flow_of(task_id: &TaskId, flow_name: &str) -> Option<Target> {
+    let parent_name = timers_flow_of(flow_name)?;
+    // The key of a named flow does not depend on a URL, so none is passed.
+    Some(target_of_flow(&flow_key_of(task_id, Some(parent_name), "")))
 }

@@ -16,28 +16,31 @@ use xcron_core::target::Target;
 use xcron_core::task::{FireKey, Task, TaskView};
 use xcron_outbound::deliver::{ReportTo, redact_live_output, redact_report};
 use xcron_storage::store::StoreError;
-use xcron_types::id::TaskKey;
+use xcron_types::id::{GroupId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::REPORT_LATE_MS_MAX;
 
 impl Dispatcher {
-    /// Builds the headers that tell a receiver where to report on a job starting at `now_ms`. Returns `None` if the
-    /// task is not a long job.
+    /// Builds the headers that tell a receiver where to report the progress and result of a long job, which starts with
+    /// this `attempt` at `now_ms`. Returns `None` if the run's `task` is not a long job.
     pub(super) fn report_to(
         &self,
-        fire: Queued,
+        run: Queued,
         task: &Fired,
         attempt: DueAttempt,
         now_ms: u64,
     ) -> Option<Box<ReportTo>> {
-        let parts = &self.0.parts;
         let terms = task.job?;
+        let run_key = attempt.fire;
+        // A run's id is derived from a revision of its task, and can survive later edits.
+        let edits_since_run_id = task.state.revision - task.state.id_revision(run_key);
 
+        // The ticket is signed into the report URL, so that a report identifies its attempt.
         let ticket = JobTicket {
-            key: fire.key,
+            key: run.key,
             revision: task.state.revision,
-            edits: task.state.revision - task.state.id_revision(attempt.fire),
-            fire: attempt.fire,
+            edits: edits_since_run_id,
+            fire: run_key,
             attempt: attempt.attempt,
             expected_ms: attempt.expected_ms,
             skipped: attempt.skipped,
@@ -47,16 +50,20 @@ impl Dispatcher {
         };
 
         // Any node may receive the report, and older releases cannot read a token that contains the namespace.
-        let group = parts.groups.get(fire.group);
-        let all_nodes_read_namespace =
-            group.is_some_and(|group| group.store().has_started_tracking() || parts.nodes.must_start_tracking(&group));
-        let namespace = all_nodes_read_namespace.then(|| task.id.namespace());
+        let namespace = self.all_nodes_read_namespace(run.group).then(|| task.id.namespace());
+        Some(Box::new(self.0.parts.report_urls.headers_in(namespace, &ticket)))
+    }
 
-        Some(Box::new(parts.report_urls.headers_in(namespace, &ticket)))
+    /// Whether every node can read a report token that contains a namespace. Such tokens came in the same release as
+    /// the feature `Tracking`, and a group starts to use that feature only once all nodes support it.
+    fn all_nodes_read_namespace(&self, group: GroupId) -> bool {
+        let parts = &self.0.parts;
+        let group = parts.groups.get(group);
+        group.is_some_and(|group| group.store().has_started_tracking() || parts.nodes.must_start_tracking(&group))
     }
 
     /// Times out the task's overdue jobs, or extends their deadlines. Returns the task's remaining job timer in the due
-    /// index, if any.
+    /// index, if any. `watch` has the present time, and the time since which this leader could receive reports.
     pub(crate) async fn end_overdue(
         &self,
         group: &Group,
@@ -85,6 +92,7 @@ impl Dispatcher {
 
                 let reply = group.propose_waiting(&Op::Job(Box::new(op.clone()))).await;
                 if let Ok(Reply::Done) = reply {
+                    // The operation is committed, so update the metrics and publish the run's events.
                     self.recorded(group, &op);
                 }
             }
@@ -178,17 +186,22 @@ impl JobHost for Dispatcher {
 
     /// Follows up on a committed job operation: frees live output, counts failures, and publishes the run's events.
     fn recorded(&self, group: &Group, op: &JobOp) {
-        // Publishes the due times that were skipped from `expected_ms` on, and the run's end if there is a `reason`.
-        let publish = |key, fire, expected_ms, at_ms, reason| {
-            if self.0.events.is_heard() {
-                self.tell(group, (key, fire), expected_ms, (at_ms, reason));
+        // A run may replace missed due times, from `first_skipped_ms` up to its own. This publishes those as skipped,
+        // and the run's own outcome, successful or not, if it has an `end_reason`.
+        let publish = |task_key, run, first_skipped_ms, at_ms, end_reason| {
+            let has_subscribers = self.0.events.is_heard();
+            if has_subscribers {
+                self.tell(group, (task_key, run), first_skipped_ms, (at_ms, end_reason));
             }
+        };
+        let publish_without_skips = |task_key, run: FireKey, at_ms, end_reason| {
+            publish(task_key, run, run.due_ms, at_ms, end_reason);
         };
 
         match op {
             // If the receiver's 202 was not recorded yet, this heartbeat has recorded the job's acceptance, and with it
             // the skipping of earlier due times. So publish the task's events here too.
-            JobOp::Heartbeat { ticket, report } if ticket.expected_ms < ticket.fire.due_ms => {
+            JobOp::Heartbeat { ticket, report } if skips_due_times(ticket) => {
                 publish(ticket.key, ticket.fire, ticket.expected_ms, report.at_ms, None);
             }
             JobOp::Finish { ticket, report, ending } => {
@@ -211,20 +224,25 @@ impl JobHost for Dispatcher {
 
                 let will_rerun = ending.retry_ms.is_some();
                 self.note_failed(group, job.key, job.fire, *reason, will_rerun);
-                publish(job.key, job.fire, job.fire.due_ms, *at_ms, Some(*reason));
+                publish_without_skips(job.key, job.fire, *at_ms, Some(*reason));
             }
             JobOp::Cancel { key, fires, stamp, .. } => {
                 for fire in fires {
                     self.0.live_outputs.forget(*key, *fire);
-                    publish(*key, *fire, fire.due_ms, stamp.at_ms, Some(Reason::Cancelled));
+                    publish_without_skips(*key, *fire, stamp.at_ms, Some(Reason::Cancelled));
                 }
             }
             // A report that arrived late may have ended a run that was waiting to be rerun, so publish the run's
             // events.
             JobOp::Late { key, attempt, report } => {
-                publish(*key, attempt.fire, attempt.fire.due_ms, report.at_ms, reason_of(report));
+                publish_without_skips(*key, attempt.fire, report.at_ms, reason_of(report));
             }
             JobOp::Accept { .. } | JobOp::Heartbeat { .. } | JobOp::Extend { .. } => {}
         }
     }
+}
+
+/// Whether the job's run replaces earlier due times. `expected_ms` was the task's next due time when the run started.
+fn skips_due_times(ticket: &JobTicket) -> bool {
+    ticket.expected_ms < ticket.fire.due_ms
 }

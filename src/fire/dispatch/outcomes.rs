@@ -1,7 +1,7 @@
-//! Tracks a fire (a run) from its start until its task is released, that is, handed back to the Raft group's window
+//! Tracks a run from its start until its task is released, that is, handed back to the Raft group's window
 //! (its in-memory timers) for further scheduling.
 //!
-//! A queued fire becomes `Begun` when it starts, and `PendingOutcome` once it has an outcome to record. The task is
+//! A queued run becomes `ActiveRun` when it starts, and `PendingOutcome` once it has an outcome to record. The task is
 //! released after the log write, or at once if there is no outcome. For example, after a 200 response the task stays
 //! busy until the success is committed.
 //!
@@ -20,71 +20,94 @@ use xcron_cluster::raft::{FireGuard, Group};
 use xcron_core::apply::{DueEntry, TimerKind};
 use xcron_core::op::EncodedOps;
 
-/// A fire (a run) that has left its queue and started. Leadership transfer and shutdown both wait until this value is
-/// dropped, which happens when the dispatcher has finished with the task.
-pub(super) struct Begun {
-    pub(super) fire: Queued,
-    pub(super) group: Group,
-    _counted: FireGuard,
+/// The time in `NextStep::Defer` that makes a task due again without any delay.
+pub(super) const AT_ONCE: u64 = 0;
+
+impl AttemptReport {
+    /// A report whose `outcome` must be written to the log before the task takes its `next_step`.
+    pub(super) fn with_outcome(outcome: impl Into<Settled>, next_step: NextStep) -> Self {
+        Self {
+            settle: Some(outcome.into()),
+            ..Self::nothing(next_step)
+        }
+    }
 }
 
-/// A fire whose last outcome is not recorded yet.
+/// A run that has left its queue and started. Leadership transfer and shutdown both wait until this value is
+/// dropped, which happens when the dispatcher has finished with the task.
+pub(super) struct ActiveRun {
+    pub(super) run: Queued,
+    pub(super) group: Group,
+    _transfer_guard: FireGuard,
+}
+
+/// A run whose last outcome is not recorded yet.
 pub(super) struct PendingOutcome {
-    begun: Begun,
-    settled: Settled,
+    active: ActiveRun,
+    record: Settled,
     next_step: NextStep,
-    _claim: Option<FireGuard>,
+    _at_most_once_guard: Option<FireGuard>,
 }
 
 impl Dispatcher {
-    /// Marks a queued fire as started. Releases the fire and returns `None` if the task was deleted or updated,
-    /// leadership was lost, or the group has left this node.
-    pub(super) fn begin(&self, fire: Queued) -> Option<Begun> {
-        let window = self.0.parts.windows.of(fire.group);
-        let ticket = fire.ticket();
+    /// Marks a queued run as started, so that shutdown and leadership transfer wait for it. Gives the run up and
+    /// returns `None` if its task was deleted or updated, or this node no longer leads its Raft group.
+    pub(super) fn activate(&self, run: Queued) -> Option<ActiveRun> {
+        // The window is the leader's in-memory schedule of the group, and knows the run by its ticket.
+        let window = self.0.parts.windows.of(run.group);
+        let ticket = run.ticket();
 
-        // `with` returns `None` if this node no longer leads the group.
-        let has_begun = window.with(|window| window.begin(&ticket)) == Some(true);
-        if has_begun && let Some(group) = self.0.parts.groups.get(fire.group) {
+        let has_started = window.with(|window| window.begin(&ticket)) == Some(true);
+        if has_started && let Some(group) = self.0.parts.groups.get(run.group) {
             self.0.active.fetch_add(1, Ordering::SeqCst);
-            return Some(Begun {
-                fire,
-                _counted: group.begin_fire(),
+            return Some(ActiveRun {
+                run,
+                _transfer_guard: group.begin_fire(),
                 group,
             });
         }
 
+        // Hand the ticket back, without scheduling another try.
         window.released(&ticket, Next::Nothing, self.0.parts.trusted_clock.best_ms());
         None
     }
 
-    /// Queues the fire's last outcome for recording, after which the task is released. Without an outcome, releases the
-    /// task at once.
-    pub(super) fn end(&self, begun: Begun, report: Result<AttemptReport, Requeue>, pressure: Pressure) {
+    /// Queues the record of the run's last attempt for the Raft log. Once it is written, the task is released: handed
+    /// back to its group's scheduler. If the report has no record, releases the task at once.
+    ///
+    /// `pressure` says how busy the run's flow is, which decides whether the write may be delayed.
+    pub(super) fn record_and_release(
+        &self,
+        active: ActiveRun,
+        report: Result<AttemptReport, Requeue>,
+        pressure: Pressure,
+    ) {
         let parts = &self.0.parts;
         let report = report.unwrap_or(AttemptReport::nothing(NextStep::Requeue));
-        let Some(settled) = report.settle else {
-            self.release(begun, report.next_step, parts.trusted_clock.best_ms());
+        let Some(record) = report.settle else {
+            self.release(active, report.next_step, parts.trusted_clock.best_ms());
             return;
         };
 
-        let fire = begun.fire;
-        let ended_ms = settled.settle.at_ms;
+        let run = active.run;
+        let ended_ms = record.settle.at_ms;
         let outcome = PendingOutcome {
-            begun,
-            settled,
+            active,
+            record,
             next_step: report.next_step,
-            _claim: report.claim,
+            _at_most_once_guard: report.claim,
         };
 
         // During a burst, hold the outcome back, so that log writes do not compete with the remaining callbacks.
         let mut outbox = self.0.outbox.lock();
         if report.may_wait && pressure > Pressure::Calm && outbox.has_room() {
             let has_backlog = pressure == Pressure::Backlog;
-            let window = parts.windows.of(fire.group);
-            window.set_aside(&fire.ticket(), has_backlog, ended_ms);
+            // Let the scheduler hand out the flow's next run meanwhile. With a backlog, it waits until it can hand out
+            // many at once.
+            let window = parts.windows.of(run.group);
+            window.set_aside(&run.ticket(), has_backlog, ended_ms);
 
-            let needs_writer = outbox.hold(fire.group, outcome, has_backlog, parts.clock.monotonic());
+            let needs_writer = outbox.hold(run.group, outcome, has_backlog, parts.clock.monotonic());
             if needs_writer {
                 tokio::spawn(self.clone().write_held());
             }
@@ -92,11 +115,11 @@ impl Dispatcher {
         }
 
         // Outcomes that arrive before the writer starts share its log entry.
-        let needs_writer = outbox.push(fire.group, outcome);
+        let needs_writer = outbox.push(run.group, outcome);
         if needs_writer {
             let dispatcher = self.clone();
             tokio::spawn(async move {
-                let ready = dispatcher.0.outbox.lock().take_ready(fire.group);
+                let ready = dispatcher.0.outbox.lock().take_ready(run.group);
                 dispatcher.write(ready).await;
             });
         }
@@ -112,14 +135,14 @@ impl Dispatcher {
                 biased;
                 () = &mut tick => {
                     tick.set(tokio::time::sleep(TICK));
-                    self.tick_outbox();
+                    self.expedite_awaited_outcomes();
                 }
                 () = self.0.written.notified() => {}
             }
 
             let now = self.0.parts.clock.monotonic();
             let mut outbox = self.0.outbox.lock();
-            while let Some(outcomes) = outbox.next(now) {
+            while let Some(outcomes) = outbox.take_due_write(now) {
                 let dispatcher = self.clone();
                 let count = outcomes.len();
                 tokio::spawn(async move {
@@ -129,7 +152,7 @@ impl Dispatcher {
                 });
             }
 
-            if !outbox.needs_watching() {
+            if !outbox.keep_ticking_unless_empty() {
                 return;
             }
         }
@@ -137,20 +160,22 @@ impl Dispatcher {
 
     /// Tells the outbox (the buffer of unwritten run outcomes) which Raft groups' outcomes to write now, because a
     /// client, a leadership transfer or shutdown is waiting for them.
-    fn tick_outbox(&self) {
+    fn expedite_awaited_outcomes(&self) {
         let groups: Vec<Group> = {
             let outbox = self.0.outbox.lock();
             outbox
                 .groups()
-                .map(|(_, outcome)| outcome.begun.group.clone())
+                .map(|(_, outcome)| outcome.active.group.clone())
                 .collect()
         };
         let is_stopping = self.0.is_stopping.load(Ordering::SeqCst);
 
         let mut awaited = Vec::new();
         for group in &groups {
+            // A client that waits for an outcome sets a flag on the group's in-memory schedule, its window.
             let has_waiting_client = self.0.parts.windows.of(group.id()).take_awaited();
-            if has_waiting_client || is_stopping || !group.may_fire() {
+            let may_lose_leadership = || !group.may_fire();
+            if has_waiting_client || is_stopping || may_lose_leadership() {
                 awaited.push(group.id());
             }
         }
@@ -158,72 +183,76 @@ impl Dispatcher {
         self.0.outbox.lock().tick(awaited.into_iter());
     }
 
-    /// Records outcomes of one group and releases their tasks. A task is requeued if its outcome may not have reached
-    /// the log.
+    /// Writes run outcomes of one Raft group to its log, publishes them to event subscribers, and hands their tasks
+    /// back to the scheduler. A task is requeued if its outcome may not have reached the log.
     async fn write(&self, mut outcomes: Vec<PendingOutcome>) {
         while let Some(first) = outcomes.first() {
-            let group = first.begun.group.clone();
-            let fire = first.begun.fire;
+            let group = first.active.group.clone();
+            let first_run = first.active.run;
+            // Responses are left out while some node's release cannot read them.
             let may_store_responses = self.0.parts.nodes.may_record(&group);
 
             // Fill one log entry with outcomes from the same term of leadership.
             let mut ops = EncodedOps::default();
             let mut outcomes_in_entry = 0;
             for outcome in &outcomes {
-                let is_same_leadership = outcome.begun.fire.generation == fire.generation;
-                if !is_same_leadership || !push_attempt(&mut ops, &outcome.settled, may_store_responses) {
+                let is_same_leadership = outcome.active.run.generation == first_run.generation;
+                if !is_same_leadership || !push_attempt(&mut ops, &outcome.record, may_store_responses) {
                     break;
                 }
                 outcomes_in_entry += 1;
             }
 
-            let replies = self.record_all(&group, fire, &ops).await;
+            // The write is retried for as long as the leadership under which `first_run` started lasts.
+            let replies = self.record_all(&group, first_run, &ops).await;
 
             let now_ms = self.0.parts.trusted_clock.best_ms();
             let mut reply_index = 0;
             for outcome in outcomes.drain(..outcomes_in_entry) {
                 let next_step = if let Some(replies) = &replies {
-                    self.note_reply(outcome.begun.fire, replies[reply_index]);
-                    self.tell_settled(&group, &outcome.settled);
+                    self.note_reply(outcome.active.run, replies[reply_index]);
+                    self.tell_settled(&group, &outcome.record);
                     outcome.next_step
                 } else {
                     NextStep::Requeue
                 };
 
                 // Parking a run is a second operation, with a reply of its own.
-                reply_index += 1 + usize::from(outcome.settled.parked.is_some());
-                self.release(outcome.begun, next_step, now_ms);
+                reply_index += 1 + usize::from(outcome.record.parked.is_some());
+                self.release(outcome.active, next_step, now_ms);
             }
         }
     }
 
-    /// Returns the task to its Raft group's window (its in-memory timers), which schedules it according to `next_step`.
-    fn release(&self, begun: Begun, next_step: NextStep, now_ms: u64) {
-        let fire = begun.fire;
-        let target = fire.target;
-        let kind = if fire.is_result {
+    /// Returns the task to its Raft group's window (its in-memory timers). Translates the dispatcher's `next_step` into
+    /// the timer, if any, that the window must set for the task.
+    fn release(&self, active: ActiveRun, next_step: NextStep, now_ms: u64) {
+        let run = active.run;
+        let target = run.target;
+        let is_result_notification = run.is_result;
+        let kind = if is_result_notification {
             TimerKind::Result
         } else {
             TimerKind::Retry
         };
 
-        let next = match next_step {
+        let next_timer = match next_step {
             NextStep::Nothing => Next::Nothing,
             NextStep::PutBack(entries) => Next::PutBack(entries),
             // The task must be due at once, because only a due task wakes its group's loop.
-            NextStep::Defer(0) => Next::Defer(now_ms, DueEntry { kind, target }),
+            NextStep::Defer(AT_ONCE) => Next::Defer(now_ms, DueEntry { kind, target }),
             NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
             NextStep::Requeue | NextStep::Busy => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
         };
 
-        let window = self.0.parts.windows.of(fire.group);
-        window.released(&fire.ticket(), next, now_ms);
-        self.stop_counting(begun);
+        let window = self.0.parts.windows.of(run.group);
+        window.released(&run.ticket(), next_timer, now_ms);
+        self.stop_counting(active);
     }
 
-    /// Stops counting a fire as active, so that a shutdown or a leadership transfer no longer waits for it.
-    pub(super) fn stop_counting(&self, begun: Begun) {
-        drop(begun);
+    /// Stops counting a run as active, so that a shutdown or a leadership transfer no longer waits for it.
+    pub(super) fn stop_counting(&self, active: ActiveRun) {
+        drop(active);
         if self.0.active.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.0.became_idle.notify_waiters();
         }

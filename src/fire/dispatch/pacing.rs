@@ -30,13 +30,16 @@ impl Dispatcher {
             .store(nodes.min(SENDING_NODES_MAX), Ordering::Relaxed);
     }
 
-    /// Describes an attempt to its target's adaptive concurrency limit. A flow with few requests in flight gets
-    /// priority, so that it does not wait behind another flow's burst, unless its receiver has stopped responding.
+    /// Builds the inputs for the adaptive limit on concurrent requests to a host: the attempt's priority, and which
+    /// responses mean that the receiver is overloaded.
+    ///
+    /// Several flows (queues of runs) may share the host. A `flow` with few requests in flight gets priority, so that
+    /// it does not wait behind another's burst, unless its receiver has stopped responding.
     pub(super) fn pacing(&self, flow: Target, task: &Fired) -> Pacing {
-        let busy_rule = self.busy_rule(flow, task);
+        let overload_responses = self.busy_rule(flow, task);
 
         let queues = self.0.queues.lock();
-        let precedence = if queues.is_exempt(flow) {
+        let precedence = if queues.has_own_concurrency_limit(flow) {
             Precedence::Exempt
         } else {
             let (_, in_flight) = queues.counts(flow);
@@ -49,7 +52,7 @@ impl Dispatcher {
 
         let mut pacing = Pacing::new(precedence, self.0.sending_nodes.load(Ordering::Relaxed));
         pacing.flow = flow;
-        pacing.busy = busy_rule;
+        pacing.busy = overload_responses;
         pacing
     }
 }

@@ -7,7 +7,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Ended, Fired};
 use crate::recovery::{ROUND_INTERVAL_MS, Reception};
 use xcron_core::features::recovery::{park, route_of};
-use xcron_core::op::{AttemptResult, Settle};
+use xcron_core::op::{AttemptResult, FireRef, Settle};
 use xcron_core::task::parked::{ParkedRun, is_unavailable, position_of};
 use xcron_storage::store::StoreError;
 
@@ -19,29 +19,43 @@ impl Dispatcher {
     /// in an index, so that it can be retried early once its receiver works again.
     ///
     /// A run that fails while others are recovering may get a second chance, which brings forward the retry in
-    /// `settle`.
-    pub(super) fn park(&self, task: &Fired, ended: Ended, settle: &mut Settle) -> Option<Box<ParkedRun>> {
+    /// `record`, the attempt's pending log record.
+    pub(super) fn note_attempt_and_park(
+        &self,
+        task: &Fired,
+        ended: Ended,
+        record: &mut Settle,
+    ) -> Option<Box<ParkedRun>> {
         if !task.retry.is_persistent() {
             return None;
         }
 
-        let reception = match settle.result {
+        let reception = match record.result {
+            // `DeliveredLast` is a success with which the receiver also ends the task.
             AttemptResult::Delivered | AttemptResult::DeliveredLast => Reception::Success,
-            _ if is_unavailable(settle.reason) => Reception::Unavailable,
-            _ => Reception::Error,
+            _ if is_unavailable(record.reason) => Reception::Unavailable,
+            _ => Reception::ErrorResponse,
         };
         // A route groups the runs that probably recover together, and the position orders them by due time.
         let route = route_of(task.id.namespace(), &task.state, &task.url);
-        let position = position_of(settle.of.key, settle.of.fire);
-        let was_parked = task.state.tracking.parked.iter().any(|run| run.fire == settle.of.fire);
+        let FireRef {
+            key: task_key,
+            fire: run_key,
+            ..
+        } = record.of;
+        let position = position_of(task_key, run_key);
+        let was_parked = task.state.tracking.parked.iter().any(|run| run.fire == run_key);
         let has_second_chance = self.0.recovery.note_attempt(route, position, reception, was_parked);
 
-        let not_before_ms = ended.at_ms + ended.answer.persistent_rest_ms(ended.elapsed_ms);
-        if has_second_chance && let AttemptResult::Retry { at_ms } = &mut settle.result {
+        let retry_delay_ms_min = ended.answer.persistent_rest_ms(ended.elapsed_ms);
+        let not_before_ms = ended.at_ms + retry_delay_ms_min;
+        if has_second_chance && let AttemptResult::Retry { at_ms } = &mut record.result {
             let second_chance_ms = not_before_ms.max(ended.at_ms + SECOND_CHANCE_MS);
             *at_ms = second_chance_ms.min(*at_ms);
         }
-        park(settle, &task.state, &task.retry, route, not_before_ms).map(Box::new)
+
+        // Only a run whose retry is far away gets parked.
+        park(record, &task.state, &task.retry, route, not_before_ms).map(Box::new)
     }
 
     /// Wakes parked runs until the node stops. On the test clock, [`Self::recover_now`] does that instead.
@@ -52,8 +66,11 @@ impl Dispatcher {
         }
     }
 
-    /// Retries parked runs early, until the store fails. Each periodic round tests the failing receivers with single
-    /// runs. Between rounds, receivers that work again get their remaining runs in waves.
+    /// Brings forward distant retries once their receiver works again, until the store fails. Used unless the node runs
+    /// on the test clock.
+    ///
+    /// Each periodic round probes the failing receivers with single runs. Between rounds, receivers that work again get
+    /// their remaining runs in waves.
     async fn recover_in_real_time(&self) -> Result<Infallible, StoreError> {
         let interval = Duration::from_millis(ROUND_INTERVAL_MS);
         let mut next_round = std::pin::pin!(tokio::time::sleep(interval));
@@ -61,13 +78,13 @@ impl Dispatcher {
             tokio::select! {
                 biased;
                 () = &mut next_round => {
-                    if let Some(now_ms) = self.firing_time_ms() {
+                    if let Some(now_ms) = self.now_ms_if_runs_may_start() {
                         self.0.recovery.round(now_ms).await?;
                     }
                     next_round.set(tokio::time::sleep(interval));
                 }
                 () = self.0.recovery.wave_is_due() => {
-                    if let Some(now_ms) = self.firing_time_ms() {
+                    if let Some(now_ms) = self.now_ms_if_runs_may_start() {
                         self.wake_waves(now_ms).await?;
                     }
                 }
@@ -78,10 +95,10 @@ impl Dispatcher {
     /// Takes one step of recovery during an advance of the test clock that began at `advance_began_ms`. Returns the
     /// time of the next step, which is the present time if runs may have been woken.
     ///
-    /// A step either wakes a wave of runs whose receiver works again, or starts a round that tests the failing
+    /// A step either wakes a wave of runs whose receiver works again, or starts a round that probes the failing
     /// receivers. `None` means that no step is needed: no run is parked, or this node may not start attempts.
     pub(crate) async fn recover_now(&self, advance_began_ms: u64) -> Result<Option<u64>, StoreError> {
-        let Some(now_ms) = self.firing_time_ms() else {
+        let Some(now_ms) = self.now_ms_if_runs_may_start() else {
             return Ok(None);
         };
         if self.wake_waves(now_ms).await? {
@@ -91,8 +108,9 @@ impl Dispatcher {
             return Ok(None);
         };
 
-        // Tests repair their receiver between two advances. So rounds become rarer during an advance, and a day of
-        // failures takes dozens of steps instead of thousands.
+        // A user's test suite usually repairs its receiver between two advances, so a receiver that fails early in an
+        // advance will probably fail throughout. The interval therefore grows to a quarter of the time advanced so far,
+        // and a day of failures takes dozens of steps instead of thousands.
         let interval_ms = ROUND_INTERVAL_MS.max(last_round_ms.saturating_sub(advance_began_ms) / 4);
         if now_ms < last_round_ms + interval_ms {
             return Ok(Some(last_round_ms + interval_ms));
@@ -111,7 +129,7 @@ impl Dispatcher {
     }
 
     /// The wall time, or `None` while this node may not start attempts.
-    fn firing_time_ms(&self) -> Option<u64> {
+    fn now_ms_if_runs_may_start(&self) -> Option<u64> {
         if self.may_begin() {
             self.0.parts.trusted_clock.wall_ms()
         } else {

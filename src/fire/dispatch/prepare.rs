@@ -19,6 +19,8 @@ use xcron_types::id::{GroupId, TaskKey};
 const SCAN_ROWS: usize = 4_096;
 /// How long a prefetched task stays cached after its due time if its run has not started, in milliseconds.
 const KEPT_MS: u64 = 60_000;
+/// How long after its due time a task that did not fit in the cache may still be prefetched, in milliseconds.
+const RESUMABLE_MS: u64 = KEPT_MS / 2;
 const SWEEP_EVERY: Duration = Duration::from_secs(10);
 /// Interval between prefetch rounds while some tasks do not fit in the cache.
 const RESUME_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,10 +41,10 @@ struct PrefetchRound {
     now_ms: u64,
     to_ms: u64,
     bytes_max: usize,
-    new_timers: Option<ToPrepare>,
+    unfetched_timers: Option<ToPrepare>,
     resume_point: Option<ResumePoint>,
     /// The namespace that each flow belongs to.
-    namespaces: BTreeMap<Target, String>,
+    flow_namespaces: BTreeMap<Target, String>,
 }
 
 impl Dispatcher {
@@ -82,37 +84,40 @@ impl Dispatcher {
         }
     }
 
-    /// Plans a prefetch round for each group that may have new or left-over tasks to load.
+    /// Plans which tasks to load into the cache before they are due: one round for each Raft group that may have new
+    /// tasks to load, or has an entry in `resume_points` because the cache was full.
     fn plan_rounds(&self, mut resume_points: BTreeMap<GroupId, ResumePoint>) -> Vec<PrefetchRound> {
         let parts = &self.0.parts;
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
             return Vec::new();
         };
-        if parts.bursts.prepare_ms == 0 {
+        let prefetch_ahead_ms = parts.bursts.prepare_ms;
+        if prefetch_ahead_ms == 0 {
             return Vec::new();
         }
-        let to_ms = now_ms + parts.bursts.prepare_ms;
+        let to_ms = now_ms + prefetch_ahead_ms;
 
         let mut rounds = Vec::new();
         for group in parts.groups.with_tasks() {
-            // Only the groups that this node leads have a window.
-            let window = parts.windows.of(group.id());
-            let Some(new_timers) = window.with(|window| window.begin_prepare(now_ms, to_ms)) else {
+            let timers = parts.windows.of(group.id());
+            let Some(unfetched_timers) = timers.with(|timers| timers.begin_prepare(now_ms, to_ms)) else {
+                // This node does not lead the group.
                 continue;
             };
 
             let resume_point = resume_points
                 .remove(&group.id())
                 .filter(|point| now_ms < point.until_ms);
-            if new_timers.is_some() || resume_point.is_some() {
+            let may_have_new_tasks = unfetched_timers.is_some();
+            if may_have_new_tasks || resume_point.is_some() {
                 rounds.push(PrefetchRound {
                     group,
                     now_ms,
                     to_ms,
                     bytes_max: self.0.prepared_bytes_max,
-                    new_timers,
+                    unfetched_timers,
                     resume_point,
-                    namespaces: BTreeMap::new(),
+                    flow_namespaces: BTreeMap::new(),
                 });
             }
         }
@@ -131,11 +136,7 @@ impl PrefetchRound {
         // Resume an interrupted prefetch only when half of the namespace's cache space is free. Reading many tasks at
         // once is cheaper, because their rows share storage blocks.
         if let Some(point) = self.resume_point.take() {
-            let room = self
-                .group
-                .store()
-                .room_to_prepare(self.reserve(&point.namespace, self.now_ms));
-            if room.free >= room.used.max(1) {
+            if self.is_cache_share_half_free(&point.namespace) {
                 self.prefetch_from(point.from, Some(&point.namespace))?;
             } else {
                 self.resume_point = Some(point);
@@ -143,7 +144,7 @@ impl PrefetchRound {
         }
 
         // Load the timers that were added to the range of earlier rounds, and then the range that is new.
-        if let Some(ToPrepare { from_ms, mut added }) = self.new_timers.take() {
+        if let Some(ToPrepare { from_ms, mut added }) = self.unfetched_timers.take() {
             added.retain(|(at_ms, ..)| *at_ms > self.now_ms);
             added.sort_unstable_by_key(|(at_ms, key, _)| (*at_ms, *key));
 
@@ -156,7 +157,7 @@ impl PrefetchRound {
     }
 
     /// Describes the cache space for a namespace's tasks that are due by `at_ms`.
-    fn reserve<'a>(&self, namespace: &'a str, at_ms: u64) -> Reserve<'a> {
+    fn cache_terms<'a>(&self, namespace: &'a str, at_ms: u64) -> Reserve<'a> {
         Reserve {
             namespace,
             until_ms: at_ms.max(self.now_ms).saturating_add(KEPT_MS),
@@ -164,17 +165,27 @@ impl PrefetchRound {
         }
     }
 
+    fn is_cache_share_half_free(&self, namespace: &str) -> bool {
+        let terms = self.cache_terms(namespace, self.now_ms);
+        let room = self.group.store().room_to_prepare(terms);
+        room.free >= room.used.max(1)
+    }
+
     /// Prefetches tasks from position `from` of the due index. If `only_namespace` names a namespace, loads just its
     /// tasks and stops when its share of the cache is full.
     fn prefetch_from(&mut self, mut from: DuePosition, only_namespace: Option<&str>) -> Result<(), StoreError> {
-        while from.0 < self.to_ms && self.group.leads().is_some() {
+        let to_ms = self.to_ms;
+        let is_in_range = |(due_ms, _): DuePosition| due_ms < to_ms;
+
+        while is_in_range(from) && self.group.leads().is_some() {
+            // `prefetch_entries` sets the resume point when a task does not fit.
             let is_share_full = only_namespace.is_some() && self.resume_point.is_some();
             if is_share_full {
                 break;
             }
 
             // Read one extra entry, at which the next page starts.
-            let page = self.group.store().dues_bounded(from, self.to_ms, SCAN_ROWS + 1)?;
+            let page = self.group.store().dues_bounded(from, to_ms, SCAN_ROWS + 1)?;
             let (entries, extra) = page.found.split_at(page.found.len().min(SCAN_ROWS));
             let has_loaded = self.prefetch_entries(entries, only_namespace)?;
 
@@ -190,32 +201,13 @@ impl PrefetchRound {
         Ok(())
     }
 
-    /// Prefetches the tasks of the fire and retry timers in the sorted `entries`. Returns `false` if no task was
-    /// loaded.
+    /// Loads the tasks of the sorted timer `entries` into the cache, as far as each namespace's share of it allows.
+    /// Sets the resume point if a task does not fit. Returns whether any task was loaded.
     fn prefetch_entries(&mut self, entries: &[Due], only_namespace: Option<&str>) -> Result<bool, StoreError> {
-        let store = self.group.store();
-        let is_request = |(.., entry): &&Due| matches!(entry.kind, TimerKind::Fire | TimerKind::Retry);
-
-        // The due index names only flows, so read one task of each new flow to learn its namespace.
-        for (_, key, entry) in entries.iter().filter(is_request) {
-            if let Entry::Vacant(unknown) = self.namespaces.entry(entry.target)
-                && let Some(task) = store.task(*key)?
-            {
-                unknown.insert(task.id.namespace().to_owned());
-            }
-        }
-
-        let mut by_namespace = BTreeMap::<&str, Vec<DuePosition>>::new();
-        for (at_ms, key, entry) in entries.iter().filter(is_request) {
-            if let Some(namespace) = self.namespaces.get(&entry.target)
-                && only_namespace.is_none_or(|wanted| wanted == namespace.as_str())
-            {
-                by_namespace.entry(namespace).or_default().push((*at_ms, *key));
-            }
-        }
+        self.learn_flow_namespaces(entries)?;
 
         let mut has_loaded = false;
-        for (namespace, positions) in by_namespace {
+        for (namespace, positions) in group_by_namespace(entries, &self.flow_namespaces, only_namespace) {
             // Earlier tasks of this namespace are waiting for room, and must get it first.
             if let Some(point) = &self.resume_point
                 && point.namespace == namespace
@@ -224,26 +216,73 @@ impl PrefetchRound {
                 continue;
             }
 
-            let room = store.room_to_prepare(self.reserve(namespace, self.now_ms)).free;
-            let (fitting, overflow) = positions.split_at(room.min(positions.len()));
-            if let Some((last_ms, _)) = fitting.last() {
-                let keys = fitting.iter().map(|(_, key)| *key).collect();
-                store.prepare(keys, self.reserve(namespace, *last_ms))?;
-                has_loaded = true;
-            }
+            let loaded_count = self.load_while_room(namespace, &positions)?;
+            has_loaded |= loaded_count > 0;
 
-            // Remember the first task that did not fit, so that a later round continues there.
+            // A group keeps one resume point, for the first namespace that overflows. A task that is never prefetched
+            // is simply read when its run starts.
             if self.resume_point.is_none()
-                && let Some(&(at_ms, key)) = overflow.first()
+                && let Some(&(due_ms, key)) = positions.get(loaded_count)
             {
                 self.resume_point = Some(ResumePoint {
-                    from: (at_ms, key),
+                    from: (due_ms, key),
                     namespace: namespace.to_owned(),
-                    until_ms: self.reserve(namespace, at_ms).until_ms - KEPT_MS / 2,
+                    until_ms: due_ms.max(self.now_ms).saturating_add(RESUMABLE_MS),
                 });
             }
         }
 
         Ok(has_loaded)
     }
+
+    /// Reads one task of each new flow to learn its namespace, because the due index names only flows.
+    fn learn_flow_namespaces(&mut self, entries: &[Due]) -> Result<(), StoreError> {
+        for (_, key, entry) in attempt_timers(entries) {
+            if let Entry::Vacant(unknown) = self.flow_namespaces.entry(entry.target)
+                && let Some(task) = self.group.store().task(*key)?
+            {
+                unknown.insert(task.id.namespace().to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads the first tasks at `positions` that fit in the namespace's share of the cache, and returns their number.
+    fn load_while_room(&self, namespace: &str, positions: &[DuePosition]) -> Result<usize, StoreError> {
+        let store = self.group.store();
+        let room = store.room_to_prepare(self.cache_terms(namespace, self.now_ms)).free;
+        let fitting = &positions[..room.min(positions.len())];
+
+        if let Some((last_due_ms, _)) = fitting.last() {
+            let keys = fitting.iter().map(|(_, key)| *key).collect();
+            store.prepare(keys, self.cache_terms(namespace, *last_due_ms))?;
+        }
+        Ok(fitting.len())
+    }
+}
+
+/// Selects the timers that start a run's first attempt or a retry.
+fn attempt_timers(entries: &[Due]) -> impl Iterator<Item = &Due> {
+    entries
+        .iter()
+        .filter(|(.., entry)| matches!(entry.kind, TimerKind::Fire | TimerKind::Retry))
+}
+
+/// Groups the due times and task keys of upcoming attempts by namespace. Leaves out timers whose namespace is unknown,
+/// or differs from `only_namespace` if that is set.
+fn group_by_namespace<'n>(
+    entries: &[Due],
+    flow_namespaces: &'n BTreeMap<Target, String>,
+    only_namespace: Option<&str>,
+) -> BTreeMap<&'n str, Vec<DuePosition>> {
+    let mut by_namespace = BTreeMap::<&str, Vec<DuePosition>>::new();
+    for (due_ms, key, entry) in attempt_timers(entries) {
+        let flow = entry.target;
+        if let Some(namespace) = flow_namespaces.get(&flow)
+            && only_namespace.is_none_or(|wanted| wanted == namespace.as_str())
+        {
+            by_namespace.entry(namespace).or_default().push((*due_ms, *key));
+        }
+    }
+    by_namespace
 }

@@ -1,4 +1,4 @@
-//! Loads the task of a due fire, and decides whether to attempt, skip or postpone the run.
+//! Loads the task of a due run, and decides whether to attempt, skip or postpone the run.
 
 use bytes::Bytes;
 
@@ -10,36 +10,36 @@ use xcron_cluster::raft::Group;
 use xcron_core::due::{DueAttempt, DueNow, Rules, due_attempts, due_results};
 use xcron_core::features::periods::due::{is_far_behind, open_due};
 use xcron_core::features::periods::ledger::RestoredLedgers;
-use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, Task, TaskState, Trigger};
+use xcron_core::task::{Delivery, JobTerms, LiveFire, MisfirePolicy, Task, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, Reading};
 
 /// The dispatcher's next action for a task.
 pub(super) enum Step {
-    /// An attempt is due, or a due time must be recorded as skipped. `is_last` means that the task has nothing else
-    /// due.
+    /// An attempt is due, or a due time must be recorded as skipped. `is_only_due_attempt` means that the task has
+    /// nothing else due.
     Due {
         attempt: DueAttempt,
-        is_last: bool,
+        is_only_due_attempt: bool,
     },
     /// The task's state has changed and must be read again.
-    Again,
-    Done(AttemptReport),
+    ReloadTask,
+    SendNothing(AttemptReport),
 }
 
 impl Step {
     /// Sends and records nothing, and tries the task again shortly.
-    pub(super) fn requeue() -> Self {
-        Self::Done(AttemptReport::nothing(NextStep::Requeue))
+    pub(super) fn retry_later() -> Self {
+        Self::SendNothing(AttemptReport::nothing(NextStep::Requeue))
     }
 }
 
 impl Dispatcher {
-    /// Loads the fire's task and state. Returns `None` if the task was deleted, and `Requeue` if it cannot be used
+    /// Loads the run's task and state. Returns `None` if the task was deleted, and `Requeue` if it cannot be used
     /// right now.
-    pub(super) fn read(&self, group: &Group, fire: Queued) -> Result<Option<Box<Fired>>, Requeue> {
-        let convert = |stored, state, was_prepared| self.convert_task(fire, stored, state, was_prepared);
+    pub(super) fn read(&self, group: &Group, run: Queued) -> Result<Option<Box<Fired>>, Requeue> {
+        let convert = |stored, state, was_prefetched| self.convert_task(run, stored, state, was_prefetched);
 
-        match group.store().for_attempt(fire.key, self.0.prepared_bytes_max, convert) {
+        match group.store().for_attempt(run.key, self.0.prepared_bytes_max, convert) {
             Ok(task) => task.transpose(),
             Err(error) => {
                 self.0.parts.failure.report(error.to_string());
@@ -48,13 +48,14 @@ impl Dispatcher {
         }
     }
 
-    /// Converts a stored task into the form that attempts use, with this node's defaults filled in.
+    /// Converts a stored task into a [`Fired`], which holds everything that its attempts need, with this node's
+    /// defaults filled in. `was_prefetched` means that the task came from the cache, which a metric counts.
     fn convert_task(
         &self,
-        fire: Queued,
+        run: Queued,
         stored: Task,
         state: TaskState,
-        was_prepared: bool,
+        was_prefetched: bool,
     ) -> Result<Box<Fired>, Requeue> {
         let parts = &self.0.parts;
         if stored.revision != state.revision {
@@ -67,11 +68,11 @@ impl Dispatcher {
             return Err(Requeue);
         }
 
-        let rules = Rules::of(&stored).map_err(|error| {
+        let schedule_rules = Rules::of(&stored).map_err(|error| {
             tracing::error!(task = stored.id.as_str(), %error, "this release cannot read a stored schedule");
             Requeue
         })?;
-        parts.metrics.prepared.add(was_prepared.into());
+        parts.metrics.prepared.add(was_prefetched.into());
 
         // Placeholders and periods are computed from the whole task. Other tasks are spared the copy.
         let needs_whole_task = stored.definition.callback.is_template() || state.ledger.is_some();
@@ -79,7 +80,7 @@ impl Dispatcher {
 
         let definition = stored.definition;
         let callback = &definition.callback;
-        let reading = Reading::of(callback, parts.capture);
+        let response_rules = Reading::of(callback, parts.capture);
         let content_type = if callback.body.is_empty() {
             None
         } else {
@@ -89,10 +90,11 @@ impl Dispatcher {
         Ok(Box::new(Fired {
             id: stored.id,
             created_ms: stored.created_ms,
-            reading,
+            reading: response_rules,
             job: callback.completion().map(JobTerms::from),
-            batch_max: if fire.is_result { None } else { callback.batch_max() },
-            rules,
+            // A notification to the task's `on_result` URL is never batched.
+            batch_max: if run.is_result { None } else { callback.batch_max() },
+            rules: schedule_rules,
             retention_ms: definition.retention_ms.unwrap_or(parts.retention_ms),
             url: definition.callback.url.into(),
             flow: definition.flow,
@@ -117,14 +119,15 @@ impl Dispatcher {
     /// Adds the periods (days, weeks or months to process) that have come due to the task's ledger, its record of which
     /// periods are done. Returns the step to take instead of an attempt, or `None` if the ledger needs no change.
     async fn open_periods(&self, group: &Group, task: &Fired, now_ms: u64) -> Option<Step> {
-        let Ok(restored) = RestoredLedgers::read(group.store().as_ref()) else {
-            return Some(Step::requeue());
+        // After a restore from a backup, the old cluster may already have run some periods.
+        let Ok(restore_marker) = RestoredLedgers::read(group.store().as_ref()) else {
+            return Some(Step::retry_later());
         };
         let namespace = task.id.namespace();
         // `template` is the whole stored task, which is always kept for a task with a ledger.
         let stored = task.template.as_deref()?;
 
-        let open_due_periods = move |task: &Task, state: &TaskState| open_due(task, state, restored, now_ms);
+        let open_due_periods = move |task: &Task, state: &TaskState| open_due(task, state, restore_marker, now_ms);
         let op = if is_far_behind(&task.state, now_ms) {
             // Catching up on many periods is slow, so go straight to the blocking thread.
             let stored = stored.clone();
@@ -137,40 +140,38 @@ impl Dispatcher {
         };
 
         match group.propose_waiting(&op).await {
-            Ok(_) => Some(Step::Again),
-            Err(_) => Some(Step::requeue()),
+            Ok(_) => Some(Step::ReloadTask),
+            Err(_) => Some(Step::retry_later()),
         }
     }
 
     /// Decides what to do next for a due task: make an attempt, read the task again, or finish without sending.
-    pub(super) async fn step(&self, group: &Group, fire: Queued, task: &Fired) -> Step {
+    pub(super) async fn step(&self, group: &Group, run: Queued, task: &Fired) -> Step {
         let Some(now_ms) = self.0.parts.trusted_clock.wall_ms() else {
-            return Step::requeue();
+            return Step::retry_later();
         };
-        let Some(firing_since_ms) = self.firing_since_ms(fire, now_ms) else {
-            return Step::Done(AttemptReport::default());
+        // Due times that passed before this node could send count as missed.
+        let Some(able_to_send_since_ms) = self.able_to_send_since_ms(run, now_ms) else {
+            // The task has changed, or this node no longer leads its group.
+            return Step::SendNothing(AttemptReport::default());
         };
 
         // Bring the task's state up to date before a run. A result notification does not depend on it. These paths are
         // rare, so their futures are boxed.
-        if !fire.is_result {
+        if !run.is_result {
             if let Some(claim) = task.state.claimed() {
                 // The task has a claim (the log entry written before an at-most-once attempt), but no outcome for it.
                 // That attempt has ended: otherwise the task would be marked busy, and would not be read here.
-                let withheld = self.withhold(group, fire, task, DueAttempt::of(claim, &task.state));
-                return Step::Done(withheld.unwrap_or_else(|| AttemptReport {
-                    settle: Some(self.unknown(fire, task, claim).into()),
-                    ..AttemptReport::nothing(NextStep::Requeue)
-                }));
+                return Step::SendNothing(self.report_abandoned_claim(group, run, task, claim));
             }
 
             if task.state.extract.calendar.is_some()
-                && let Some(step) = Box::pin(self.follow_calendar(group, fire, task, now_ms)).await
+                && let Some(step) = Box::pin(self.follow_calendar(group, run, task, now_ms)).await
             {
                 return step;
             }
-            if task.state.pause.is_some() && Box::pin(self.resume(group, fire, task, now_ms)).await {
-                return Step::Again;
+            if task.state.pause.is_some() && Box::pin(self.resume(group, run, task, now_ms)).await {
+                return Step::ReloadTask;
             }
             if task.state.ledger.is_some()
                 && let Some(step) = Box::pin(self.open_periods(group, task, now_ms)).await
@@ -181,63 +182,92 @@ impl Dispatcher {
 
         // After a restore from a backup, the old cluster may already have sent this run.
         if task.at_most_once
-            && let Some(report) = Box::pin(self.withhold_missed(group, fire, task, now_ms)).await
+            && let Some(report) = Box::pin(self.missed_run_failure_after_restore(group, run, task, now_ms)).await
         {
-            return Step::Done(report);
+            return Step::SendNothing(report);
         }
 
-        let due = if fire.is_result {
+        let due = if run.is_result {
             due_results(&task.state, now_ms)
         } else {
-            let search = move |state: &TaskState, rules: &Rules| due_attempts(state, rules, firing_since_ms, now_ms);
-            let input = (&task.state, &task.rules);
-            self.searches().patiently(task.id.namespace(), input, search).await
+            self.find_due_attempts(task, &task.rules, able_to_send_since_ms, now_ms)
+                .await
         };
-        self.first_due_step(group, fire, task, &due)
+        self.first_due_step(group, run, task, &due)
     }
 
-    /// Returns the time since which this node has been able to start the runs of the fire's group, which decides
+    /// Ends an at-most-once run whose attempt has left no outcome, so that nobody knows whether it was sent.
+    fn report_abandoned_claim(&self, group: &Group, run: Queued, task: &Fired, claim: &LiveFire) -> AttemptReport {
+        if let Some(report) = self.failure_after_restore(group, run, task, DueAttempt::of(claim, &task.state)) {
+            return report;
+        }
+
+        let unknown_outcome = self.unknown(run, task, claim);
+        AttemptReport::with_outcome(unknown_outcome, NextStep::Requeue)
+    }
+
+    /// Searches the task's schedule for the attempts that are due under `rules`, on a blocking thread if that takes
+    /// long.
+    pub(super) fn find_due_attempts(
+        &self,
+        task: &Fired,
+        rules: &Rules,
+        able_to_send_since_ms: u64,
+        now_ms: u64,
+    ) -> impl Future<Output = DueNow> {
+        let search = move |state: &TaskState, rules: &Rules| due_attempts(state, rules, able_to_send_since_ms, now_ms);
+        self.searches()
+            .patiently(task.id.namespace(), (&task.state, rules), search)
+    }
+
+    /// Returns the time since which this node has been able to start runs in this Raft group, which decides
     /// whether a due time counts as missed. `None` means that the node no longer leads the group, or that the task has
     /// changed.
-    fn firing_since_ms(&self, fire: Queued, now_ms: u64) -> Option<u64> {
+    fn able_to_send_since_ms(&self, run: Queued, now_ms: u64) -> Option<u64> {
         let note_firing = |window: &mut Window| {
-            if !window.may_start(&fire.ticket()) {
+            if !window.may_start(&run.ticket()) {
                 return None;
             }
             Some(window.note_firing(now_ms))
         };
-        self.0.parts.windows.of(fire.group).with(note_firing)?
+        self.0.parts.windows.of(run.group).with(note_firing)?
     }
 
     /// Returns the step for the first of the task's due attempts: normally that attempt, unless it must be held back.
-    fn first_due_step(&self, group: &Group, fire: Queued, task: &Fired, due: &DueNow) -> Step {
+    fn first_due_step(&self, group: &Group, run: Queued, task: &Fired, due: &DueNow) -> Step {
         let Some(&attempt) = due.attempts.first() else {
             // Nothing is due: the run must wait, the clock was set back, or another node has already recorded the
             // outcome.
             let next_step = match due.waits_until_ms {
                 Some(until_ms) => NextStep::Defer(until_ms),
-                None => put_back(fire, &task.state),
+                // Wait for the task's stored timers again.
+                None => put_back(run, &task.state),
             };
-            return Step::Done(AttemptReport::nothing(next_step));
+            return Step::SendNothing(AttemptReport::nothing(next_step));
         };
 
         if task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule {
             // A task with a ledger (a record of the days, weeks or months that it has processed) runs only for the
             // periods in that ledger. So never send an ordinary scheduled run for it.
-            return Step::requeue();
+            return Step::retry_later();
         }
-        // While the clock is held, the real time may be later, so that the misfire policy would skip this run.
-        if task.depends_on_time(attempt) && self.0.parts.trusted_clock.hold().is_some() {
-            return Step::requeue();
+        // The trusted clock does not follow a large jump of the system clock at once. Meanwhile the real time may be
+        // later, so that the policy for missed runs would skip this one.
+        let has_unconfirmed_clock_jump = || self.0.parts.trusted_clock.hold().is_some();
+        if task.depends_on_time(attempt) && has_unconfirmed_clock_jump() {
+            return Step::retry_later();
         }
         // After a restore from a backup, some runs are recorded as failed instead of being sent.
-        if let Some(report) = self.withhold(group, fire, task, attempt) {
-            return Step::Done(report);
+        if let Some(report) = self.failure_after_restore(group, run, task, attempt) {
+            return Step::SendNothing(report);
         }
 
         // With the misfire policy `all`, every missed due time gets a run, so more runs may be due after this attempt.
         let runs_every_missed = task.rules.misfire.policy == MisfirePolicy::All;
-        let is_last = due.attempts.len() == 1 && due.waits_until_ms.is_none() && !runs_every_missed;
-        Step::Due { attempt, is_last }
+        let is_only_due_attempt = due.attempts.len() == 1 && due.waits_until_ms.is_none() && !runs_every_missed;
+        Step::Due {
+            attempt,
+            is_only_due_attempt,
+        }
     }
 }

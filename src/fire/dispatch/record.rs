@@ -106,7 +106,7 @@ impl Dispatcher {
         log_span(task, &settle);
         self.log_failure(task, &settle);
 
-        let parked = self.park(task, ended, &mut settle);
+        let parked = self.note_attempt_and_park(task, ended, &mut settle);
         Settled {
             parked,
             ..settle.into()

@@ -36,30 +36,34 @@ pub(super) fn push_attempt(ops: &mut EncodedOps, settled: &Settled, may_store_re
 
 /// Builds the log operation for an attempt, in a format that every node can read. `may_store_responses` means that no
 /// node runs release 0.1.0, which cannot read captured responses.
-fn attempt_op(settled: &Settled, may_store_responses: bool) -> Op<'static> {
+fn attempt_op(attempt: &Settled, may_store_responses: bool) -> Op<'static> {
     let Settled {
-        settle, captured, job, ..
-    } = settled;
+        settle: outcome,
+        captured,
+        job,
+        ..
+    } = attempt;
 
     // Tasks with `completion` can only be created once every node understands job operations.
     if let Some(terms) = *job {
         return Op::Job(Box::new(JobOp::Accept {
-            settle: settle.clone(),
+            settle: outcome.clone(),
             captured: captured.clone(),
             terms,
         }));
     }
     if may_store_responses {
-        return Op::Attempted(settle.clone(), captured.clone());
+        return Op::Attempted(outcome.clone(), captured.clone());
     }
 
-    // Release 0.1.0 does not know rejections either, so record only their status.
-    let reason = match settle.reason {
+    // `Op::Settle` is the older form of `Op::Attempted`, without the response. Release 0.1.0 also lacks the reason
+    // `Rejected` (a success status whose body reports a failure), so record only the status.
+    let reason = match outcome.reason {
         Reason::Rejected(status) => Reason::Http(status),
         reason => reason,
     };
     Op::Settle(Settle {
         reason,
-        ..settle.clone()
+        ..outcome.clone()
     })
 }

@@ -3,16 +3,16 @@
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::fired::Fired;
+use crate::dispatch::outcomes::AT_ONCE;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
 use xcron_core::directory::Restored;
 use xcron_core::due::DueAttempt;
-use xcron_core::due::{Rules, due_attempts};
 use xcron_core::features::periods::due::scheduled_ms;
 use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::reason::Reason;
 use xcron_core::release::Feature;
-use xcron_core::task::{MisfirePolicy, TaskState};
+use xcron_core::task::MisfirePolicy;
 use xcron_outbound::deliver::Attempt;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::webhook;
@@ -24,7 +24,7 @@ impl Dispatcher {
 
     /// Adds the header `xcron-restored-from`, with the backup's time, if this cluster was restored from a backup and
     /// the original cluster may already have sent or deleted any of the request's runs.
-    pub(super) fn marked<'t>(
+    pub(super) fn with_restore_header<'t>(
         &self,
         mut request: Attempt,
         runs: impl IntoIterator<Item = (&'t Fired, DueAttempt)>,
@@ -34,10 +34,9 @@ impl Dispatcher {
             return request;
         };
 
-        let backup_ms = runs.into_iter().find_map(|(task, attempt)| {
-            let is_one_off = task.rules.timetable.is_none();
-            restored.marks(task.created_ms, is_one_off, attempt.fire.due_ms)
-        });
+        let backup_ms = runs
+            .into_iter()
+            .find_map(|(task, attempt)| backup_ms_if_in_doubt(restored, task, attempt));
         if let Some(backup_ms) = backup_ms {
             let header = (webhook::RESTORED_FROM.to_owned(), rfc3339_ms(backup_ms));
             request.headers = request.headers.iter().cloned().chain([header]).collect();
@@ -46,77 +45,86 @@ impl Dispatcher {
         request
     }
 
-    /// After a restore, withholds an at-most-once task's next due time if the old cluster may have sent it. Each such
-    /// due time gets its own failure, because a misfire would wrongly suggest that it was never sent.
+    /// After a restore from a backup, fails an at-most-once task's next run if the old cluster may have sent it. Each
+    /// such run gets its own failure, because skipping it as missed would wrongly suggest that it was never sent.
     ///
     /// Returns the failure to record, or `None` if the task can proceed as usual.
-    pub(super) async fn withhold_missed(
+    pub(super) async fn missed_run_failure_after_restore(
         &self,
         group: &Group,
-        fire: Queued,
+        run: Queued,
         task: &Fired,
         now_ms: u64,
     ) -> Option<AttemptReport> {
-        let next_due_ms = task.state.next_due_ms?;
-        // Judge even a one-shot by its due time alone.
-        let is_one_off = false;
-        let may_have_been_sent = match &*self.0.restored.read() {
-            Some(restored) => restored.marks(task.created_ms, is_one_off, next_due_ms).is_some(),
-            None => false,
-        };
-        if !may_have_been_sent {
+        if !self.old_cluster_may_have_sent(task, task.state.next_due_ms?) {
             return None;
         }
 
-        // Override the misfire policy, so that the search skips no due time.
+        // Override the policy for missed runs, so that the search skips no due time.
         let mut rules = task.rules.clone();
         rules.misfire.policy = MisfirePolicy::All;
         rules.misfire.grace_ms = None;
 
-        let search = move |state: &TaskState, rules: &Rules| due_attempts(state, rules, now_ms, now_ms);
-        let input = (&task.state, &rules);
-        let due = self.searches().patiently(task.id.namespace(), input, search).await;
-        self.withhold(group, fire, task, *due.attempts.first()?)
+        let able_to_send_since_ms = now_ms;
+        let due = self
+            .find_due_attempts(task, &rules, able_to_send_since_ms, now_ms)
+            .await;
+        self.failure_after_restore(group, run, task, *due.attempts.first()?)
+    }
+
+    /// Whether this cluster was restored from a backup, and the old one may still have been running at `due_ms`.
+    fn old_cluster_may_have_sent(&self, task: &Fired, due_ms: u64) -> bool {
+        // `marks` can also flag one-shots that are due later, which may have been deleted but cannot have been sent.
+        let includes_later_one_shots = false;
+        match &*self.0.restored.read() {
+            Some(restored) => restored
+                .marks(task.created_ms, includes_later_one_shots, due_ms)
+                .is_some(),
+            None => false,
+        }
     }
 
     /// Returns a failure to record instead of sending the attempt, if the run must not be sent because the cluster was
     /// restored from a backup. The failure stays open until a user retries or resolves it. `None` means that the
     /// restore does not affect the attempt.
-    pub(super) fn withhold(
+    pub(super) fn failure_after_restore(
         &self,
         group: &Group,
-        fire: Queued,
+        run: Queued,
         task: &Fired,
         attempt: DueAttempt,
     ) -> Option<AttemptReport> {
         let result = self.withheld_result(task, attempt)?;
         // Result notifications are never withheld, and a skipped run sends nothing anyway.
-        if fire.is_result || attempt.skip.is_some() {
+        if run.is_result || attempt.skip.is_some() {
             return None;
         }
 
-        let parts = &self.0.parts;
-        let skipped = self.skip(fire, task, attempt, Reason::Unknown);
-
-        // Older releases cannot read the specific result, so record a plain failure while any of them is running.
-        let all_nodes_read_result = group.store().has_started_tracking() || parts.nodes.supports(Feature::Continuity);
-        let settle = Settle {
+        // The log record of a skipped run supplies the run's identity and times.
+        let template = self.skip(run, task, attempt, Reason::Unknown);
+        let failure = Settle {
             attempt: attempt.attempt,
-            result: if all_nodes_read_result {
-                result
-            } else {
-                AttemptResult::Failed
-            },
+            result: self.result_readable_by_all_nodes(group, result),
+            // This flag means "may have been sent", here by the cluster from which the backup was taken.
             is_sent: true,
-            expire_ms: skipped.expire_ms.max(skipped.at_ms + parts.failed_retention_ms),
-            ..skipped
+            expire_ms: template
+                .expire_ms
+                .max(template.at_ms + self.0.parts.failed_retention_ms),
+            ..template
         };
 
-        // `Defer(0)` makes the task due again at once, because it may have further runs.
-        Some(AttemptReport {
-            settle: Some(settle.into()),
-            ..AttemptReport::nothing(NextStep::Defer(0))
-        })
+        // The task may have further runs that are due.
+        Some(AttemptReport::with_outcome(failure, NextStep::Defer(AT_ONCE)))
+    }
+
+    /// Replaces `result` by a plain failure while some node may run a release that cannot read `Withheld`. A group that
+    /// has started tracking has already applied an operation that those releases cannot read.
+    fn result_readable_by_all_nodes(&self, group: &Group, result: AttemptResult) -> AttemptResult {
+        if group.store().has_started_tracking() || self.0.parts.nodes.supports(Feature::Continuity) {
+            result
+        } else {
+            AttemptResult::Failed
+        }
     }
 
     /// Returns the result that a restore imposes on the attempt, if any. A first attempt is judged by its scheduled
@@ -132,4 +140,10 @@ impl Dispatcher {
         }
         restored.withholds(task.created_ms, task.at_most_once, &attempt)
     }
+}
+
+/// Returns the backup's time if the original cluster may have sent or deleted the attempt's run since then.
+fn backup_ms_if_in_doubt(restored: &Restored, task: &Fired, attempt: DueAttempt) -> Option<u64> {
+    let is_one_shot = task.rules.timetable.is_none();
+    restored.marks(task.created_ms, is_one_shot, attempt.fire.due_ms)
 }

@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering;
 use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
 use crate::dispatch::batch::QueuedRun;
 use crate::dispatch::fired::Fired;
-use crate::dispatch::outcomes::Begun;
+use crate::dispatch::outcomes::ActiveRun;
 use crate::dispatch::{Dispatcher, Pressure, Queued};
 
 /// A fire that holds a permit to be in flight, with its task.
 struct Started {
-    begun: Begun,
+    active: ActiveRun,
     task: Result<Option<Box<Fired>>, Requeue>,
     /// If it opens a batch: the fires that may join it.
     others: Vec<QueuedRun>,
@@ -41,22 +41,22 @@ impl Dispatcher {
 
     /// The task is read here, and not in its slot: a batch must take its fires before they get slots of their own.
     fn start_fire(&self, fire: Queued) -> Option<Started> {
-        let Some(begun) = self.begin(fire) else {
+        let Some(active) = self.activate(fire) else {
             self.finish(fire);
             return None;
         };
-        let task = self.read(&begun.group, fire);
+        let task = self.read(&active.group, fire);
         let others = match &task {
-            Ok(Some(first)) if first.batch_max.is_some() => self.candidates(fire, first, 1),
+            Ok(Some(first)) if first.batch_max.is_some() => self.take_batch_candidates(fire, first, 1),
             _ => Vec::new(),
         };
-        Some(Started { begun, task, others })
+        Some(Started { active, task, others })
     }
 
     fn pop(&self) -> Option<Queued> {
         let now = self.0.parts.clock.monotonic();
         let mut queues = self.0.queues.lock();
-        if let Some((_, QueuedRun { fire, .. })) = queues.pop_at(now) {
+        if let Some((_, QueuedRun { run: fire, .. })) = queues.pop_at(now) {
             if self.0.parts.lacks_files {
                 self.0.connecting.lock().insert(fire.id());
             }
@@ -72,42 +72,42 @@ impl Dispatcher {
     }
 
     /// Ends a fire. Returns the next one of its flow, if that has got its permit and nothing else may start.
-    fn succeed(&self, begun: Begun, report: Result<AttemptReport, Requeue>) -> Option<Started> {
+    fn succeed(&self, active: ActiveRun, report: Result<AttemptReport, Requeue>) -> Option<Started> {
         let is_busy = report
             .as_ref()
             .is_ok_and(|report| matches!(report.next_step, NextStep::Busy));
-        if is_busy && self.queue_again(begun.fire) {
-            self.finish(begun.fire);
-            self.stop_counting(begun);
+        if is_busy && self.queue_again(active.run) {
+            self.finish(active.run);
+            self.stop_counting(active);
             return None;
         }
 
-        let next = (self.may_begin()).then(|| self.0.queues.lock().succeed(begun.fire.target));
+        let next = (self.may_begin()).then(|| self.0.queues.lock().succeed(active.run.target));
         let next = next.flatten();
         let pressure = if next.is_some() {
             Pressure::Backlog
         } else {
-            self.finish(begun.fire)
+            self.finish(active.run)
         };
-        self.end(begun, report, pressure);
-        self.start_fire(next?.fire)
+        self.record_and_release(active, report, pressure);
+        self.start_fire(next?.run)
     }
 
     async fn slot(self, first: Started) {
         let mut next = Some(first);
-        while let Some(Started { begun, task, others }) = next {
+        while let Some(Started { active, task, others }) = next {
             next = match task {
                 Ok(Some(task)) if task.batch_max.is_some() => {
                     // Boxed, so that the future of a slot stays small.
-                    Box::pin(self.batch(begun, task, others)).await;
+                    Box::pin(self.gather_and_send_batch(active, task, others)).await;
                     None
                 }
                 Ok(Some(task)) => {
-                    let report = self.attempts(&begun.group, begun.fire, task).await;
-                    self.succeed(begun, report)
+                    let report = self.attempts(&active.group, active.run, task).await;
+                    self.succeed(active, report)
                 }
-                Ok(None) => self.succeed(begun, Ok(AttemptReport::default())),
-                Err(Requeue) => self.succeed(begun, Err(Requeue)),
+                Ok(None) => self.succeed(active, Ok(AttemptReport::default())),
+                Err(Requeue) => self.succeed(active, Err(Requeue)),
             };
             if next.is_none() {
                 next = self.start();

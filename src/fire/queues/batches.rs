@@ -5,19 +5,20 @@ use std::hash::Hash;
 use crate::queues::Queues;
 
 /// Maximum number of non-matching items skipped in one search for batch members.
-const PASSED_MAX: usize = 4_096;
+const SKIPPED_MAX: usize = 4_096;
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// Takes up to `limit` of a flow's waiting items for which `may_join` returns true. The flow must have an item in
-    /// flight.
-    pub fn take_for_batch(&mut self, target: K, limit: usize, may_join: impl Fn(&T) -> bool) -> Vec<T> {
+    /// Takes up to `limit` of a flow's waiting items for which `may_join` returns true. They get no concurrency
+    /// permits, so the flow must have an item in flight whose request they join.
+    pub fn take_for_batch(&mut self, flow: K, limit: usize, may_join: impl Fn(&T) -> bool) -> Vec<T> {
         let mut taken = Vec::new();
 
-        self.change(target, |queue| {
+        self.change(flow, |queue| {
+            // A flow that sends batches is allowed a longer queue, so that it can fill them.
             queue.has_batches = true;
 
             let mut skipped = Vec::new();
-            while taken.len() < limit && skipped.len() < PASSED_MAX {
+            while taken.len() < limit && skipped.len() < SKIPPED_MAX {
                 let Some(item) = queue.waiting.pop_front() else { break };
                 if may_join(&item) {
                     taken.push(item);
@@ -36,13 +37,13 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     }
 
     /// Returns items to the front of their flow's queue. The request for which they were taken must still be in flight.
-    pub fn put_first(&mut self, target: K, items: Vec<T>) {
-        self.change(target, |queue| {
+    pub fn put_first(&mut self, flow: K, items: Vec<T>) {
+        self.change(flow, |queue| {
             items.into_iter().rev().for_each(|item| queue.waiting.push_front(item));
         });
     }
 
-    pub fn has_batches(&self, target: K) -> bool {
-        self.targets.get(&target).is_some_and(|queue| queue.has_batches)
+    pub fn has_batches(&self, flow: K) -> bool {
+        self.targets.get(&flow).is_some_and(|queue| queue.has_batches)
     }
 }

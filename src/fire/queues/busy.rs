@@ -40,7 +40,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     }
 
     /// Whether a `concurrency` or the flow's own estimate replaces the adaptive limit of the flow's target.
-    pub(crate) fn is_exempt(&self, flow: K) -> bool {
+    pub(crate) fn has_own_concurrency_limit(&self, flow: K) -> bool {
         if self.needs_permit(flow) && self.has_concurrency(flow) {
             return true;
         }
@@ -55,22 +55,23 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     }
 
     /// Updates the estimate of how many requests the flow's receiver can take at once, from a request that has ended
-    /// but still counts as in flight. `nodes` send the flow's runs. Returns how long to pause before repeating a
-    /// request that found the receiver busy.
-    pub(crate) fn note_load(&mut self, flow: K, mut signal: LoadSignal, nodes: usize, now: Duration) -> Duration {
+    /// but still counts as in flight. `node_count` is the number of nodes that send the flow's runs. Returns how long
+    /// to pause before repeating a request that found the receiver busy.
+    pub(crate) fn note_load(&mut self, flow: K, mut signal: LoadSignal, node_count: usize, now: Duration) -> Duration {
         let is_busy = matches!(signal, LoadSignal::Busy);
         if !is_busy && self.capacity(flow).is_none() {
             return Duration::ZERO;
         }
         if !is_busy && self.has_concurrency(flow) {
-            // The flow's explicit `concurrency` allows this many requests even if they queue, so ignore any delay.
-            signal = LoadSignal::Served(None);
+            // The flow's explicit `concurrency` allows this many requests even if they queue, so ignore the time that
+            // the request spent in transit.
+            signal = LoadSignal::Served { transit: None };
         }
 
         let pause = self.change(flow, |queue| {
             let capacity = queue.capacity.get_or_insert(Capacity::with_limit(queue.in_flight));
-            capacity.note(signal, queue.in_flight, nodes.max(1), now);
-            capacity.rest()
+            capacity.note(signal, queue.in_flight, node_count.max(1), now);
+            capacity.busy_pause()
         });
         pause.unwrap_or_default()
     }

@@ -21,16 +21,20 @@ const NETWORK_MAX: Duration = Duration::from_millis(400);
 /// [`RAISE_AFTER_RESPONSES`] if that is sooner.
 const RAISE_EVERY: Duration = Duration::from_millis(20);
 const RAISE_AFTER_RESPONSES: u32 = 32;
+/// Responses often come in waves, so up to this many unused raises are saved for the next wave.
+const SAVED_RAISES_MAX: u32 = 32;
 /// The bounds of the pause after a flow's only request has found the receiver busy. The pause doubles each time.
-const REST_MIN: Duration = Duration::from_millis(10);
-const REST_MAX: Duration = Duration::from_millis(320);
+const BUSY_PAUSE_MIN: Duration = Duration::from_millis(10);
+const BUSY_PAUSE_MAX: Duration = Duration::from_millis(320);
 
 /// The result of one callback request, from which [`Capacity`] estimates the application's load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LoadSignal {
     Busy,
     /// A response, with the time that its request spent outside the handler, if that is known.
-    Served(Option<Duration>),
+    Served {
+        transit: Option<Duration>,
+    },
     TimedOut,
 }
 
@@ -40,8 +44,8 @@ pub(super) struct Capacity {
     /// The number of busy responses in a row at the lowest limit.
     pub(super) busy_streak: u32,
     quickest_transit: Option<Duration>,
-    /// The last raise of the limit. `None` in the state "starting".
-    raised_at: Option<Duration>,
+    /// Raises are earned over time, and those earned up to this time have been used. `None` in the state "starting".
+    raises_spent_until: Option<Duration>,
     responses_since_raise: u32,
 }
 
@@ -57,16 +61,16 @@ impl Capacity {
             limit,
             busy_streak: 0,
             quickest_transit: None,
-            raised_at: None,
+            raises_spent_until: None,
             responses_since_raise: 0,
         }
     }
 
     /// How long a request that has found the receiver busy keeps its slot, so that it is not repeated in a tight loop.
-    pub(super) fn rest(&self) -> Duration {
+    pub(super) fn busy_pause(&self) -> Duration {
         match self.busy_streak {
             0 => Duration::ZERO,
-            streak => REST_MAX.min(REST_MIN * 2_u32.saturating_pow(streak - 1)),
+            streak => BUSY_PAUSE_MAX.min(BUSY_PAUSE_MIN * 2_u32.saturating_pow(streak - 1)),
         }
     }
 
@@ -76,21 +80,29 @@ impl Capacity {
     }
 
     /// Lowers the limit on requests in flight after a busy or delayed response, and may raise it after a prompt one.
-    /// `in_flight` still counts the request that has ended, and `nodes` is the number of nodes that send the flow's
-    /// runs.
-    pub(super) fn note(&mut self, signal: LoadSignal, in_flight: usize, nodes: usize, now: Duration) {
+    /// `in_flight` still counts the request that has ended, and `node_count` is the number of nodes that send the
+    /// flow's runs.
+    pub(super) fn note(&mut self, signal: LoadSignal, in_flight: usize, node_count: usize, now: Duration) {
         let is_delayed = match signal {
             LoadSignal::Busy => return self.note_busy(in_flight, now),
-            LoadSignal::Served(transit) => transit.is_some_and(|transit| self.note_transit(transit)),
+            LoadSignal::Served { transit: None } => false,
+            // Transit is the time outside the receiver's handler. Far more than usual means that the request was
+            // queued.
+            LoadSignal::Served { transit: Some(transit) } => {
+                let quickest = self.update_quickest_transit(transit);
+                transit > quickest + QUEUE_DELAY
+            }
             LoadSignal::TimedOut => true,
         };
 
         self.busy_streak = 0;
         if is_delayed {
-            self.lower(in_flight, FIRST_LIMIT.div_ceil(nodes), now);
+            // Delays alone never bring the whole cluster below the initial limit.
+            let lowest_limit = FIRST_LIMIT.div_ceil(node_count);
+            self.lower(in_flight, lowest_limit, now);
         } else if 2 * in_flight > self.limit {
             // Only a limit that is more than half used has been tested.
-            self.raise(nodes, now);
+            self.raise(node_count, now);
         }
     }
 
@@ -101,31 +113,35 @@ impl Capacity {
         self.lower(in_flight, 1, now);
     }
 
-    /// Returns whether a request with this transit time has waited in a queue.
-    fn note_transit(&mut self, transit: Duration) -> bool {
+    /// Returns the shortest transit time so far, including this one, and at most [`NETWORK_MAX`].
+    fn update_quickest_transit(&mut self, transit: Duration) -> Duration {
         let quickest = self.quickest_transit.unwrap_or(NETWORK_MAX).min(transit);
         self.quickest_transit = Some(quickest);
-        transit > quickest + QUEUE_DELAY
+        quickest
     }
 
     fn lower(&mut self, in_flight: usize, lowest: usize, now: Duration) {
         self.limit = self.limit.min(in_flight).saturating_sub(1).max(lowest);
-        self.raised_at.get_or_insert(now);
+        self.raises_spent_until.get_or_insert(now);
     }
 
-    /// Raises the limit by one after a prompt response. Once the limit has had to be lowered, which sets `raised_at`,
-    /// raises are spaced out, because each may cost a busy response. The more `nodes` send, the longer the spacing.
-    fn raise(&mut self, nodes: usize, now: Duration) {
-        if let Some(raised_at) = &mut self.raised_at {
-            let interval = RAISE_EVERY * u32::try_from(nodes).unwrap_or(1);
+    /// Raises the limit by one after a prompt response.
+    ///
+    /// Once the limit has had to be lowered, which sets `raises_spent_until`, each raise may cost a busy response.
+    /// Raises then come from a token bucket that gains one per interval, and more slowly the more nodes send. A series
+    /// of [`RAISE_AFTER_RESPONSES`] prompt responses also earns one.
+    fn raise(&mut self, node_count: usize, now: Duration) {
+        if let Some(spent_until) = &mut self.raises_spent_until {
+            let interval = RAISE_EVERY * u32::try_from(node_count).unwrap_or(1);
             self.responses_since_raise += 1;
-            if now < *raised_at + interval && self.responses_since_raise < RAISE_AFTER_RESPONSES {
+            let has_token = now >= *spent_until + interval;
+            if !has_token && self.responses_since_raise < RAISE_AFTER_RESPONSES {
                 return;
             }
 
-            // Responses often come in waves, so raises that were not used are saved for a while.
-            let earliest = now.saturating_sub(interval * RAISE_AFTER_RESPONSES);
-            *raised_at = (*raised_at + interval).clamp(earliest, now);
+            // Spend one token, and drop those that overflow the bucket.
+            let oldest_token_at = now.saturating_sub(interval * SAVED_RAISES_MAX);
+            *spent_until = (*spent_until + interval).clamp(oldest_token_at, now);
             self.responses_since_raise = 0;
         }
         self.limit += 1;

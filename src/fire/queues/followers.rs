@@ -15,7 +15,7 @@ pub(super) struct Parents<K> {
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Makes a flow that has items a follower, until it is idle. Call this before any of its new items can start.
-    pub(crate) fn follow(&mut self, flow: K, timers: K) {
+    pub(crate) fn inherit_limits(&mut self, flow: K, timers: K) {
         let Some(host) = self.targets.get(&flow).map(|queue| queue.owner.host) else {
             return;
         };
@@ -82,7 +82,7 @@ mod tests {
             host: HOST,
         };
         queues.push_for(TIMERS, &owner, ());
-        queues.follow(TIMERS, TIMERS);
+        queues.inherit_limits(TIMERS, TIMERS);
         queues
     }
 

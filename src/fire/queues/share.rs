@@ -138,16 +138,12 @@ impl<K: Copy + Ord + Hash> Share<K> {
                 break;
             }
 
-            // Once half of the permits are taken, serve only flows with priority. Otherwise hosts that begin to hang
-            // one after another would leave no permit for the next host.
+            // Once half of the permits are taken, serve only flows with priority: those that hold no permit or have
+            // just had a response. Otherwise hosts that begin to hang one after another would leave no permit for the
+            // next host. The worse health levels need no such rule, because their caps are half or less.
             let is_scarce = matches!(health, Health::Answers | Health::Unknown) && available <= namespace_max / 2;
             // Queue 0 holds the flows without priority, and queue 1 those with it.
             let lowest_priority = usize::from(is_scarce);
-            let free_factor = if health == Health::Unknown {
-                UNKNOWN_FREE_FACTOR
-            } else {
-                1
-            };
 
             // The queues are sorted by permits held, so only the first flow of the first host can win.
             for priority in lowest_priority..2 {
@@ -156,7 +152,7 @@ impl<K: Copy + Ord + Hash> Share<K> {
                 };
                 let &(flow_permits, flow_turn, flow) = self.hosts[&host].flows[level][priority].first()?;
 
-                let may_take = flow_permits * free_factor < available && host_permits < available * TAKEN_PER_FREE;
+                let may_take = leaves_enough_for_others(health, flow_permits, host_permits, available);
                 let rank = (host_permits, host_turn, flow_permits, flow_turn, flow);
                 if may_take && best.is_none_or(|best| rank < best) {
                     best = Some(rank);
@@ -185,4 +181,17 @@ fn permit_cap(health: Health, all: usize) -> usize {
         Health::Erratic => all.div_ceil(2),
         Health::Silent => all / 4,
     }
+}
+
+/// Whether a flow and its host, which hold these numbers of permits, may take another of those still `available`.
+///
+/// For example, of 100 permits a single flow gets 50, and a host with many flows 75. A flow whose target is not known
+/// to respond gets only 12, because its requests may all hang.
+fn leaves_enough_for_others(health: Health, flow_permits: usize, host_permits: usize, available: usize) -> bool {
+    let free_per_flow_permit = if health == Health::Unknown {
+        UNKNOWN_FREE_FACTOR
+    } else {
+        1
+    };
+    flow_permits * free_per_flow_permit < available && host_permits < available * TAKEN_PER_FREE
 }

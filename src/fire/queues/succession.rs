@@ -4,30 +4,28 @@
 use std::hash::Hash;
 
 use crate::queues::health::Health;
-use crate::queues::{Allowance, Queues};
+use crate::queues::{Allowance, FlowQueue, Queues};
 
 /// While less than `1 / PLENTY_DIVISOR` of all permits is in use, fair sharing never denies one to a flow with a
 /// responsive target.
 const PLENTY_DIVISOR: usize = 3;
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// Passes the permit of a finished item straight to the next item of the same flow, and returns that item.
+    /// Returns the successor of a finished item: the next item of the same flow, which takes over its concurrency
+    /// permit.
     ///
     /// This is a shortcut for [`Self::finish`] followed by [`Self::pop_at`], when the flow is certain to get the permit
     /// and nothing else could start. Otherwise it returns `None` and changes nothing.
-    pub fn succeed(&mut self, target: K) -> Option<T> {
-        // No other flow may have a claim on the permit.
-        let has_spare_permits = self.permits * PLENTY_DIVISOR < self.limits.in_flight_max;
-        if !has_spare_permits || !self.ready.is_empty() || self.counts_connecting || self.needs_permit(target) {
+    pub fn succeed(&mut self, flow: K) -> Option<T> {
+        if !self.may_bypass_fair_sharing(flow) {
             return None;
         }
 
         // Only the flow's own limit may be holding its items back, so that exactly one can start.
-        let queue = self.targets.get_mut(&target)?;
+        let queue = self.targets.get_mut(&flow)?;
         let namespace = self.spaces.get_mut(&queue.owner.namespace)?;
-        let is_at_its_limit = queue.record.health() == Health::Answers && queue.in_flight == queue.allowed();
         let has_quota = namespace.allowance != Allowance::default();
-        if !is_at_its_limit || has_quota {
+        if !queue.is_responsive_and_at_limit() || has_quota {
             return None;
         }
 
@@ -35,18 +33,37 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.waiting -= 1;
         namespace.waiting -= 1;
 
-        // Advance the round robin, as `pop_at` would.
+        // Move the flow, its namespace and its host to the back of the round robin, as `pop_at` would.
         self.turns += 1;
-        queue.turn = self.turns;
+        queue.note_successor_started(self.turns);
         namespace.turn = self.turns;
-        queue.record.credit = queue.record.credit.saturating_sub(1);
-
-        // The flow needs no flow permit, as checked above.
-        let is_permitted = true;
-        queue.stand(is_permitted);
         namespace.share.served(queue.owner.host, self.turns);
 
         Some(item)
+    }
+
+    /// Whether no other flow competes for a concurrency permit, and one such permit is all that the flow's next item
+    /// needs. An item may also need a second one while it connects, or the consent of its flow's limiter.
+    fn may_bypass_fair_sharing(&self, flow: K) -> bool {
+        let permits_in_use = self.permits;
+        let is_uncontended = permits_in_use * PLENTY_DIVISOR < self.limits.in_flight_max && self.ready.is_empty();
+        is_uncontended && !self.counts_connecting && !self.needs_permit(flow)
+    }
+}
+
+impl<K, T> FlowQueue<K, T> {
+    fn is_responsive_and_at_limit(&self) -> bool {
+        self.record.health() == Health::Answers && self.in_flight == self.allowed()
+    }
+
+    /// Updates the flow's rank in fair sharing after one item has replaced another. The flow must have no limiter.
+    fn note_successor_started(&mut self, turn: u64) {
+        self.turn = turn;
+        // Each response earns the flow a few starts with priority, and this was one.
+        self.record.credit = self.record.credit.saturating_sub(1);
+
+        let is_permitted_by_limiter = true;
+        self.stand(is_permitted_by_limiter);
     }
 }
 

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::recovery::probes::Probes;
-use crate::recovery::scan::Scan;
+use crate::recovery::scan::{DueOrder, Scan};
 use crate::recovery::sweep::{Reception, Sweep};
 use xcron_core::task::parked::ParkedRun;
 
@@ -31,7 +31,9 @@ const PENDING_PROBES_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cohort {
+    /// Runs that have not been retried since their receiver recovered.
     Untried,
+    /// Older runs, which have failed although the receiver worked.
     Suspects,
 }
 
@@ -39,49 +41,65 @@ impl Cohort {
     pub(super) const ALL: [Self; 2] = [Self::Untried, Self::Suspects];
 }
 
+/// The sign of a working receiver that starts a sweep.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    /// A parked run was woken as a probe, and has shown a recovery.
+    Probe,
+    /// A run has succeeded without being woken, which does not prove that the parked runs work again.
+    OrdinarySuccess,
+}
+
 #[derive(Debug, Default)]
 struct CohortState {
     /// `None` while the cohort is being probed.
     sweep: Option<Sweep>,
     /// The woken runs whose results are awaited, by position.
-    woken: BTreeMap<u128, ParkedRun>,
+    woken: BTreeMap<DueOrder, ParkedRun>,
     /// The position of a run that has succeeded in this round without being woken.
-    unprompted_success: Option<u128>,
+    unprompted_success: Option<DueOrder>,
     /// Whether a woken run has had a result in this round.
-    has_progressed: bool,
+    had_result_this_round: bool,
     probes: Probes,
 }
 
 /// The state of this node's probes and sweeps for one route's parked runs.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The position of the first untried run.
-    frontier: u128,
+    /// The frontier between the cohorts.
+    first_untried: DueOrder,
     /// Whether a sweep may have passed runs without waking them, so that the frontier is wrong.
-    has_missed_runs: bool,
+    has_overlooked_runs: bool,
     /// How many sweeps in a row have run out of credit, as happens while the receiver flaps.
     relapses: u32,
     cohorts: [CohortState; 2],
 }
 
 impl Backlog {
-    /// Starts the sweeps that the last round's successes call for, and stops waiting for requests that hang.
+    /// Acts on the results of the last round, for each of the two cohorts into which the waiting runs are divided. A
+    /// success starts a sweep, which retries the cohort's runs early, oldest first.
     pub(super) fn begin_round(&mut self) {
-        if self.has_missed_runs && !self.is_sweeping() {
-            self.has_missed_runs = false;
-            // Count every run as untried again, so that the next sweep finds those that were missed.
-            self.frontier = 0;
-        }
+        self.start_over_if_runs_were_overlooked();
 
         for cohort in Cohort::ALL {
-            if !std::mem::take(&mut self.state(cohort).has_progressed) {
-                self.leave_exhausted_scan(cohort);
+            // A sweep that can wake no more runs normally waits for its outstanding results. After a whole round
+            // without any, those requests may be hanging.
+            let is_stalled = !std::mem::take(&mut self.state(cohort).had_result_this_round);
+            if is_stalled {
+                self.move_on_if_scan_is_exhausted(cohort);
             }
+
             if let Some(position) = self.state(cohort).unprompted_success.take() {
-                // The success of a run that was not woken does not prove that the parked runs work again.
-                let is_recovery = false;
-                self.start_sweep(cohort, position, is_recovery);
+                self.start_sweep(cohort, position, Evidence::OrdinarySuccess);
             }
+        }
+    }
+
+    /// Counts every run as untried again once no sweep is under way, so that the next finds the overlooked runs.
+    fn start_over_if_runs_were_overlooked(&mut self) {
+        if self.has_overlooked_runs && !self.is_sweeping() {
+            self.has_overlooked_runs = false;
+            self.first_untried = 0;
         }
     }
 
@@ -98,7 +116,7 @@ impl Backlog {
     }
 
     /// Chooses the probe among the first runs of a scan. The caller must wake it.
-    pub(super) fn take_probe(&mut self, cohort: Cohort, runs: &[ParkedRun], now_ms: u64) -> Option<ParkedRun> {
+    pub(super) fn pick_probe(&mut self, cohort: Cohort, runs: &[ParkedRun], now_ms: u64) -> Option<ParkedRun> {
         let probe = *runs.iter().find(|run| run.probe_from_ms <= now_ms)?;
 
         let state = self.state(cohort);
@@ -110,7 +128,7 @@ impl Backlog {
     /// Returns where to read the next wave, and its size. `queued` runs wait for the limits of the route's flow.
     pub(super) fn next_wave(&mut self, cohort: Cohort, queued: usize) -> Option<(Scan, usize)> {
         if self.state(cohort).woken.is_empty() {
-            self.leave_exhausted_scan(cohort);
+            self.move_on_if_scan_is_exhausted(cohort);
         }
 
         let state = self.state(cohort);
@@ -119,10 +137,11 @@ impl Backlog {
         (size > 0).then(|| (sweep.scan.clone(), size))
     }
 
-    /// Advances the cohort's sweep past `runs`, the next parked runs that the caller must wake. No runs end the scan.
+    /// Records that the caller is about to wake `runs`, the next wave of a sweep (an early retry of a cohort's runs,
+    /// one range after another). An empty wave means that the current range is finished.
     ///
     /// Waking a run costs credit, which only successes earn back, so a sweep stops if the receiver keeps failing.
-    pub(super) fn take_wave(&mut self, cohort: Cohort, runs: &[ParkedRun], now_ms: u64) {
+    pub(super) fn record_wave(&mut self, cohort: Cohort, runs: &[ParkedRun], now_ms: u64) {
         let state = &mut self.cohorts[cohort as usize];
         let Some(sweep) = &mut state.sweep else { return };
         let Some(last) = runs.last() else {
@@ -130,18 +149,22 @@ impl Backlog {
         };
 
         sweep.scan.advance_past(last.position());
-        // The frontier is the position of the first run that no sweep has tried.
-        let moves_frontier = cohort == Cohort::Untried && sweep.is_first_scan;
-        if moves_frontier {
-            self.frontier = sweep.scan.positions.start;
+        // Only the first range starts at the oldest untried run, and so leaves none behind it.
+        let marks_runs_as_tried = cohort == Cohort::Untried && sweep.is_first_scan;
+        if marks_runs_as_tried {
+            self.first_untried = sweep.scan.positions.start;
         }
 
         for run in runs {
-            if run.not_before_ms <= now_ms {
+            let starts_now = run.not_before_ms <= now_ms;
+            if starts_now {
                 state.woken.insert(run.position(), *run);
-                sweep.spend_credit();
-            } else if moves_frontier {
-                // The run cannot earn credit in time, so it costs none. The frontier passes each run only once.
+            }
+
+            // A run that must wait, as for `Retry-After`, cannot earn its credit back in time. So it is free, but only
+            // the one time that it is marked as tried. Otherwise sweeps could wake it without bound.
+            let is_free = !starts_now && marks_runs_as_tried;
+            if is_free {
                 sweep.note_deferred();
             } else {
                 sweep.spend_credit();
@@ -149,71 +172,80 @@ impl Backlog {
         }
     }
 
-    /// Learns from an attempt of any run of the route. `was_parked` means that the run has waited out its backoff.
+    /// Learns from any attempt to this receiver whether its waiting runs should be retried early. `position` identifies
+    /// the run and sorts it by due time, and `was_parked` means that it has waited out a long backoff.
+    ///
     /// Returns whether a failed run should be tried again soon, regardless of its backoff.
-    pub(super) fn note_attempt(&mut self, position: u128, reception: Reception, was_parked: bool) -> bool {
+    pub(super) fn note_attempt(&mut self, position: DueOrder, reception: Reception, was_parked: bool) -> bool {
         for cohort in Cohort::ALL {
             if let Some(run) = self.state(cohort).woken.remove(&position) {
                 return self.note_woken_result(cohort, &run, reception);
             }
         }
 
-        // The run was not woken early, but its success suggests that parked runs may work too. For the suspects, which
-        // lie before the frontier and have failed while others succeeded, only one of their own counts.
+        // The run was not woken early, but its success suggests that parked runs may work too. The suspects have
+        // already failed while others succeeded, so for them only the success of another suspect is a good sign.
         if reception == Reception::Success {
             self.state(Cohort::Untried).unprompted_success = Some(position);
-            if was_parked && position < self.frontier {
+            let is_suspect = was_parked && position < self.first_untried;
+            if is_suspect {
                 self.state(Cohort::Suspects).unprompted_success = Some(position);
             }
         }
         false
     }
 
-    /// Handles the result of a run that was retried early, either by a sweep through all parked runs or as a single
-    /// probe. A probe that shows a recovery starts a sweep. Returns whether a failed run should be tried again soon.
+    /// Handles the result of a run that was retried early, either as a single probe or by a sweep through its whole
+    /// `cohort` (the waiting runs with a similar history). A probe that shows a recovery starts a sweep. Returns
+    /// whether a failed run should be tried again soon.
     fn note_woken_result(&mut self, cohort: Cohort, run: &ParkedRun, reception: Reception) -> bool {
         let state = self.state(cohort);
-        state.has_progressed = true;
+        state.had_result_this_round = true;
         if let Some(sweep) = &mut state.sweep {
             sweep.note_result(run.position(), reception);
             return reception != Reception::Success && sweep.grant_second_chance();
         }
 
-        let responds_again = run.was_unavailable && reception == Reception::Error;
+        // Even an error response shows that an unavailable receiver is back.
+        let responds_again = run.was_unavailable && reception == Reception::ErrorResponse;
         if reception == Reception::Success || responds_again {
-            let is_recovery = true;
-            self.start_sweep(cohort, run.position(), is_recovery);
+            self.start_sweep(cohort, run.position(), Evidence::Probe);
         }
         false
     }
 
     /// The woken runs whose results are awaited.
-    pub(super) fn woken(&self) -> impl Iterator<Item = &ParkedRun> {
+    pub(super) fn awaited_runs(&self) -> impl Iterator<Item = &ParkedRun> {
         self.cohorts.iter().flat_map(|state| state.woken.values())
     }
 
     /// Stops waiting for a woken run that this node will not attempt, for example because its task was deleted.
-    pub(super) fn forget(&mut self, run: &ParkedRun) {
+    pub(super) fn stop_awaiting(&mut self, run: &ParkedRun) {
         for state in &mut self.cohorts {
             state.woken.remove(&run.position());
         }
     }
 
     /// Makes all runs untried again, because this node has gained a group or has failed to wake some runs.
-    pub(super) fn note_missed_runs(&mut self) {
-        self.has_missed_runs = true;
+    pub(super) fn note_overlooked_runs(&mut self) {
+        self.has_overlooked_runs = true;
     }
 
     pub(super) fn is_sweeping(&self) -> bool {
         self.cohorts.iter().any(|state| state.sweep.is_some())
     }
 
-    /// Starts waking the cohort's parked runs in order, unless that is already under way. `is_recovery` means that a
-    /// probe, and not just any run, has shown that the receiver works.
-    fn start_sweep(&mut self, cohort: Cohort, success_position: u128, is_recovery: bool) {
+    pub(super) fn has_early_retries_under_way(&self) -> bool {
+        self.is_sweeping() || self.awaited_runs().next().is_some()
+    }
+
+    /// Starts retrying the cohort's runs ahead of their backoff, oldest first, unless that is already under way.
+    /// `success_position` is the place, by due time, of the run that has shown that the receiver works.
+    fn start_sweep(&mut self, cohort: Cohort, success_position: DueOrder, evidence: Evidence) {
         let positions = self.positions(cohort);
-        // The credit is the number of runs that may be woken without a success. Each relapse of the receiver halves it
-        // for the untried runs.
+        // The credit is the number of runs that may be woken without a success. Runs that are untried since the outage
+        // get plenty, halved for each relapse of the receiver. Suspects get little, because they have failed although
+        // the receiver worked.
         let credit = match cohort {
             Cohort::Untried => UNTRIED_CREDIT >> self.relapses,
             Cohort::Suspects => SUSPECT_CREDIT,
@@ -222,30 +254,32 @@ impl Backlog {
         let state = self.state(cohort);
         if state.sweep.is_none() {
             let mut sweep = Sweep::new(positions, success_position, credit);
-            sweep.is_recovery = is_recovery;
+            sweep.has_seen_recovery = evidence == Evidence::Probe;
             state.sweep = Some(sweep);
         }
     }
 
-    fn leave_exhausted_scan(&mut self, cohort: Cohort) {
+    fn move_on_if_scan_is_exhausted(&mut self, cohort: Cohort) {
         let Some(mut sweep) = self.state(cohort).sweep.take_if(|sweep| sweep.is_exhausted()) else {
             return;
         };
 
         if sweep.fall_back() {
             self.state(cohort).sweep = Some(sweep);
-        } else if cohort == Cohort::Untried && sweep.is_recovery {
+        } else if cohort == Cohort::Untried && sweep.has_seen_recovery {
             self.finish_recovery(&sweep);
         }
     }
 
-    /// Ends the sweep that woke the untried runs after their receiver had recovered. If failures used up its credit,
-    /// counts a relapse. Otherwise spends the remaining credit on the suspects: the older runs, which have failed
-    /// before although the receiver worked.
+    /// Ends the sweep that retried the waiting runs after their receiver had recovered.
+    ///
+    /// A sweep pays for each retry with credit, which successes earn. If none is left, the receiver has relapsed.
+    /// Otherwise the rest is spent on the suspects: older runs, which have failed before although the receiver worked.
     fn finish_recovery(&mut self, sweep: &Sweep) {
-        // The failures after the last success may be a new outage, so those runs stay untried.
-        if let Some(position) = sweep.failing_from {
-            self.frontier = self.frontier.min(position);
+        // The failures after the last success may be a new outage. Those runs have had no fair try, so count them as
+        // untried again.
+        if let Some(position) = sweep.oldest_failure_since_success {
+            self.first_untried = self.first_untried.min(position);
         }
 
         if sweep.spare_credit() == 0 {
@@ -254,15 +288,15 @@ impl Backlog {
         }
         self.relapses = 0;
 
-        // A receiver that flaps can leave good runs among the earlier suspects.
-        let follow_up = Sweep::new(0..sweep.start, sweep.start, sweep.spare_credit());
+        // A receiver that flaps can leave good runs among the suspects.
+        let follow_up = sweep.follow_up_on_older_runs();
         self.state(Cohort::Suspects).sweep.get_or_insert(follow_up);
     }
 
-    fn positions(&self, cohort: Cohort) -> Range<u128> {
+    fn positions(&self, cohort: Cohort) -> Range<DueOrder> {
         match cohort {
-            Cohort::Untried => self.frontier..u128::MAX,
-            Cohort::Suspects => 0..self.frontier,
+            Cohort::Untried => self.first_untried..DueOrder::MAX,
+            Cohort::Suspects => 0..self.first_untried,
         }
     }
 

@@ -28,8 +28,9 @@ pub(super) struct RouteLister {
 }
 
 impl RouteLister {
-    /// Lists the routes that have parked runs in any of the groups. A namespace with too many routes gets one page of
-    /// them, and the next call continues with the following page.
+    /// Lists the routes (receiver endpoints) for which any of the Raft groups has runs that wait for a distant retry. A
+    /// namespace with too many routes gets one page of them, in the order of their hashes, and the next call continues
+    /// with the following page.
     pub(super) async fn list(&mut self, groups: &[Group]) -> Result<Vec<ListedRoute>, StoreError> {
         let mut namespaces = BTreeMap::new();
         for group in groups {
@@ -41,18 +42,20 @@ impl RouteLister {
         for (namespace, mut routes) in namespaces {
             // The one route beyond the limit is where the next page starts.
             if routes.len() > ROUTES_PER_NAMESPACE_MAX
-                && let Some((number, _)) = routes.pop_last()
+                && let Some((route_hash, _)) = routes.pop_last()
             {
-                self.resume_at.insert(namespace, number);
+                self.resume_at.insert(namespace, route_hash);
             }
             listed.extend(routes.into_values());
         }
         Ok(listed)
     }
 
-    /// Adds the routes that have parked runs in `group` to `namespaces`, keyed by namespace hash and route number.
-    /// Reads only the first run of each route. A namespace keeps its lowest routes, up to the limit plus one, which
-    /// marks the start of its next page.
+    /// Adds to `namespaces` the routes for which `group` has parked runs, those that wait for a distant retry.
+    ///
+    /// A route stands for one flow, one host and similar paths, and its `number` is their hash. Both the index and
+    /// `namespaces` are sorted by namespace hash and then by that number, so only the first run of each route is read.
+    /// A namespace keeps its lowest routes, up to the limit plus one, which marks the start of its next page.
     async fn add_routes_of(
         &self,
         group: &Group,
@@ -142,17 +145,19 @@ pub(super) async fn read(
 async fn read_group(group: &Group, mut from: Vec<u8>, end: &[u8], limit: usize) -> Result<Vec<ParkedRun>, StoreError> {
     let mut runs = Vec::new();
     loop {
+        // Callers make many short reads in a row, so let other tasks run now and then.
         tokio::task::consume_budget().await;
         let page = group
             .store()
             .rows_between::<ParkedRow>(&from, end, limit - runs.len())?;
         runs.extend(page.found.into_iter().map(|(_, row)| row.run));
 
+        // The store stops a read early if it has had to skip too many deleted rows.
         match page.stopped_at {
             Some(position) if runs.len() < limit => from = position,
             _ => return Ok(runs),
         }
-        // The scan has stepped over many removed rows, which takes long enough to delay other work.
+        // Such a read is slow, so always yield before the next.
         tokio::task::yield_now().await;
     }
 }

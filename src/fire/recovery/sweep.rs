@@ -6,13 +6,13 @@
 
 use std::ops::Range;
 
-use crate::recovery::scan::Scan;
+use crate::recovery::scan::{DueOrder, Scan};
 
 const CREDIT_PER_SUCCESS: usize = 4;
 /// Bounds the requests to a receiver that fails again after many successes.
 const CREDIT_MAX: usize = 1_024;
 /// The initial credit for the neighbours on each side of a successful run.
-const NEIGHBOUR_CREDIT: usize = 8;
+const FALLBACK_CREDIT_MIN: usize = 8;
 /// After this many attempts in a row have found the receiver unavailable, the remaining credit is dropped.
 const UNAVAILABLE_STREAK_MAX: usize = 32;
 /// A sweep may always have this many runs queued or in flight, so that a steady load of new runs cannot starve it.
@@ -23,7 +23,7 @@ const WOKEN_MIN: usize = 4;
 pub(crate) enum Reception {
     Success,
     /// The receiver handled the request, and responded with an error.
-    Error,
+    ErrorResponse,
     Unavailable,
 }
 
@@ -37,14 +37,14 @@ pub(super) struct Sweep {
     pub(super) is_first_scan: bool,
     credit: usize,
     /// The position at which the first scan began.
-    pub(super) start: u128,
+    start: DueOrder,
     successes: usize,
     /// Whether a parked run has shown signs of a recovery. If not, only new runs succeed, and the parked ones are at fault.
-    pub(super) is_recovery: bool,
+    pub(super) has_seen_recovery: bool,
     second_chances: usize,
     unavailable_streak: usize,
     /// The position of the oldest run that has failed since the last success.
-    pub(super) failing_from: Option<u128>,
+    pub(super) oldest_failure_since_success: Option<DueOrder>,
     /// How many runs the results since the last wave allow in the next one.
     next_wave_bonus: usize,
 }
@@ -53,7 +53,7 @@ impl Sweep {
     /// Starts a sweep, which wakes the parked runs at `positions` from the oldest on, because the run at
     /// `success_position` has shown that the receiver works. `credit` is the number of runs that it may wake without a
     /// further success.
-    pub(super) fn new(positions: Range<u128>, success_position: u128, credit: usize) -> Self {
+    pub(super) fn new(positions: Range<DueOrder>, success_position: DueOrder, credit: usize) -> Self {
         let middle = success_position.clamp(positions.start, positions.end);
         Self {
             // If the oldest runs keep failing, try the neighbours of the successful run. The last entry goes first.
@@ -66,12 +66,19 @@ impl Sweep {
             is_first_scan: true,
             credit,
             successes: 0,
-            is_recovery: false,
+            has_seen_recovery: false,
             second_chances: 0,
             unavailable_streak: 0,
-            failing_from: None,
+            oldest_failure_since_success: None,
             next_wave_bonus: 0,
         }
+    }
+
+    /// Returns a sweep that spends this one's spare credit on the runs before its start.
+    pub(super) fn follow_up_on_older_runs(&self) -> Self {
+        let older_runs = 0..self.start;
+        let nearest_to_successes = self.start;
+        Self::new(older_runs, nearest_to_successes, self.spare_credit())
     }
 
     /// The number of runs to wake now. `woken` of the sweep's runs have no result yet, and `queued` runs of any kind
@@ -94,10 +101,10 @@ impl Sweep {
         self.next_wave_bonus += 2;
     }
 
-    /// Records the result of a woken run. A success earns credit to wake more runs, and makes room for two in the next
-    /// wave, so that waves double. A failure makes room for only one. A receiver that stays unavailable loses all
-    /// credit.
-    pub(super) fn note_result(&mut self, position: u128, reception: Reception) {
+    /// Records the result of a woken run, whose place by due time is `position`. A success earns credit to wake more
+    /// runs, and makes room for two in the next wave, so that waves double. A failure makes room for only one. A
+    /// receiver that stays unavailable loses all credit.
+    pub(super) fn note_result(&mut self, position: DueOrder, reception: Reception) {
         if reception == Reception::Unavailable {
             self.unavailable_streak += 1;
         } else {
@@ -109,13 +116,15 @@ impl Sweep {
 
         if reception == Reception::Success {
             self.successes += 1;
-            self.is_recovery = true;
+            self.has_seen_recovery = true;
             self.credit = CREDIT_MAX.min(self.credit + CREDIT_PER_SUCCESS);
             self.next_wave_bonus += 2;
-            self.failing_from = None;
+            self.oldest_failure_since_success = None;
         } else {
             self.next_wave_bonus += 1;
-            self.failing_from = Some(self.failing_from.map_or(position, |oldest| oldest.min(position)));
+            // If no success follows, these failures may be a new outage, and the next sweep starts with them.
+            let oldest = self.oldest_failure_since_success.unwrap_or(position);
+            self.oldest_failure_since_success = Some(oldest.min(position));
         }
     }
 
@@ -136,8 +145,10 @@ impl Sweep {
         self.credit.min(self.successes * CREDIT_PER_SUCCESS)
     }
 
-    /// Moves on to the next range of parked runs, after the current one has run out of runs or credit. Returns `false`
-    /// if none is left, so that the sweep is over.
+    /// Moves on to the next range of runs to retry early, after the current one has run out of runs or of credit (the
+    /// number of retries allowed without another success). Returns `false` if no range is left.
+    ///
+    /// The first range starts with the oldest run. The fallbacks lie on either side of a run that has succeeded.
     pub(super) fn fall_back(&mut self) -> bool {
         if self.is_first_scan {
             // Leave out the runs that the first scan has already woken.
@@ -152,7 +163,7 @@ impl Sweep {
         };
         self.scan = next;
         self.is_first_scan = false;
-        self.credit = self.credit.max(NEIGHBOUR_CREDIT);
+        self.credit = self.credit.max(FALLBACK_CREDIT_MIN);
         self.unavailable_streak = 0;
         true
     }

@@ -10,16 +10,17 @@ use parking_lot::Mutex;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::fired::{Ended, Fired, Settled};
-use crate::dispatch::outcomes::Begun;
+use crate::dispatch::outcomes::{AT_ONCE, ActiveRun};
 use crate::dispatch::{Dispatcher, Queued};
 use crate::window::Window;
 use xcron_cluster::raft::Group;
 use xcron_core::batch::{self, Item};
 use xcron_core::due::DueAttempt;
 use xcron_core::retry::TargetAnswer;
+use xcron_core::target::Target;
 use xcron_core::task::Captured;
-use xcron_outbound::deliver::{Attempt, Batched, Delivered, Extras, MaySend, Reading};
-use xcron_types::id::FireId;
+use xcron_outbound::deliver::{Attempt, Batched, Delivered, Extras, Learned, MaySend, Reading};
+use xcron_types::id::{FireId, GroupId};
 use xcron_types::task::Capture;
 
 /// Maximum number of times a batch request is built. It is rebuilt whenever one of its runs fails the check just before
@@ -27,9 +28,12 @@ use xcron_types::task::Capture;
 const BUILDS_MAX: usize = 8;
 const TOO_LARGE: u16 = 413;
 
+/// One flag per member of a batch, which the pre-send check sets to `true` if that run must not be sent.
+type Refusals = Mutex<Vec<bool>>;
+
 /// One run of a batch.
 pub(super) struct Member {
-    begun: Begun,
+    active: ActiveRun,
     task: Box<Fired>,
     attempt: DueAttempt,
     id: FireId,
@@ -44,10 +48,10 @@ struct GroupRuns {
 }
 
 impl Member {
-    pub(super) fn new(begun: Begun, task: Box<Fired>, attempt: DueAttempt, next_step: NextStep) -> Self {
-        let id = task.state.run(attempt.fire).id(begun.fire.key);
+    pub(super) fn new(active: ActiveRun, task: Box<Fired>, attempt: DueAttempt, next_step: NextStep) -> Self {
+        let id = task.state.run(attempt.fire).id(active.run.key);
         Self {
-            begun,
+            active,
             task,
             attempt,
             id,
@@ -61,13 +65,22 @@ impl Member {
             task: &self.task.id,
             due_ms: self.attempt.fire.due_ms,
             attempt: self.attempt.attempt,
-            generation: self.begun.fire.generation,
+            generation: self.active.run.generation,
             body: &self.task.body,
         }
     }
 
-    fn unsent(self, next_step: NextStep) -> (Begun, AttemptReport) {
-        (self.begun, AttemptReport::nothing(next_step))
+    fn is_retry(&self) -> bool {
+        self.attempt.attempt > 1
+    }
+
+    /// The run's Raft group, and the generation of the leadership under which the run was queued.
+    fn leadership(&self) -> (GroupId, u64) {
+        (self.active.run.group, self.active.run.generation)
+    }
+
+    fn unsent(self, next_step: NextStep) -> (ActiveRun, AttemptReport) {
+        (self.active, AttemptReport::nothing(next_step))
     }
 }
 
@@ -75,15 +88,18 @@ impl Dispatcher {
     /// Sends the members in one request, and returns each run's outcome and next step.
     ///
     /// Every run is checked once more just before the request is written. If one fails that check, for example because
-    /// its task was deleted, the request is rebuilt without it. Runs that remain unsent are requeued.
+    /// its task was deleted, the request is rebuilt without it. Runs that remain unsent are requeued. `permit_holder`
+    /// is the run whose concurrency permit the request uses.
     pub(super) async fn send_batch(
         &self,
         permit_holder: Queued,
         mut members: Vec<Member>,
-    ) -> Vec<(Begun, AttemptReport)> {
+    ) -> Vec<(ActiveRun, AttemptReport)> {
         let parts = &self.0.parts;
+        let flow = permit_holder.target;
         let mut reports = Vec::with_capacity(members.len());
-        members.sort_by_key(|member| member.begun.fire.group);
+        // The checks are made per Raft group, so keep each group's runs together.
+        members.sort_by_key(|member| member.active.run.group);
 
         for _ in 0..BUILDS_MAX {
             let Some(first) = members.first() else { break };
@@ -101,7 +117,8 @@ impl Dispatcher {
             }
 
             let (request, reading) = self.build_batch_request(&members, now_ms);
-            let batched = reading.batch.clone();
+            // While reading the response, the sender fills this shared list with the runs that the receiver rejects.
+            let run_results = reading.batch.clone();
             let extras = Extras {
                 reading,
                 report_to: None,
@@ -109,38 +126,33 @@ impl Dispatcher {
             let first_run = (&*first.task, first.attempt);
 
             let began = parts.clock.monotonic();
-            let refused = Arc::default();
-            let may_send = self.may_send_all(permit_holder, &members, &refused);
-            let ((delivered, captured), learned) =
-                self.deliver(permit_holder, first_run, request, extras, may_send).await;
+            let (pre_send_check, refusals) = self.build_pre_send_check(permit_holder, &members);
+            let ((delivered, captured), connection_info) = self
+                .deliver(permit_holder, first_run, request, extras, pre_send_check)
+                .await;
 
             match delivered {
                 Delivered::Ended { answer, is_sent } => {
                     parts.metrics.batches.inc();
-                    if self.handle_too_large(permit_holder, &members, answer) {
+                    if self.handle_too_large(flow, &members, answer) {
                         // Make the runs due again at once, so that they form smaller batches.
-                        reports.extend(members.into_iter().map(|member| member.unsent(NextStep::Defer(0))));
+                        let due_again = |member: Member| member.unsent(NextStep::Defer(AT_ONCE));
+                        reports.extend(members.into_iter().map(due_again));
                         return reports;
                     }
 
-                    let runs = members.len() as u64;
-                    let response = (answer, is_sent, learned);
-                    let batch_result =
-                        self.count_request(permit_holder.target, first_run, response, (began, now_ms), runs);
+                    // `count_request` updates the metrics, and returns the response together with its duration.
+                    let run_count = members.len() as u64;
+                    let response = (answer, is_sent, connection_info);
+                    let timed_response = self.count_request(flow, first_run, response, (began, now_ms), run_count);
+                    let run_results = run_results.as_deref();
                     for member in members {
-                        reports.push(self.member_report(member, batch_result, batched.as_deref(), captured.as_deref()));
+                        reports.push(self.member_report(member, timed_response, run_results, captured.as_deref()));
                     }
                     return reports;
                 }
-                Delivered::Withdrawn => {
-                    // Nothing was sent. Remove the runs that failed the pre-send check, and try again with the rest.
-                    let mut refusals = std::mem::take(&mut *refused.lock()).into_iter();
-                    for member in members.extract_if(.., |_| refusals.next().unwrap_or(true)) {
-                        let Begun { fire, group, .. } = &member.begun;
-                        let next_step = self.after_withdrawal(group, *fire, (&member.task, member.attempt), learned);
-                        reports.push(member.unsent(next_step));
-                    }
-                }
+                // Nothing was sent, so try again with the runs that passed the check.
+                Delivered::Withdrawn => self.remove_refused(&mut members, &refusals, connection_info, &mut reports),
                 Delivered::NotTried(limit) => {
                     self.log_not_tried(limit);
                     break;
@@ -152,36 +164,57 @@ impl Dispatcher {
         reports
     }
 
-    /// Removes the runs that may not start now, and returns their next steps. The pre-send check is not enough,
-    /// because a connection that fails never reaches that check, and still counts as an attempt.
-    fn remove_blocked(&self, members: &mut Vec<Member>) -> Vec<(Begun, AttemptReport)> {
+    /// Removes the runs that failed the pre-send check from `members`, and adds their next steps to `reports`. If the
+    /// request was withdrawn before that check, `refusals` is empty and all runs are removed.
+    fn remove_refused(
+        &self,
+        members: &mut Vec<Member>,
+        refusals: &Refusals,
+        connection_info: Learned,
+        reports: &mut Vec<(ActiveRun, AttemptReport)>,
+    ) {
+        let mut is_refused = std::mem::take(&mut *refusals.lock()).into_iter();
+        for member in members.extract_if(.., |_| is_refused.next().unwrap_or(true)) {
+            let ActiveRun { run, group, .. } = &member.active;
+            let next_step = self.after_withdrawal(group, *run, (&member.task, member.attempt), connection_info);
+            reports.push(member.unsent(next_step));
+        }
+    }
+
+    /// Removes the runs that may not start now, and returns their next steps. A run may start if its task is unchanged,
+    /// it is due by a trusted clock, and this node still leads its Raft group.
+    ///
+    /// The same is checked again once the connection is open. That alone is not enough, because a failure to connect
+    /// already counts as an attempt.
+    fn remove_blocked(&self, members: &mut Vec<Member>) -> Vec<(ActiveRun, AttemptReport)> {
         // `may_fire` checks the group's leader lease. The members are sorted by group, so remembering the latest result
         // avoids repeating that check.
         let mut last_lease_check = None;
 
         let blocked = members.extract_if(.., |member| {
-            let Begun { fire, group, .. } = &member.begun;
+            let ActiveRun { run, group, .. } = &member.active;
             let may_fire = match last_lease_check {
-                Some((group_id, may_fire)) if group_id == fire.group => may_fire,
+                Some((group_id, may_fire)) if group_id == run.group => may_fire,
                 _ => group.may_fire(),
             };
-            last_lease_check = Some((fire.group, may_fire));
+            last_lease_check = Some((run.group, may_fire));
 
-            let Err(obstacle) = self.look(*fire, member.attempt, || may_fire) else {
+            let start_check = self.look(*run, member.attempt, || may_fire);
+            let Err(obstacle) = start_check else {
                 return false;
             };
-            member.next_step = obstacle.next_step(*fire, &member.task.state);
+            member.next_step = obstacle.next_step(*run, &member.task.state);
             true
         });
 
         blocked
-            .map(|member| (member.begun, AttemptReport::nothing(member.next_step)))
+            .map(|member| (member.active, AttemptReport::nothing(member.next_step)))
             .collect()
     }
 
-    /// Returns whether the target rejected a batch of several runs with 413, and remembers a lower size limit if so.
-    /// The runs are then requeued for smaller batches without using up an attempt.
-    fn handle_too_large(&self, permit_holder: Queued, members: &[Member], answer: TargetAnswer) -> bool {
+    /// Adapts the flow's limit on batch size if the receiver has rejected the request with 413. Returns whether the
+    /// runs should be sent again in smaller batches, which is impossible for a single run.
+    fn handle_too_large(&self, flow: Target, members: &[Member], answer: TargetAnswer) -> bool {
         let is_too_large = matches!(answer, TargetAnswer::Status { code: TOO_LARGE, .. });
         if !is_too_large || members.iter().any(|member| member.task.success.includes(TOO_LARGE)) {
             return false;
@@ -194,10 +227,10 @@ impl Dispatcher {
             .sum();
         let namespace = members[0].task.id.namespace();
         let now = self.0.parts.clock.monotonic();
-        self.0
-            .speeds
+        let flow_statistics = &self.0.speeds;
+        flow_statistics
             .lock()
-            .note_too_large(permit_holder.target, namespace, runs, bytes, now);
+            .adapt_batch_size_limit(flow, namespace, runs, bytes, now);
 
         runs > 1
     }
@@ -212,13 +245,14 @@ impl Dispatcher {
         let request = Attempt {
             body: batch::body(members.iter().map(Member::item)).into(),
             fire_id: batch_id.into(),
-            needs_own_connection: members.iter().any(|member| member.attempt.attempt > 1),
-            ..first.task.request(first.begun.fire, first.attempt, now_ms)
+            // Retries avoid pooled connections, which the receiver may be closing at this very moment.
+            needs_own_connection: members.iter().any(Member::is_retry),
+            ..first.task.request(first.active.run, first.attempt, now_ms)
         };
         let reading = self.batch_reading(members);
 
         let runs = members.iter().map(|member| (&*member.task, member.attempt));
-        (self.marked(request, runs), reading)
+        (self.with_restore_header(request, runs), reading)
     }
 
     /// Combines the members' settings for reading the response.
@@ -248,45 +282,55 @@ impl Dispatcher {
         }
     }
 
-    /// Builds the batch's pre-send check, which passes only if every run may be sent. The check stores one flag per
-    /// member in `refused`, `true` for those that failed.
-    fn may_send_all(&self, permit_holder: Queued, members: &[Member], refused: &Arc<Mutex<Vec<bool>>>) -> MaySend {
-        let leadership_of = |member: &Member| (member.begun.fire.group, member.begun.fire.generation);
+    /// Builds the check that the sender calls once the connection is open, which passes only if every run may still be
+    /// sent. Also returns the list in which the check flags the members that failed.
+    ///
+    /// `permit_holder` is the run whose concurrency permit the request uses.
+    fn build_pre_send_check(&self, permit_holder: Queued, members: &[Member]) -> (MaySend, Arc<Refusals>) {
+        let refusals = Arc::new(Refusals::default());
         let mut groups = Vec::new();
-        for chunk in members.chunk_by(|member, next| leadership_of(member) == leadership_of(next)) {
+        for chunk in members.chunk_by(|member, next| member.leadership() == next.leadership()) {
             groups.push(GroupRuns {
-                group: chunk[0].begun.group.clone(),
-                runs: chunk.iter().map(|member| (member.begun.fire, member.attempt)).collect(),
+                group: chunk[0].active.group.clone(),
+                runs: chunk.iter().map(|member| (member.active.run, member.attempt)).collect(),
             });
         }
 
         let dispatcher = self.clone();
-        let refused = refused.clone();
-        Box::new(move || {
-            // The check runs once the connection is open, which may allow other fires to start.
-            if dispatcher.note_connected(permit_holder) {
+        let shared_refusals = refusals.clone();
+        let check: MaySend = Box::new(move || {
+            // On a node that is short of file descriptors, a request holds a second permit until it has connected.
+            let has_freed_permit = dispatcher.note_connected(permit_holder);
+            if has_freed_permit {
                 dispatcher.start_allowed();
             }
 
-            let mut refused = refused.lock();
-            *refused = groups.iter().flat_map(|runs| dispatcher.refusals(runs)).collect();
+            let mut refused = shared_refusals.lock();
+            *refused = groups
+                .iter()
+                .flat_map(|runs| dispatcher.refuse_or_mark_in_flight(runs))
+                .collect();
             !refused.contains(&true)
-        })
+        });
+        (check, refusals)
     }
 
     /// Runs the pre-send check for one group. Returns `true` for each run that must not be sent, and marks the others
     /// as in flight.
-    fn refusals(&self, GroupRuns { group, runs }: &GroupRuns) -> Vec<bool> {
+    fn refuse_or_mark_in_flight(&self, GroupRuns { group, runs }: &GroupRuns) -> Vec<bool> {
         let parts = &self.0.parts;
         let may_fire = !self.0.is_stopping.load(Ordering::SeqCst) && group.may_fire();
         let now_ms = parts.trusted_clock.wall_ms();
 
+        // The group's window tracks its started runs. `pass` marks one as in flight, unless its task has changed or is
+        // being deleted.
         let check_runs = |window: &mut Window| {
             let mut refusals = Vec::with_capacity(runs.len());
-            for (fire, attempt) in runs {
+            for (run, attempt) in runs {
+                let due_ms = attempt.fire.due_ms;
                 let is_due = now_ms.is_some_and(|now_ms| now_ms >= attempt.not_before_ms);
-                let may_send = may_fire && is_due && window.pass(&fire.ticket(), attempt.fire.due_ms);
-                refusals.push(!may_send);
+                let is_in_flight = may_fire && is_due && window.pass(&run.ticket(), due_ms);
+                refusals.push(!is_in_flight);
             }
             refusals
         };
@@ -298,36 +342,38 @@ impl Dispatcher {
 
     /// Derives one run's outcome from the result of the whole batch request.
     ///
-    /// `batched` says which runs the response lists as failed, and `captured` is the response as kept for the history.
+    /// `run_results` says which runs the response lists as failed, and `captured` is the response as kept for the
+    /// history.
     fn member_report(
         &self,
         member: Member,
         batch_result: Ended,
-        batched: Option<&Batched>,
+        run_results: Option<&Batched>,
         captured: Option<&Captured>,
-    ) -> (Begun, AttemptReport) {
+    ) -> (ActiveRun, AttemptReport) {
         let Member {
-            begun,
+            active,
             task,
             attempt,
             id,
             next_step,
         } = member;
+        let response_rules = &task.reading;
 
         // A successful response can still reject individual runs in its body.
         let mut result = batch_result;
         let mut rejection = None;
-        let mut keeps_response = task.reading.capture != Capture::Never;
+        let mut keeps_response = response_rules.capture != Capture::Never;
         if let TargetAnswer::Status { code, .. } = batch_result.answer {
-            if let Some(batched) = batched
+            if let Some(run_results) = run_results
                 && task.success.includes(code)
             {
-                rejection = batched.rejection(id);
+                rejection = run_results.rejection(id);
             }
             if rejection.is_some() {
                 result.answer = batch_result.answer.rejected();
             }
-            keeps_response = task.reading.keeps(code, rejection.is_some());
+            keeps_response = response_rules.keeps(code, rejection.is_some());
         }
 
         // Each run stores its own copy of the response, with its own rejection.
@@ -340,17 +386,17 @@ impl Dispatcher {
             *stored = rejection;
         }
 
-        self.count_run(begun.fire.target, (&task, attempt), result);
+        self.count_run(active.run.target, (&task, attempt), result);
 
-        let settled = Settled {
+        let outcome = Settled {
             captured,
-            ..self.settle(&begun.group, begun.fire, &task, attempt, result)
+            ..self.settle(&active.group, active.run, &task, attempt, result)
         };
+        let may_delay_log_write = matches!(next_step, NextStep::Nothing) && task.may_wait(&outcome);
         let report = AttemptReport {
-            may_wait: matches!(next_step, NextStep::Nothing) && task.may_wait(&settled),
-            settle: Some(settled),
-            ..AttemptReport::nothing(next_step)
+            may_wait: may_delay_log_write,
+            ..AttemptReport::with_outcome(outcome, next_step)
         };
-        (begun, report)
+        (active, report)
     }
 }

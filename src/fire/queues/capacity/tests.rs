@@ -24,7 +24,7 @@ fn play(mut application: impl FnMut(u64) -> (u64, LoadSignal)) -> (u64, u64) {
 
             let (_, signal) = requests.remove(ended);
             capacity.note(signal, requests.len() + 1, 1, Duration::from_millis(now_ms));
-            resting_until_ms = now_ms + u64::from(capacity.rest().subsec_millis());
+            resting_until_ms = now_ms + u64::from(capacity.busy_pause().subsec_millis());
             match signal {
                 LoadSignal::Busy => busy += 1,
                 _ => served += 1,
@@ -43,7 +43,12 @@ fn processes(slots: &[usize], handler_ms: u64) -> impl FnMut(u64) -> (u64, LoadS
             return (now_ms + 1, LoadSignal::Busy);
         };
         *slot = now_ms + handler_ms;
-        (*slot, LoadSignal::Served(Some(Duration::ZERO)))
+        (
+            *slot,
+            LoadSignal::Served {
+                transit: Some(Duration::ZERO),
+            },
+        )
     }
 }
 
@@ -82,7 +87,12 @@ fn the_queue_in_front_of_single_threaded_workers_stays_short() {
         let wait_ms = u64::saturating_sub(*worker, now_ms);
         longest_wait_ms = longest_wait_ms.max(wait_ms);
         *worker = now_ms + wait_ms + 50;
-        (*worker, LoadSignal::Served(Some(Duration::from_millis(wait_ms))))
+        (
+            *worker,
+            LoadSignal::Served {
+                transit: Some(Duration::from_millis(wait_ms)),
+            },
+        )
     });
 
     assert!(

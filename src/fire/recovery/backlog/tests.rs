@@ -62,14 +62,14 @@ impl Model {
                 let random = (self.requests.len() as u128).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
                 let scans = self.backlog.probe_scans(cohort, random);
                 let candidates: Vec<_> = scans.iter().flat_map(|scan| self.read(scan, 1)).collect();
-                let probe = self.backlog.take_probe(cohort, &candidates, 0);
+                let probe = self.backlog.pick_probe(cohort, &candidates, 0);
                 self.send(Vec::from_iter(probe), &mut receiver);
             }
 
             for cohort in Cohort::ALL {
                 while let Some((scan, size)) = self.backlog.next_wave(cohort, 0) {
                     let wave = self.read(&scan, size);
-                    self.backlog.take_wave(cohort, &wave, 0);
+                    self.backlog.record_wave(cohort, &wave, 0);
                     self.send(wave, &mut receiver);
                 }
             }
@@ -86,7 +86,7 @@ impl Model {
 fn failing_if(is_broken: impl Fn(u64) -> bool) -> impl FnMut(u64) -> Reception {
     move |number| {
         if is_broken(number) {
-            Reception::Error
+            Reception::ErrorResponse
         } else {
             Reception::Success
         }
@@ -141,7 +141,7 @@ fn successes_of_new_runs_do_not_wake_the_runs_that_always_fail() {
 
     for _ in 0..50 {
         model.deliver_a_new_run();
-        model.play(1, |_| Reception::Error);
+        model.play(1, |_| Reception::ErrorResponse);
     }
     assert_eq!(model.requests.len(), 50);
 }
@@ -160,7 +160,7 @@ fn a_request_that_is_dropped_during_the_recovery_is_repeated() {
     let mut is_dropped = true;
     model.play(1, |number| {
         if number % 20 == 0 || (number == 777 && std::mem::take(&mut is_dropped)) {
-            Reception::Error
+            Reception::ErrorResponse
         } else {
             Reception::Success
         }
@@ -175,7 +175,7 @@ fn the_runs_of_a_gained_group_are_not_taken_for_suspects() {
     model.play(1, failing_if(|number| number < 100));
 
     model.park(50..51);
-    model.backlog.note_missed_runs();
+    model.backlog.note_overlooked_runs();
     model.deliver_a_new_run();
     model.play(1, failing_if(|number| number != 50));
     assert_eq!(model.parked.len(), 99);
@@ -188,7 +188,7 @@ fn a_full_queue_limits_a_sweep_to_a_few_runs() {
     model.backlog.begin_round();
 
     let (scan, size) = model.backlog.next_wave(Cohort::Untried, 1_000).expect("a first wave");
-    model.backlog.take_wave(Cohort::Untried, &model.read(&scan, size), 0);
+    model.backlog.record_wave(Cohort::Untried, &model.read(&scan, size), 0);
     assert_eq!((size, model.backlog.next_wave(Cohort::Untried, 1_000)), (4, None));
 }
 
@@ -197,7 +197,7 @@ proptest! {
 
     #[test]
     fn a_flap_costs_requests_in_proportion_to_its_successes(successes in 1..300_usize, is_error: bool) {
-        let failure = if is_error { Reception::Error } else { Reception::Unavailable };
+        let failure = if is_error { Reception::ErrorResponse } else { Reception::Unavailable };
         let mut model = Model::with(0..5_000);
         for _ in 0..10 {
             model.play(ROUNDS_PER_MINUTE, crashing_after(successes, failure));
@@ -212,10 +212,10 @@ proptest! {
     ) {
         let mut model = Model::with(0..2_000);
         for (successes, is_error) in flaps {
-            let failure = if is_error { Reception::Error } else { Reception::Unavailable };
+            let failure = if is_error { Reception::ErrorResponse } else { Reception::Unavailable };
             let mut flapping = crashing_after(successes, failure);
             model.play(2, |number| match flapping(number) {
-                Reception::Success if number % broken_every == 0 => Reception::Error,
+                Reception::Success if number % broken_every == 0 => Reception::ErrorResponse,
                 reception => reception,
             });
         }
