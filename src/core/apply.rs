@@ -49,8 +49,8 @@ pub use crate::view::View;
 pub use batch::Batch;
 pub use changes::{Changes, DueChange, FacetChange, IdChange, Tally};
 pub use timers::{DueEntry, TimerKind, timers_of};
+pub(crate) use touched::LoadedTask;
 use touched::TaskChange;
-pub(crate) use touched::Touched;
 
 impl<V: View> Batch<'_, V> {
     /// Applies one operation. An error comes from the view: drop the batch then; nothing of it was written.
@@ -65,9 +65,9 @@ impl<V: View> Batch<'_, V> {
         if matches!(op, Op::Ledger(_)) {
             self.put_row(LedgersKept::key([], self.view.home()), &LedgersKept)?;
         }
-        let before = self.before(op)?;
+        let before = self.snapshot_before(op)?;
         let reply = self.execute(op)?;
-        let defined = self.defined.take();
+        let defined = self.ledger_to_update.take();
         if let Some(key) = defined {
             self.define_ledger(key)?;
         }
@@ -80,7 +80,7 @@ impl<V: View> Batch<'_, V> {
             (None, None) => {}
         }
         if let Some(key) = op.ends_fires_of() {
-            self.follow_fixed_delay(key)?;
+            self.start_fixed_delay(key)?;
             self.after_outcomes(key)?;
             self.archive(key)?;
         }
@@ -102,17 +102,17 @@ impl<V: View> Batch<'_, V> {
             Op::Delete(delete) => self.delete(delete),
             Op::Claim(claim) => self.claim(claim),
             Op::Settle(settle) => self.settle(settle),
-            Op::Attempted(settle, captured) => self.attempted(settle, captured.as_deref()),
-            Op::Job(op) => self.job(op),
+            Op::Attempted(settle, captured) => self.record_attempt_and_response(settle, captured.as_deref()),
+            Op::Job(op) => self.apply_job_op(op),
             Op::Alert(op) => self.alert(op),
             Op::Runs(op) => self.runs(op),
-            Op::Tracking(op) => self.tracking(op),
-            Op::Period(op) => self.period(op),
-            Op::Ledger(op) => self.ledger(op),
+            Op::Tracking(op) => self.apply_tracking_op(op),
+            Op::Period(op) => self.apply_period_op(op),
+            Op::Ledger(op) => self.apply_ledger_op(op),
             Op::ChangeSchedule(replace, change) => self.change_schedule(replace, change),
-            Op::Lifecycle(op) => self.lifecycle(op),
-            Op::Calendar(op) => self.calendar(op),
-            Op::With(terms, op) => self.with_terms(terms, op),
+            Op::Lifecycle(op) => self.apply_lifecycle_op(op),
+            Op::Calendar(op) => self.apply_calendar_op(op),
+            Op::With(terms, op) => self.apply_with_terms(terms, op),
             Op::Turn(turn) => {
                 let key = RateLimitSlots::row(self.view.home());
                 let turns: RateLimitSlots = self.row(&key)?.unwrap_or_default();
@@ -162,7 +162,7 @@ impl<V: View> Batch<'_, V> {
 
     /// The same without a doubt about its periods.
     pub fn restore_exactly(&mut self, key: TaskKey, state: TaskState) -> Result<(), V::Error> {
-        self.touch(key)?.0.after = Some(state);
+        self.load_task(key)?.0.state = Some(state);
         Ok(())
     }
 
@@ -177,20 +177,20 @@ impl<V: View> Batch<'_, V> {
         self.close_counts();
         let mut changes = Changes {
             // Sized for orders, because growing a vector from nothing costs twice as much as allocating it.
-            tasks: Vec::with_capacity(self.touched.len()),
-            states: Vec::with_capacity(self.touched.len()),
-            ids: Vec::with_capacity(self.touched.len()),
-            dues: Vec::with_capacity(2 * self.touched.len()),
-            facets: Vec::with_capacity(4 * self.touched.len()),
+            tasks: Vec::with_capacity(self.loaded_tasks.len()),
+            states: Vec::with_capacity(self.loaded_tasks.len()),
+            ids: Vec::with_capacity(self.loaded_tasks.len()),
+            dues: Vec::with_capacity(2 * self.loaded_tasks.len()),
+            facets: Vec::with_capacity(4 * self.loaded_tasks.len()),
             tally: self.tally,
             ..Changes::default()
         };
-        let mut touched = Vec::from_iter(self.touched);
-        touched.sort_unstable_by_key(|(key, _)| *key);
-        for (key, mut touched) in touched {
+        let mut tasks = Vec::from_iter(self.loaded_tasks);
+        tasks.sort_unstable_by_key(|(key, _)| *key);
+        for (key, mut loaded) in tasks {
             let pending = |state: &Option<TaskState>| u64::from(is_pending(state.as_ref()));
-            self.group.pending = self.group.pending + pending(&touched.after) - pending(&touched.before);
-            self.group.digest = changes::collect(key, &mut touched, &mut changes, self.group.digest);
+            self.group.pending = self.group.pending + pending(&loaded.state) - pending(&loaded.stored_state);
+            self.group.digest = changes::collect(key, &mut loaded, &mut changes, self.group.digest);
         }
         for (key, row) in self.rows {
             self.group.digest = changes::collect_row(key, row, &mut changes, self.group.digest);
@@ -206,14 +206,14 @@ impl<V: View> Batch<'_, V> {
         let Ok(state) = state.map(decode_state).transpose() else {
             return Ok(Reply::Changed);
         };
-        let (touched, _) = self.touch(key)?;
+        let (loaded, _) = self.load_task(key)?;
         if let Some(task) = task {
-            touched.task = TaskChange::Put(task.to_vec());
+            loaded.definition = TaskChange::Put(task.to_vec());
         } else if state.as_ref().is_none_or(|state| state.life == Life::Deleted) {
-            touched.task = TaskChange::Drop;
+            loaded.definition = TaskChange::Drop;
         }
-        touched.outcomes_seen = state.as_ref().map_or(0, |state| state.outcomes.len());
-        touched.after = state;
+        loaded.first_new_outcome = state.as_ref().map_or(0, |state| state.outcomes.len());
+        loaded.state = state;
         Ok(Reply::Done)
     }
 
@@ -223,7 +223,7 @@ impl<V: View> Batch<'_, V> {
         if self.outlive_expiry(key, at_ms)? {
             return Ok(Reply::Done);
         }
-        let (touched, _) = self.touch(key)?;
+        let (loaded, _) = self.load_task(key)?;
         let is_over = |state: &mut TaskState| state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
         let Some(TaskState {
             pages,
@@ -231,14 +231,14 @@ impl<V: View> Batch<'_, V> {
             ledger,
             retired_ledger,
             ..
-        }) = touched.after.take_if(is_over)
+        }) = loaded.state.take_if(is_over)
         else {
             return Ok(Reply::Changed);
         };
-        touched
+        loaded
             .pages
             .extend((pages.first..pages.end).map(|number| (number, None)));
-        (touched.task, touched.outcomes_seen) = (TaskChange::Drop, 0);
+        (loaded.definition, loaded.first_new_outcome) = (TaskChange::Drop, 0);
         if let Some(ledger) = ledger.or(retired_ledger) {
             self.drop_ledger(key, &ledger)?;
         }

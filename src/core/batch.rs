@@ -118,6 +118,7 @@ pub fn readable(response: &[u8], claims_json: bool) -> Result<&[u8], BodyFault> 
 /// Adjusts a batch response before the retry policy sees it, so that the receiver cannot use it to stop a task for good
 /// (as HTTP 410 normally does). One response covers many tasks.
 pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> TargetAnswer {
+    // A wish is the receiver's instruction in its response, such as to end the task.
     let ignoring_end = |wish| if wish == Wish::EndTask { Wish::Nothing } else { wish };
 
     match answer {
@@ -130,7 +131,7 @@ pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> Ta
             retry_after_ms,
             wish: ignoring_end(wish),
         },
-        // Treat every other status as `Rejected`, so that even a 410 is retried instead of ending the task.
+        // The retry policy gives the code of a `Rejected` response no special meaning, so even a 410 is retried.
         TargetAnswer::Status {
             code,
             retry_after_ms,

@@ -43,6 +43,7 @@ impl Capacity {
     /// The time that each run adds to a burst, in nanoseconds, and the limit that is the bottleneck. `None` if the flow
     /// is paused, or has neither a rate limit nor a measured speed.
     pub fn run_ns(&self) -> Option<(u64, BurstLimit)> {
+        // A paused flow has no pace.
         let pace = self.pace?;
         let nodes = self.nodes.max(1);
         let runs_per_request = u64::from(self.batch_max.max(1));
@@ -67,7 +68,8 @@ impl Capacity {
             .into_iter()
             .filter_map(|(ns, limit)| Some((ns? / runs_per_request, limit)));
 
-        // The measured throughput counts runs, so batches do not raise it.
+        // The measured throughput counts runs, so batches do not raise it. Before the target's first burst, only its
+        // response time is known, so a default throughput applies.
         let measured = self.speed.map(|speed| {
             let runs_per_s = speed.runs_per_s.unwrap_or(UNMEASURED_RUNS_PER_S);
             (gap_ns(runs_per_s * nodes), BurstLimit::Target)
@@ -108,15 +110,15 @@ pub fn pick(
     language: Language,
 ) -> Option<Burst> {
     let bottleneck = capacity.run_ns();
-    let sending_ms = |runs: u64| bottleneck.map(|(ns, _)| runs.saturating_mul(ns) / 1_000_000);
+    let sending_ms = |runs: u64| bottleneck.map(|(ns_per_run, _)| runs.saturating_mul(ns_per_run) / 1_000_000);
     let end_ms = |start_ms: u64, runs: u64| start_ms.saturating_add(sending_ms(runs).unwrap_or(0));
 
     // Each burst is its start time and its number of runs.
     let mut bursts: Vec<(u64, u64)> = Vec::new();
-    for (&at_ms, &runs) in &counted.seconds {
+    for (&second_start_ms, &runs) in &counted.seconds {
         match bursts.last_mut() {
-            Some((from_ms, total)) if end_ms(*from_ms, *total) > at_ms => *total += runs,
-            _ => bursts.push((at_ms, runs)),
+            Some((from_ms, total)) if end_ms(*from_ms, *total) > second_start_ms => *total += runs,
+            _ => bursts.push((second_start_ms, runs)),
         }
     }
 
@@ -127,9 +129,11 @@ pub fn pick(
     };
     let is_due_in_one_second = counted.seconds[&at_ms] == runs;
     let runs = if counted.is_estimate { rounded(runs) } else { runs };
-    let limited_by = match capacity.pace {
-        Some(_) => bottleneck.map(|(_, limit)| limit),
-        None => Some(BurstLimit::Pause),
+    let is_paused = capacity.pace.is_none();
+    let limited_by = if is_paused {
+        Some(BurstLimit::Pause)
+    } else {
+        bottleneck.map(|(_, limit)| limit)
     };
 
     let (namespace, target) = parts_of(flow_key);

@@ -35,6 +35,6 @@ impl PeriodLedger {
     /// If this record of periods was inherited from a deleted task, returns the label (such as `2027-03-02`) of the
     /// first period that no due time has reached yet. `None` for any other ledger.
     pub fn continues_at(&self) -> Option<String> {
-        (self.reserved_ms != 0).then(|| self.unit.label(self.next))
+        (self.id_reserved_until_ms != 0).then(|| self.unit.label(self.next))
     }
 }

@@ -172,11 +172,11 @@ impl Directory {
                 Edit::WithOwner(owner, _) if !owner.is_empty() && !edit.is_removal() => {
                     next.owners.insert(resource, owner.clone())
                 }
-                _ if edit.is_removal() || edit.bare() != edit => next.owners.remove(&resource),
+                _ if edit.is_removal() || edit.without_owner() != edit => next.owners.remove(&resource),
                 _ => None,
             };
         }
-        match edit.bare() {
+        match edit.without_owner() {
             Edit::WithOwner(..) => return None,
             Edit::Replicas(replicas) => next.replicas = *replicas,
             Edit::AddToken(name, token) => {

@@ -8,7 +8,7 @@
 
 use crate::op::Skipped;
 use crate::reason::Reason;
-use crate::spent::{is_spent, unspent};
+use crate::spent::{is_spent, skip_spent_due_times};
 use crate::task::tracking::Execution;
 use crate::task::{
     Admission, FireKey, Life, LiveFire, Misfire, MisfirePolicy, Outcome, Overlap, Task, TaskState, Trigger,
@@ -132,7 +132,8 @@ pub fn due_attempts(state: &TaskState, rules: &Rules, firing_since_ms: u64, now_
                 let begun = state.begun + u64::from(first.skip.is_none());
                 let table = rules.timetable.as_ref();
                 let after_ms = first.fire.due_ms.max(state.moved_from_ms);
-                first.next_due_ms = table.and_then(|table| unspent(table, state, table.following(after_ms, begun)));
+                first.next_due_ms =
+                    table.and_then(|table| skip_spent_due_times(table, state, table.following(after_ms, begun)));
                 due.attempts.push(first);
             }
         }

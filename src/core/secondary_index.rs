@@ -187,7 +187,7 @@ fn facets_of_listed_task(state: &TaskState, namespace: &str) -> Vec<Facet> {
         facets.push(Facet::Retrying);
     }
 
-    for place in (0..=u8::MAX).take(state.at_work().count()) {
+    for place in (0..=u8::MAX).take(state.active_jobs().count()) {
         facets.push(Facet::job(Some(state.lane(Trigger::Schedule)), place));
         facets.push(Facet::job(None, place));
     }

@@ -11,7 +11,7 @@ pub(crate) fn is_spent(timetable: &Timetable, state: &TaskState, due_ms: u64) ->
 }
 
 /// The first due time from `due_ms` on that a client has neither skipped nor run early.
-pub(crate) fn unspent(timetable: &Timetable, state: &TaskState, due_ms: Option<u64>) -> Option<u64> {
+pub(crate) fn skip_spent_due_times(timetable: &Timetable, state: &TaskState, due_ms: Option<u64>) -> Option<u64> {
     let spent: Vec<u64> = spent(timetable, state).collect();
 
     let mut due_ms = due_ms?;
@@ -26,7 +26,7 @@ fn spent(timetable: &Timetable, state: &TaskState) -> impl Iterator<Item = u64> 
     let skipped = state.outcomes.iter().filter(|ended| ended.reason == Reason::Asked);
     let all = skipped
         .map(|ended| ended.fire.due_ms)
-        .chain(state.tracking.spent_ms.iter().copied());
+        .chain(state.tracking.spent_due_times.iter().copied());
     all.filter_map(|due_ms| match timetable.business() {
         Some(business) if !timetable.has(due_ms) => business.moved_to_ms(due_ms),
         _ => Some(due_ms),

@@ -10,7 +10,7 @@ use std::fmt::Write;
 
 use placeholder::{Name, Piece, Placeholder, Values, pieces};
 
-use crate::features::periods::dates::entry_of;
+use crate::features::periods::dates::period_of_run;
 use crate::form::error::DefinitionError;
 use crate::task::{BodyForm, Callback, Definition, FireKey, Overlap, Task, TaskState};
 use xcron_schedule::{LocalClock, Shift, steps};
@@ -37,29 +37,31 @@ enum EscapeContext {
 pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
     let definition = &task.definition;
 
-    // These inputs are pinned at the run's first attempt, so that every retry sends the same values.
-    let pinned = state.fixed(fire);
+    // These inputs are fixed at the run's first attempt, so that every retry sends the same values.
+    let fixed_inputs = state.fixed(fire);
 
     // A backfill covers only the time since the previous due time, whatever has succeeded since.
     let last_success_ms = if fire.is_backfill() {
         previous_due_ms(task, fire.due_ms)
     } else {
-        pinned.last_success_ms
+        fixed_inputs.last_success_ms
     };
     let start_ms = definition.bounds.start_ms.unwrap_or(task.created_ms);
-    let calendar_use = definition.bounds.calendar.as_ref();
-    let calendar = calendar_use.and_then(|used| used.attached.as_ref());
-    let period = entry_of(task, state, fire);
+
+    // The definition only names its business-day calendar. The caller has attached the dates.
+    let named_calendar = definition.bounds.calendar.as_ref();
+    let calendar = named_calendar.and_then(|used| used.attached.as_ref());
+    let period = period_of_run(task, state, fire);
 
     let values = Values {
         task: task.id.id(),
         period: period.as_ref().map(|entry| entry.run.label()).unwrap_or_default(),
         span_ms: period.as_ref().map_or((0, 0), |entry| entry.span_ms),
-        run: fire.id(task.id.key(), pinned.revision).to_string(),
+        run: fire.id(task.id.key(), fixed_inputs.revision).to_string(),
         due_ms: period.map_or(fire.due_ms, |entry| entry.due_ms),
         last_success_ms: last_success_ms.unwrap_or(start_ms).min(fire.due_ms),
-        clock: clock_of(definition),
-        calendar: calendar.map(|calendar| calendar.as_of(pinned.calendar_ms)),
+        clock: timezone_or_utc(definition),
+        calendar: calendar.map(|calendar| calendar.as_of(fixed_inputs.calendar_ms)),
     };
     rewritten(&definition.callback, |_, context, text| {
         render_text(text, context, &values)
@@ -102,9 +104,16 @@ pub(crate) fn uses_due_date(callback: &Callback, test: impl Fn(&[Shift]) -> bool
     })
 }
 
-/// Whether some placeholder's strftime format uses a letter from `year` and a letter from `wanted`, but no letter from
-/// `absent`.
-pub(crate) fn formats_year_with(callback: &Callback, year: &str, wanted: &str, absent: &str) -> bool {
+/// A date format that combines a field with the wrong kind of year. Each member lists strftime letters.
+pub(crate) struct YearMixUp {
+    pub(crate) wrong_year: &'static str,
+    pub(crate) field: &'static str,
+    /// A format that also has this kind of year is taken to be deliberate.
+    pub(crate) right_year: &'static str,
+}
+
+/// Whether the strftime format of some placeholder makes the mistake `mix_up`.
+pub(crate) fn has_year_mix_up(callback: &Callback, mix_up: &YearMixUp) -> bool {
     uses(callback, |placeholder| {
         let directives = placeholder
             .format
@@ -114,7 +123,7 @@ pub(crate) fn formats_year_with(callback: &Callback, year: &str, wanted: &str, a
         // Flags and a width may precede the letter, as in `%-V`.
         let letters = directives.filter_map(|directive| directive.chars().find(char::is_ascii_alphabetic));
         let has = |any: &str| letters.clone().any(|letter| any.contains(letter));
-        has(year) && has(wanted) && !has(absent)
+        has(mix_up.wrong_year) && has(mix_up.field) && !has(mix_up.right_year)
     })
 }
 
@@ -154,7 +163,7 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
         period: String::new(),
         span_ms: (SAMPLE_MS, SAMPLE_MS),
         last_success_ms: SAMPLE_MS,
-        clock: clock_of(definition),
+        clock: timezone_or_utc(definition),
         calendar: None,
     };
 
@@ -262,7 +271,7 @@ fn split_origin(url: &str) -> (&str, &str) {
     }
 }
 
-fn clock_of(definition: &Definition) -> LocalClock {
+fn timezone_or_utc(definition: &Definition) -> LocalClock {
     let named = definition.timezone().and_then(|zone| LocalClock::new(zone).ok());
     named.unwrap_or_else(|| LocalClock::new("UTC").expect("the bundled database has UTC"))
 }

@@ -101,7 +101,7 @@ fn compare_with_others(
 ) -> Option<Integrity> {
     let index = check.index;
     if let Some(majority) = majority
-        && is_comparable(check, majority)
+        && has_same_index_and_algorithm(check, majority)
     {
         if majority.digest == check.digest {
             return Some(Integrity::Intact);
@@ -114,9 +114,9 @@ fn compare_with_others(
         }
     }
 
-    let is_contradicted = checks
-        .values()
-        .any(|other| other.fault.is_none() && is_comparable(check, other) && other.digest != check.digest);
+    let is_contradicted = checks.values().any(|other| {
+        other.fault.is_none() && has_same_index_and_algorithm(check, other) && other.digest != check.digest
+    });
     if is_contradicted {
         return Some(Integrity::Disputed(format!(
             "the replicas differ at log index {index}, and there is no majority among those of the same release"
@@ -124,13 +124,15 @@ fn compare_with_others(
     }
 
     // Without a majority, require results from all voters: a missing one may be the replica that disagreed earlier.
-    let has_all_voters = voters
-        .iter()
-        .all(|voter| checks.get(voter).is_some_and(|other| is_comparable(check, other)));
+    let has_all_voters = voters.iter().all(|voter| {
+        checks
+            .get(voter)
+            .is_some_and(|other| has_same_index_and_algorithm(check, other))
+    });
     has_all_voters.then_some(Integrity::Intact)
 }
 
-fn is_comparable(one: &Checked, other: &Checked) -> bool {
+fn has_same_index_and_algorithm(one: &Checked, other: &Checked) -> bool {
     (one.index, one.digest.version) == (other.index, other.digest.version)
 }
 

@@ -11,10 +11,10 @@ impl<V: View> Batch<'_, V> {
     /// Called after every operation, and not once for each batch: replicas may apply the same operations in different batches.
     pub(crate) fn archive(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let (view, is_tracking) = (self.view, self.is_tracking()?);
-        let Some(touched) = self.touched.get_mut(&key) else {
+        let Some(loaded) = self.loaded_tasks.get_mut(&key) else {
             return Ok(());
         };
-        let Some(state) = touched.after.as_mut() else {
+        let Some(state) = loaded.state.as_mut() else {
             return Ok(());
         };
         let limit = state.extract.history;
@@ -25,14 +25,14 @@ impl<V: View> Batch<'_, V> {
         };
         while state.outcomes.len() > OUTCOMES_KEPT {
             let page = oldest_outcomes(state);
-            touched.pages.insert(state.pages.end, Some(page));
+            loaded.pages.insert(state.pages.end, Some(page));
             state.pages.end += 1;
             let now_ms = state.outcomes.last().map_or(0, |newest| newest.at_ms);
             while state.pages.count() > 0 {
                 let oldest = state.pages.first;
                 let is_over = state.pages.count() > limit.pages()
                     || state.pages.count() as usize > least && {
-                        let page = match touched.pages.get(&oldest) {
+                        let page = match loaded.pages.get(&oldest) {
                             Some(page) => page.clone(),
                             None => view.page(key, oldest)?,
                         };
@@ -41,22 +41,22 @@ impl<V: View> Batch<'_, V> {
                 if !is_over {
                     break;
                 }
-                touched.pages.insert(oldest, None);
+                loaded.pages.insert(oldest, None);
                 state.pages.first += 1;
             }
         }
-        touched.outcomes_seen = state.outcomes.len();
+        loaded.first_new_outcome = state.outcomes.len();
         Ok(())
     }
 
     /// Removes the pages below `first`.
     pub(crate) fn trim(&mut self, key: TaskKey, first: u32) -> Result<Reply, V::Error> {
-        let (touched, _) = self.touch(key)?;
-        let pages = touched.after.as_mut().map(|state| &mut state.pages);
+        let (loaded, _) = self.load_task(key)?;
+        let pages = loaded.state.as_mut().map(|state| &mut state.pages);
         let Some(pages) = pages.filter(|pages| pages.first < first && first <= pages.end) else {
             return Ok(Reply::Changed);
         };
-        touched.pages.extend((pages.first..first).map(|number| (number, None)));
+        loaded.pages.extend((pages.first..first).map(|number| (number, None)));
         pages.first = first;
         Ok(Reply::Done)
     }

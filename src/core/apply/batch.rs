@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::apply::changes::Tally;
-use crate::apply::touched::{TaskChange, Touched, TouchedRow};
+use crate::apply::touched::{LoadedTask, TaskChange, TouchedRow};
 use crate::auxiliary::AuxKey;
 use crate::directory::Directory;
 use crate::features::alerts::rules::RuleSet;
 use crate::features::runs::HourCounts;
 use crate::group::GroupState;
 use crate::stored::decode_task;
-use crate::task::Task;
+use crate::task::{Task, TaskState};
 use crate::view::View;
 use xcron_types::id::TaskKey;
 
@@ -21,7 +21,7 @@ pub struct Batch<'v, V> {
     pub(crate) view: &'v V,
     pub(crate) group: GroupState,
     /// Hashed, because an outcome looks its task up ten times. Boxed, because the map moves its values when it grows.
-    pub(crate) touched: HashMap<TaskKey, Box<Touched>, foldhash::fast::FixedState>,
+    pub(crate) loaded_tasks: HashMap<TaskKey, Box<LoadedTask>, foldhash::fast::FixedState>,
     /// The directory before and after this batch, if it was read.
     pub(super) directory: Option<(Directory, Directory)>,
     pub(super) rows: BTreeMap<AuxKey, TouchedRow>,
@@ -35,7 +35,7 @@ pub struct Batch<'v, V> {
     pub(crate) alert_rules: Option<Arc<RuleSet>>,
     pub(crate) tally: Tally,
     /// The task whose definition the present operation has written, if it has or had `period`.
-    pub(super) defined: Option<TaskKey>,
+    pub(super) ledger_to_update: Option<TaskKey>,
     /// The log entry whose operations are applied next.
     pub log_index: u64,
 }
@@ -45,7 +45,7 @@ impl<'v, V: View> Batch<'v, V> {
         Self {
             view,
             group,
-            touched: HashMap::default(),
+            loaded_tasks: HashMap::default(),
             directory: None,
             rows: BTreeMap::new(),
             counts: BTreeMap::new(),
@@ -53,14 +53,14 @@ impl<'v, V: View> Batch<'v, V> {
             is_tracking: None,
             alert_rules: None,
             tally: Tally::default(),
-            defined: None,
+            ledger_to_update: None,
             log_index: 0,
         }
     }
 
     /// The definition of a task that this batch has read, with the batch's changes.
     pub(crate) fn definition(&self, key: TaskKey) -> Result<Option<Task>, V::Error> {
-        Ok(match self.touched.get(&key).map(|touched| &touched.task) {
+        Ok(match self.loaded_tasks.get(&key).map(|loaded| &loaded.definition) {
             Some(TaskChange::Keep) => self.view.task(key)?,
             Some(TaskChange::Put(bytes)) => decode_task(bytes).ok(),
             Some(TaskChange::Drop) | None => None,
@@ -69,22 +69,33 @@ impl<'v, V: View> Batch<'v, V> {
 
     /// Returns the batch's working copy of a task, and the batch's counters, for an operation to change.
     ///
-    /// The first call for a task loads its stored state twice: `before` stays as stored, and `after` takes the changes.
-    /// Both are `None` if the task does not exist.
-    pub(crate) fn touch(&mut self, key: TaskKey) -> Result<(&mut Touched, &mut Tally), V::Error> {
-        let touched = match self.touched.entry(key) {
+    /// The first call for a task loads its stored state twice: `stored_state` stays as stored, and `state` takes the
+    /// changes. Both are `None` if the task does not exist.
+    pub(crate) fn load_task(&mut self, key: TaskKey) -> Result<(&mut LoadedTask, &mut Tally), V::Error> {
+        let loaded = match self.loaded_tasks.entry(key) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
-                let mut touched = Box::<Touched>::default();
+                let mut loaded = Box::<LoadedTask>::default();
                 if let Some((state, digest)) = self.view.state_with_digest(key)? {
-                    touched.outcomes_seen = state.outcomes.len();
-                    touched.digest_before = digest;
-                    touched.after = Some(state.clone());
-                    touched.before = Some(state);
+                    loaded.first_new_outcome = state.outcomes.len();
+                    loaded.digest_before = digest;
+                    loaded.state = Some(state.clone());
+                    loaded.stored_state = Some(state);
                 }
-                entry.insert(touched)
+                entry.insert(loaded)
             }
         };
-        Ok((touched, &mut self.tally))
+        Ok((loaded, &mut self.tally))
+    }
+
+    /// Loads a task into this batch, and returns its current state. `None` if the task does not exist.
+    pub(crate) fn load_state(&mut self, key: TaskKey) -> Result<Option<&mut TaskState>, V::Error> {
+        let (loaded, _) = self.load_task(key)?;
+        Ok(loaded.state.as_mut())
+    }
+
+    /// The key under which the rows about this whole Raft group are stored.
+    pub(crate) fn group_key(&self) -> TaskKey {
+        self.view.home()
     }
 }

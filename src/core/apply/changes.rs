@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::apply::timers::{DueEntry, TimerKind, timers_of};
-use crate::apply::touched::{TaskChange, Touched, TouchedRow};
+use crate::apply::touched::{LoadedTask, TaskChange, TouchedRow};
 use crate::auxiliary::AuxKey;
 use crate::directory::Directory;
 use crate::group::digest_of_row;
@@ -130,23 +130,23 @@ pub(crate) fn collect_directory(before: &Directory, after: &Directory, changes: 
 }
 
 /// Adds the changes of one task to `changes`. Takes the digest of all rows and returns the new one.
-pub(crate) fn collect(key: TaskKey, touched: &mut Touched, changes: &mut Changes, digest: u64) -> u64 {
-    match std::mem::take(&mut touched.task) {
+pub(crate) fn collect(key: TaskKey, loaded: &mut LoadedTask, changes: &mut Changes, digest: u64) -> u64 {
+    match std::mem::take(&mut loaded.definition) {
         TaskChange::Keep => {}
         TaskChange::Put(bytes) => changes.tasks.push((key, Some(bytes))),
         TaskChange::Drop => changes.tasks.push((key, None)),
     }
-    if touched.is_cancelled {
+    if loaded.refreshes_dispatcher {
         changes.cancelled.push(key);
     }
-    let pages = touched.pages.iter();
+    let pages = loaded.pages.iter();
     let pages = pages.map(|(number, page)| (key, *number, page.as_ref().map(stored::encode_page)));
     changes.pages.extend(pages);
-    if touched.before == touched.after {
+    if loaded.stored_state == loaded.state {
         return digest;
     }
-    let before = touched.before.as_ref().map(timers_of).unwrap_or_default();
-    let after = touched.after.as_ref().map(timers_of).unwrap_or_default();
+    let before = loaded.stored_state.as_ref().map(timers_of).unwrap_or_default();
+    let after = loaded.state.as_ref().map(timers_of).unwrap_or_default();
     let change = |at_ms: &u64| DueChange {
         at_ms: *at_ms,
         key,
@@ -157,17 +157,19 @@ pub(crate) fn collect(key: TaskKey, touched: &mut Touched, changes: &mut Changes
     // An unchanged entry is reported too if the fires of the task were cancelled: the window may have taken it already.
     // Likewise if it now stands for another fire, which was queued in the same millisecond.
     let has_other_fires =
-        touched.before.as_ref().map(|state| &state.live) != touched.after.as_ref().map(|state| &state.live);
+        loaded.stored_state.as_ref().map(|state| &state.live) != loaded.state.as_ref().map(|state| &state.live);
     let is_new = |at, entry: &DueEntry| {
-        touched.is_cancelled || (has_other_fires && entry.kind == TimerKind::Retry) || before.get(at) != Some(entry)
+        loaded.refreshes_dispatcher
+            || (has_other_fires && entry.kind == TimerKind::Retry)
+            || before.get(at) != Some(entry)
     };
     let put = after.iter().filter(|(at, entry)| is_new(at, entry));
     changes.dues.extend(dropped.chain(put.map(|(at, _)| at)).map(change));
-    collect_facets(key, (touched.before.as_ref(), touched.after.as_ref()), changes);
-    let row = touched.after.as_ref().map(stored::encode_state);
+    collect_facets(key, (loaded.stored_state.as_ref(), loaded.state.as_ref()), changes);
+    let row = loaded.state.as_ref().map(stored::encode_state);
     let digest_after = row.as_ref().map_or(0, |row| digest_of_row(key, row));
     changes.states.push((key, row));
-    digest.wrapping_sub(touched.digest_before).wrapping_add(digest_after)
+    digest.wrapping_sub(loaded.digest_before).wrapping_add(digest_after)
 }
 
 /// Adds the facets, and the id, that the task has on only one side of the batch.

@@ -11,7 +11,7 @@ use xcron_types::id::TaskKey;
 use xcron_types::limits::FAILED_MS_MAX;
 
 /// Only a person who resolves a failure leaves a note.
-const NO_NOTE: &str = "";
+pub(crate) const NO_NOTE: &str = "";
 
 impl<V: View> Batch<'_, V> {
     /// Updates the task's open failures (failed runs that still need attention) after an operation. `open_before` lists
@@ -47,8 +47,8 @@ impl<V: View> Batch<'_, V> {
         if state.open_failures() == 0 {
             return Ok(());
         }
-        count_dropped(state, open_before, first_new);
-        self.close_covered(key, at_ms)
+        summarise_evicted_failures(state, open_before, first_new);
+        self.close_failures_done_by_other_runs(key, at_ms)
     }
 
     /// Records that a failed or cancelled run has succeeded after all: closes its open failure, drops a pending rerun,
@@ -60,8 +60,8 @@ impl<V: View> Batch<'_, V> {
         (at_ms, reason): (u64, Reason),
         expire_ms: u64,
     ) -> Result<(), V::Error> {
-        let (touched, tally) = self.touch(key)?;
-        let Some(state) = &mut touched.after else { return Ok(()) };
+        let (loaded, tally) = self.load_task(key)?;
+        let Some(state) = &mut loaded.state else { return Ok(()) };
 
         let resolved_by = state.tracking.resolution(run).map(|resolution| resolution.by);
         let mut outcomes = state.failed.iter().chain(&state.outcomes);
@@ -80,7 +80,8 @@ impl<V: View> Batch<'_, V> {
         state.resolve(run, ResolvedBy::LateSuccess, at_ms, NO_NOTE);
 
         // Advance the time that the `last_success` placeholder gives to later runs.
-        if state.extract.is_template && !run.is_backfill() {
+        let has_placeholders = state.extract.is_template;
+        if has_placeholders && !run.is_backfill() {
             state.templated.note_success(Some(run.due_ms));
         }
 
@@ -97,10 +98,12 @@ impl<V: View> Batch<'_, V> {
             end_early(state, outcome, expire_ms, tally);
         }
 
-        // Withdraw the task's queued attempts, unless an at-most-once attempt is already committed to being sent.
-        touched.is_cancelled |= state.claimed().is_none();
+        // The dispatcher may be about to send that rerun.
+        loaded.refresh_dispatcher();
 
-        self.close_covered(key, at_ms)?;
+        self.close_failures_done_by_other_runs(key, at_ms)?;
+
+        // Only a run that was recorded as due but unsuccessful has anything to recover from.
         if let Some(outcome) = recorded_outcome
             && outcome.is_undone()
         {
@@ -111,48 +114,67 @@ impl<V: View> Batch<'_, V> {
 
     /// Closes the open failures whose work other runs have done, and cancels their redrives (retries that a user
     /// requested) that have not started.
-    fn close_covered(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
-        // A run that uses `last_success` covers all the time since the previous success, including that of failed runs.
+    fn close_failures_done_by_other_runs(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
+        // A callback with the `{{last_success}}` placeholder processes all the time since the previous success,
+        // including that of failed runs.
         let is_template = self.state_mut(key).is_some_and(|state| state.extract.is_template);
         let success_covers_earlier = is_template
             && self
                 .definition(key)?
                 .is_some_and(|task| uses_last_success(&task.definition.callback));
 
-        let (touched, tally) = self.touch(key)?;
-        let Some(state) = &mut touched.after else { return Ok(()) };
+        let (loaded, tally) = self.load_task(key)?;
+        let Some(state) = &mut loaded.state else { return Ok(()) };
+        let mut has_cancelled_retry = false;
 
-        for (run, redrive) in closable_failures(state) {
+        for FailedRun { run, queued_retry } in closable_failures(state) {
             let Some(resolved_by) = covered_by(state, run, success_covers_earlier, at_ms) else {
                 continue;
             };
             state.resolve(run, resolved_by, at_ms, NO_NOTE);
 
-            if let Some(fire) = redrive {
-                let is_kept = |live: &LiveFire| live.fire != fire;
-                cancel(state, is_kept, None, (at_ms, Reason::Cancelled), tally);
-                finish_if_done(state, at_ms.saturating_add(FAILED_MS_MAX));
-
-                // Withdraw the task's queued attempts, unless an at-most-once attempt is already committed.
-                touched.is_cancelled |= state.claimed().is_none();
+            if let Some(retry) = queued_retry {
+                cancel_runs(state, |live| live.fire == retry, (at_ms, Reason::Cancelled), tally);
+                let expire_ms = at_ms.saturating_add(FAILED_MS_MAX);
+                finish_if_done(state, expire_ms);
+                has_cancelled_retry = true;
             }
+        }
+
+        if has_cancelled_retry {
+            loaded.refresh_dispatcher();
         }
         Ok(())
     }
 }
 
-/// The failed runs that another run can close, each with its waiting redrive if it has one.
-fn closable_failures(state: &TaskState) -> Vec<(RunRef, Option<FireKey>)> {
+struct FailedRun {
+    run: RunRef,
+    /// The retry that a client has requested, if that has not started yet.
+    queued_retry: Option<FireKey>,
+}
+
+/// The task's failed runs that would no longer need attention if another run did their work.
+fn closable_failures(state: &TaskState) -> Vec<FailedRun> {
     let mut failures = Vec::new();
     for failed in &state.failed {
-        if !failed.is_count() {
-            failures.push((failed.run(), None));
+        // A summary stands for many old failures, whose runs are no longer known.
+        let is_summary = failed.is_count();
+        if !is_summary {
+            failures.push(FailedRun {
+                run: failed.run(),
+                queued_retry: None,
+            });
         }
     }
 
+    // While a client's retry (a redrive) is pending, the run is among the unfinished ones instead.
     for live in &state.live {
         if live.fire.trigger.is_redrive() && !has_started(state, live) {
-            failures.push((state.run(live.fire), Some(live.fire)));
+            failures.push(FailedRun {
+                run: state.run(live.fire),
+                queued_retry: Some(live.fire),
+            });
         }
     }
     failures
@@ -184,10 +206,8 @@ fn covered_by(state: &TaskState, run: RunRef, success_covers_earlier: bool, at_m
 
     // If a one-shot task was rescheduled and then delivered, a redrive of its earlier failure would only repeat that
     // request.
-    let is_plain_timer = !state.is_recurring() && !state.extract.is_template;
-    let was_rescheduled = run.is_scheduled() && state.tracking.id_revision(state.revision) > run.revision();
-    if is_plain_timer
-        && was_rescheduled
+    if is_plain_timer(state)
+        && was_rescheduled_since(state, run)
         && successes().any(|success| success.run().is_scheduled() && success.fire.due_ms > run.due_ms)
     {
         return Some(ResolvedBy::LaterRun);
@@ -196,6 +216,17 @@ fn covered_by(state: &TaskState, run: RunRef, success_covers_earlier: bool, at_m
     let is_covered_by_later_success =
         success_covers_earlier && !run.is_backfill() && state.last_success_ms() >= Some(run.due_ms);
     is_covered_by_later_success.then_some(ResolvedBy::LaterRun)
+}
+
+/// Whether the task is a one-shot without placeholders, so that each of its runs sends the same request.
+fn is_plain_timer(state: &TaskState) -> bool {
+    !state.is_recurring() && !state.extract.is_template
+}
+
+/// Whether an edit has started the task's schedule afresh since it made `run`. Only such an edit raises the revision
+/// from which run ids are derived.
+fn was_rescheduled_since(state: &TaskState, run: RunRef) -> bool {
+    run.is_scheduled() && state.tracking.id_revision(state.revision) > run.revision()
 }
 
 /// Whether a receiver may be working on this run. A receiver that uses claims (it asks for the exclusive right to run
@@ -218,20 +249,28 @@ fn has_started(state: &TaskState, live: &LiveFire) -> bool {
 ///
 /// `open_before` is that list before the current operation, and `first_new` is the index of the first outcome that the
 /// operation added.
-fn count_dropped(state: &mut TaskState, open_before: &[Outcome], first_new: usize) {
+fn summarise_evicted_failures(state: &mut TaskState, open_before: &[Outcome], first_new: usize) {
     if !state.is_recurring() {
         return;
     }
 
+    // The operation may also have added failures and evicted them at once.
     let cancelled = state.outcomes[first_new..]
         .iter()
-        .filter(|outcome| is_cancelled_replay(outcome));
+        .filter(|outcome| is_cancellation_kept_as_failure(outcome));
     let mut dropped = open_before
         .iter()
         .chain(cancelled)
         .filter(|failed| is_dropped(state, failed));
     let Some(&oldest) = dropped.next() else { return };
+    let summary = summary_of(oldest, dropped, state.has_fixed_delay());
 
+    // The summary is kept in addition to the list's limit.
+    state.failed.insert(0, summary);
+}
+
+/// Merges failed runs into one outcome that counts them.
+fn summary_of<'o>(oldest: Outcome, later: impl Iterator<Item = &'o Outcome>, has_fixed_delay: bool) -> Outcome {
     // A failure with no attempts is how the list marks a summary (see `Outcome::is_count`).
     let mut summary = Outcome {
         attempts: 0,
@@ -239,19 +278,20 @@ fn count_dropped(state: &mut TaskState, open_before: &[Outcome], first_new: usiz
         ..oldest
     };
     let mut is_any_in_doubt = oldest.is_in_doubt();
-    for failed in dropped {
+    for failed in later {
         summary.count += failed.count;
         summary.at_ms = summary.at_ms.max(failed.at_ms);
         is_any_in_doubt |= failed.is_in_doubt();
     }
 
-    // With a fixed delay, a later success closes the count unless the count is in doubt.
-    summary.has_reported_doubt |= is_any_in_doubt && state.has_fixed_delay();
-    state.failed.insert(0, summary);
+    // Only with a fixed delay does a later success close a summary. That must not happen if the result of any of its
+    // runs is unknown.
+    summary.has_reported_doubt |= is_any_in_doubt && has_fixed_delay;
+    summary
 }
 
 /// Whether `outcome` cancels a redrive, or a backfill because of an edit. Either leaves an open failure.
-fn is_cancelled_replay(outcome: &Outcome) -> bool {
+fn is_cancellation_kept_as_failure(outcome: &Outcome) -> bool {
     let is_edited_backfill = outcome.reason == Reason::Updated && outcome.fire.is_backfill();
     outcome.verdict == Verdict::Cancelled && (outcome.fire.trigger.is_redrive() || is_edited_backfill)
 }
@@ -285,4 +325,14 @@ pub(crate) fn end_early(state: &mut TaskState, outcome: Outcome, expire_ms: u64,
     state.end_job(outcome.fire, outcome.attempts, outcome.reason);
     conclude(state, outcome, tally);
     finish_if_done(state, expire_ms);
+}
+
+/// Cancels the selected ones of the task's unfinished runs. The schedule's next due time stays.
+pub(crate) fn cancel_runs(
+    state: &mut TaskState,
+    is_selected: impl Fn(&LiveFire) -> bool,
+    (at_ms, reason): (u64, Reason),
+    tally: &mut Tally,
+) {
+    cancel(state, |run| !is_selected(run), None, (at_ms, reason), tally);
 }

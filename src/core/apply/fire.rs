@@ -15,14 +15,13 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Stale);
         }
         let (node, log_index) = (self.group.leader.unwrap_or_default(), self.log_index);
-        let (touched, tally) = self.touch(of.key)?;
-        let job =
-            (touched.after.as_ref()).and_then(|state| job_of_attempt(state, of.revision, of.fire, settle.attempt));
+        let (loaded, tally) = self.load_task(of.key)?;
+        let job = (loaded.state.as_ref()).and_then(|state| job_of_attempt(state, of.revision, of.fire, settle.attempt));
         if let Some(standing) = job {
             return self.settle_job(settle, standing);
         }
-        let Some(state) = touched.firing(of.revision) else {
-            if let Some(state) = &mut touched.after {
+        let Some(state) = loaded.firing(of.revision) else {
+            if let Some(state) = &mut loaded.state {
                 complete_cancelled(state, settle, node, log_index);
             }
             return Ok(Reply::Repeat);
@@ -82,8 +81,11 @@ impl<V: View> Batch<'_, V> {
         if of.generation != self.group.generation {
             return Ok(Reply::Stale);
         }
-        let (touched, tally) = self.touch(of.key)?;
-        let Some(state) = touched.live(of.revision).filter(|state| state.life == Life::Pending) else {
+        let (loaded, tally) = self.load_task(of.key)?;
+        let Some(state) = loaded
+            .state_at_revision(of.revision)
+            .filter(|state| state.life == Life::Pending)
+        else {
             return Ok(Reply::Repeat);
         };
         let phase = Phase::Claimed {
@@ -113,8 +115,8 @@ impl<V: View> Batch<'_, V> {
         if moved.generation != self.group.generation {
             return Ok(Reply::Stale);
         }
-        let (touched, tally) = self.touch(moved.key)?;
-        let found = touched.live(moved.revision).filter(|state| {
+        let (loaded, tally) = self.load_task(moved.key)?;
+        let found = loaded.state_at_revision(moved.revision).filter(|state| {
             state.life == Life::Pending && state.claimed().is_none() && state.next_due_ms == Some(moved.expected_ms)
         });
         let Some(state) = found else {
@@ -199,7 +201,7 @@ pub(crate) fn take(
     if let Some(at) = state.live.iter().position(|live| live.fire == of.fire) {
         let is_next = attempt > state.live[at].attempts;
         if is_next {
-            state.fix(of.fire, of.revision);
+            state.pin_template_inputs(of.fire, of.revision);
         }
         return is_next.then(|| state.live.remove(at));
     }
@@ -223,7 +225,7 @@ pub(crate) fn take(
     state.next_due_ms = next_due_ms;
     // A run from before a change of the calendar may have begun under the old one, and so may its next due time.
     state.calendar_ms = state.calendar_ms.min(of.fire.due_ms.saturating_sub(1));
-    state.fix(of.fire, of.revision);
+    state.pin_template_inputs(of.fire, of.revision);
     state.forget_move();
     Some(LiveFire {
         fire: of.fire,

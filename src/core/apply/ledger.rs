@@ -1,7 +1,8 @@
 //! Applies a [`LedgerOp`], which concerns a task's ledger (its record of which periods are done). Also keeps the ledger
 //! when its task expires.
 
-use crate::apply::fire::{cancel, finish_if_done};
+use crate::apply::failures::cancel_runs;
+use crate::apply::fire::finish_if_done;
 use crate::apply::write::{answered, is_done};
 use crate::apply::{Batch, TaskChange, View};
 use crate::op::ledger::{Action, LedgerOp};
@@ -14,15 +15,17 @@ use xcron_types::limits::LEDGER_KEPT_MS;
 
 impl<V: View> Batch<'_, V> {
     /// Applies `op`. Replies `Changed` if its request was applied already, or the task has changed since the decision.
-    pub(super) fn ledger(&mut self, op: &LedgerOp) -> Result<Reply, V::Error> {
+    pub(super) fn apply_ledger_op(&mut self, op: &LedgerOp) -> Result<Reply, V::Error> {
+        // An operation without a task only marks the group as upgraded, which the caller has done.
         let Some(key) = op.key else { return Ok(Reply::Done) };
-        let (touched, _) = self.touch(key)?;
-        if touched.after.as_ref().is_some_and(|state| is_done(state, op.stamp)) {
+        let is_repeated_request = self.load_state(key)?.is_some_and(|state| is_done(state, op.stamp));
+        if is_repeated_request {
             return Ok(Reply::Changed);
         }
 
         let at_ms = op.stamp.at_ms;
         let has_applied = match &op.action {
+            // A ledger is upgraded before any operation on its runs, so nothing is left to do.
             Action::Upgrade => true,
             Action::RetryNow(run) => self.retry_now(key, run, op.stamp)?,
             Action::ResolveWaiting { run, note, expire_ms } => {
@@ -53,25 +56,26 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
         expire_ms: u64,
     ) -> Result<bool, V::Error> {
-        let (touched, tally) = self.touch(key)?;
-        let Some(state) = touched.after.as_mut().filter(|state| state.live.contains(run)) else {
+        let (loaded, tally) = self.load_task(key)?;
+        let Some(state) = loaded.state.as_mut().filter(|state| state.live.contains(run)) else {
             return Ok(false);
         };
 
-        state.resolve(state.run(run.fire), ResolvedBy::Person, at_ms, note);
-        let is_kept = |live: &LiveFire| live != run;
-        cancel(state, is_kept, None, (at_ms, Reason::Cancelled), tally);
+        let run_id = state.run(run.fire);
+        state.resolve(run_id, ResolvedBy::Person, at_ms, note);
+        cancel_runs(state, |other| other == run, (at_ms, Reason::Cancelled), tally);
         finish_if_done(state, expire_ms);
 
-        // Withdraw the task's queued attempts, unless an at-most-once attempt is already committed to being sent.
-        touched.is_cancelled |= state.claimed().is_none();
+        // The dispatcher may be about to send the retry.
+        loaded.refresh_dispatcher();
         Ok(true)
     }
 
-    /// Makes the next attempt of a waiting run due now. Returns false if the run has changed since the decision.
+    /// Makes the next attempt of a waiting run due now, at a client's request. Returns false if the run has changed
+    /// since the leader read it.
     fn retry_now(&mut self, key: TaskKey, run: &LiveFire, stamp: Stamp) -> Result<bool, V::Error> {
-        let (touched, _) = self.touch(key)?;
-        let Some(state) = &mut touched.after else {
+        let (loaded, _) = self.load_task(key)?;
+        let Some(state) = &mut loaded.state else {
             return Ok(false);
         };
         let Some(live) = state.live.iter_mut().find(|live| *live == run) else {
@@ -79,25 +83,28 @@ impl<V: View> Batch<'_, V> {
         };
 
         // An attempt that is due already may be in flight, and is left alone.
+        let mut has_moved = false;
         if let Phase::Retrying { at_ms, .. } = &mut live.phase
             && *at_ms > stamp.at_ms
         {
             *at_ms = stamp.at_ms;
-
-            // Withdraw what was queued for the old time, unless an at-most-once attempt is already committed.
-            touched.is_cancelled |= state.claimed().is_none();
+            has_moved = true;
         }
 
-        state.note_started_period(stamp, run.fire.trigger.period());
+        state.remember_period_for_response(stamp, run.fire.trigger.period());
+        if has_moved {
+            loaded.refresh_dispatcher();
+        }
         Ok(true)
     }
 
     /// Keeps an expiring task as a tombstone (the record of a deleted task) if its retired ledger (the record of its
     /// past periods) is still needed. Returns true in that case, and the caller must not remove the task.
     pub(super) fn outlive_expiry(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
-        self.upgrade_ledger(key)?;
-        let (touched, _) = self.touch(key)?;
-        let Some(state) = &mut touched.after else {
+        // The upgrade moves a deleted task's ledger to `retired_ledger`, if release 0.3.0 wrote it.
+        self.upgrade_ledger_format(key)?;
+        let (loaded, _) = self.load_task(key)?;
+        let Some(state) = &mut loaded.state else {
             return Ok(false);
         };
         let Some(ledger) = &mut state.retired_ledger else {
@@ -107,13 +114,13 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         }
 
-        // A finished task becomes a tombstone.
+        // A finished task becomes a tombstone: its definition is dropped and its id is free, but its state stays.
         if state.life != Life::Deleted {
             state.life = Life::Deleted;
             state.failed = Vec::new();
             state.expire_ms = Some(at_ms + LEDGER_KEPT_MS);
-            ledger.reserved_ms = at_ms;
-            touched.task = TaskChange::Drop;
+            ledger.id_reserved_until_ms = at_ms;
+            loaded.definition = TaskChange::Drop;
             return Ok(true);
         }
 

@@ -12,7 +12,7 @@ use xcron_types::id::TaskKey;
 impl<V: View> Batch<'_, V> {
     pub(crate) fn start_recording(&mut self) -> Result<(), V::Error> {
         if !self.is_recording()? {
-            self.put_row(Recording::key([], self.view.home()), &Recording)?;
+            self.put_row(Recording::key([], self.group_key()), &Recording)?;
             self.is_recording = Some(true);
         }
         Ok(())
@@ -21,7 +21,7 @@ impl<V: View> Batch<'_, V> {
     pub(crate) fn is_recording(&mut self) -> Result<bool, V::Error> {
         if self.is_recording.is_none() {
             // A restore may have put the row into this batch.
-            self.is_recording = Some(match self.rows.get(&Recording::key([], self.view.home())) {
+            self.is_recording = Some(match self.rows.get(&Recording::key([], self.group_key())) {
                 Some(row) => row.after.is_some(),
                 None => self.view.records_runs()?,
             });
@@ -31,17 +31,20 @@ impl<V: View> Batch<'_, V> {
 
     /// The task's current state in this batch. `None` if the task does not exist, or this batch has not read it.
     pub(crate) fn state_mut(&mut self, key: TaskKey) -> Option<&mut TaskState> {
-        self.touched.get_mut(&key)?.after.as_mut()
+        self.loaded_tasks.get_mut(&key)?.state.as_mut()
     }
 
     /// For each outcome that the latest operation has added to the task, oldest first, updates the count of consecutive
     /// failures, adds the run to the list of runs, and raises alerts.
+    ///
+    /// Then updates the index of retrying tasks, and removes the stored responses of a deleted task.
     pub(crate) fn after_outcomes(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        // Release 0.1.0 records none of this, so a group starts only once all its replicas are newer.
         if !self.is_recording()? {
             return Ok(());
         }
 
-        let first_new = self.touched.get(&key).map_or(0, |touched| touched.outcomes_seen);
+        let first_new = self.loaded_tasks.get(&key).map_or(0, |loaded| loaded.first_new_outcome);
         for index in first_new.. {
             let Some(state) = self.state_mut(key) else { break };
             let Some(outcome) = state.outcomes.get(index).copied() else {

@@ -16,23 +16,31 @@ impl<V: View> Batch<'_, V> {
     /// Makes a parked run (one that waits out a long backoff) due at `at_ms`, before that backoff ends. Replies
     /// `Changed` if the run has changed, or cannot be moved any earlier.
     pub(super) fn wake(&mut self, run: &ParkedRun, at_ms: u64) -> Result<Reply, V::Error> {
-        // A restored group may have ended the run before it began to maintain the index.
-        let [index_key, _] = index_keys(run);
-        if self.row::<ParkedRow>(&index_key)?.is_some_and(|row| row.run == *run) {
+        // Do this even if the run turns out to be gone, so that the leader does not find a stale entry again. A restore
+        // can leave such entries.
+        if self.is_in_parked_index(run)? {
             self.remove_from_index(run)?;
         }
 
-        let (touched, _) = self.touch(run.key)?;
-        let Some(state) = &mut touched.after else {
+        let (loaded, _) = self.load_task(run.key)?;
+        let Some(state) = &mut loaded.state else {
             return Ok(Reply::Changed);
         };
         if !bring_forward(state, run, at_ms) {
             return Ok(Reply::Changed);
         }
 
-        // The leader may have put the task aside until the run's former time.
-        touched.is_cancelled |= state.claimed().is_none();
+        // The dispatcher may be sleeping until the end of the backoff.
+        loaded.refresh_dispatcher();
         Ok(Reply::Done)
+    }
+
+    fn is_in_parked_index(&mut self, run: &ParkedRun) -> Result<bool, V::Error> {
+        // A run's two entries are written and removed together, so one is enough to check.
+        let [oldest_first_key, _] = index_keys(run);
+        let entry = self.row::<ParkedRow>(&oldest_first_key)?;
+
+        Ok(entry.is_some_and(|entry| entry.run == *run))
     }
 
     /// Puts back the task's `parked` runs, which were taken out of its state before `op`, unless `op` has ended their
@@ -68,14 +76,19 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Adds `run` to the task's parked runs, and returns `true`, if the run still waits only for its receiver.
+/// Parks `run`: lets it wait out a long backoff, from which the leader wakes it early if its receiver recovers.
+///
+/// Returns false if the run has changed. Also returns false, and cuts the backoff short, if the task was edited or
+/// something else blocks the run.
 fn try_to_park(state: &mut TaskState, run: &ParkedRun) -> bool {
     let Some(live) = state.live.iter().find(|live| run.describes(live)) else {
         return false;
     };
 
-    // An edit may have fixed the request, and a held run would miss its receiver's recovery.
-    if state.revision != run.revision || state.must_stay(live) {
+    // An edit may have fixed the request. A run that a pause or another run blocks would miss its wake-up.
+    let was_edited = state.revision != run.revision;
+    let is_blocked = || state.must_stay(live);
+    if was_edited || is_blocked() {
         let written_ms = state.last_write_ms().unwrap_or(0);
         bring_forward(state, run, written_ms.saturating_add(AFTER_WRITE_MS));
         return false;

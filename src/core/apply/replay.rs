@@ -13,9 +13,9 @@ use xcron_types::limits::REPLAYS_MAX;
 
 impl<V: View> Batch<'_, V> {
     pub(crate) fn backfill(&mut self, backfill: &Backfill) -> Result<Reply, V::Error> {
-        let (touched, _) = self.touch(backfill.key)?;
+        let (loaded, _) = self.load_task(backfill.key)?;
         let has_room = |state: &&mut TaskState| state.replays() + backfill.dues_ms.len() <= REPLAYS_MAX;
-        let Some(state) = touched.live(backfill.revision).filter(has_room) else {
+        let Some(state) = loaded.state_at_revision(backfill.revision).filter(has_room) else {
             return Ok(Reply::Changed);
         };
         if is_done(state, backfill.stamp) {
@@ -36,9 +36,9 @@ impl<V: View> Batch<'_, V> {
     /// The failed fire can be sent again only once. If it fails once more, it is listed again.
     pub(crate) fn redrive(&mut self, redrive: &Redrive) -> Result<Reply, V::Error> {
         let is_tracking = self.is_tracking()?;
-        let (touched, _) = self.touch(redrive.key)?;
+        let (loaded, _) = self.load_task(redrive.key)?;
         let has_room = |state: &&mut TaskState| state.replays() < REPLAYS_MAX;
-        let Some(state) = touched.live(redrive.revision).filter(has_room) else {
+        let Some(state) = loaded.state_at_revision(redrive.revision).filter(has_room) else {
             return Ok(Reply::Changed);
         };
         if is_done(state, redrive.stamp) {
@@ -62,8 +62,8 @@ impl<V: View> Batch<'_, V> {
     /// Open fires go on with the new content, as after any update that keeps the schedule.
     pub(crate) fn amend(&mut self, amend: &Amend<'_>) -> Result<Reply, V::Error> {
         let mut extract = extract_as(&amend.task, self.is_tracking()?);
-        let (touched, tally) = self.touch(amend.key)?;
-        let found = touched.live(amend.revision.saturating_sub(1));
+        let (loaded, tally) = self.load_task(amend.key)?;
+        let found = loaded.state_at_revision(amend.revision.saturating_sub(1));
         let Some(state) = found.filter(|state| state.next_due_ms.is_none()) else {
             return Ok(Reply::Changed);
         };
@@ -80,16 +80,16 @@ impl<V: View> Batch<'_, V> {
             finish_if_done(state, amend.expire_ms);
         }
         answered(state, amend.stamp);
-        touched.task = TaskChange::Put(amend.task.to_vec());
-        touched.is_cancelled = true;
+        loaded.definition = TaskChange::Put(amend.task.to_vec());
+        loaded.refreshes_dispatcher = true;
         tally.updated += 1;
-        self.defined = has_period.then_some(amend.key);
+        self.ledger_to_update = has_period.then_some(amend.key);
         Ok(Reply::Done)
     }
 
     pub(crate) fn skip_next(&mut self, asked: &SkipNext) -> Result<Reply, V::Error> {
-        let (touched, tally) = self.touch(asked.key)?;
-        let Some(state) = touched.live(asked.revision) else {
+        let (loaded, tally) = self.load_task(asked.key)?;
+        let Some(state) = loaded.state_at_revision(asked.revision) else {
             return Ok(Reply::Changed);
         };
         if is_done(state, asked.stamp) {
@@ -105,7 +105,7 @@ impl<V: View> Batch<'_, V> {
         (state.is_touched, state.moved_from_ms) = (asked.next_due_ms.is_some(), 0);
         answered(state, asked.stamp);
         finish_if_done(state, asked.expire_ms);
-        touched.is_cancelled |= state.claimed().is_none();
+        loaded.refreshes_dispatcher |= state.claimed().is_none();
         Ok(Reply::Done)
     }
 }

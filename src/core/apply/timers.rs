@@ -40,7 +40,10 @@ pub fn timers_of(state: &TaskState) -> BTreeMap<u64, DueEntry> {
         .partition(|live| live.fire.trigger == Trigger::Result);
     let live = live.into_iter().map(|live| (live.at_ms(), TimerKind::Retry));
     let resume = state.pause.as_ref().and_then(|pause| pause.until_ms);
-    let doubt = state.ledger.as_ref().and_then(|ledger| Some(ledger.doubt?.1));
+    let doubt = state
+        .ledger
+        .as_ref()
+        .and_then(|ledger| Some(ledger.silent_job?.deadline_ms));
     let resume = resume
         .into_iter()
         .chain(doubt)

@@ -4,9 +4,10 @@ use crate::apply::fire::{conclude, finish_if_done};
 use crate::apply::write::answered;
 use crate::apply::{Batch, TaskChange, View};
 use crate::features::undelete::{cleared_state, is_cancelled_by_delete};
-use crate::op::{LifecycleOp, Op, Reply, Undelete};
+use crate::op::{Continuation, LifecycleOp, Op, Reply, Undelete};
 use crate::secondary_index::WITH_PERIOD;
 use crate::stored::extract_as;
+use crate::task::tracking::Tracked;
 use crate::task::{Life, TaskState, TaskView, Trigger, Verdict};
 
 impl<V: View> Batch<'_, V> {
@@ -15,7 +16,7 @@ impl<V: View> Batch<'_, V> {
         let (Op::Delete(delete) | Op::Lifecycle(LifecycleOp::Delete { delete, .. })) = op else {
             return Ok(None);
         };
-        let state = self.touch(delete.key)?.0.after.clone();
+        let state = self.load_task(delete.key)?.0.state.clone();
         let task = self.definition(delete.key)?;
         Ok(task.zip(state).map(|(task, state)| TaskView { task, state }))
     }
@@ -23,18 +24,19 @@ impl<V: View> Batch<'_, V> {
     /// Brings a deleted task back, with the next due time and progress that the leader has planned in
     /// `op.continuation`. Replies `Changed` if the task's id was written again since that decision.
     pub(super) fn undelete(&mut self, op: &Undelete<'_>) -> Result<Reply, V::Error> {
+        // The state keeps an extract of the definition, in the format that all replicas understand.
         let extract = extract_as(&op.task, self.is_tracking()?);
         let has_period = extract.labels.contains(&WITH_PERIOD);
 
-        self.upgrade_ledger(op.key)?;
-        let (touched, tally) = self.touch(op.key)?;
-        if !op.checked.holds_for(touched.after.as_ref()) {
+        self.upgrade_ledger_format(op.key)?;
+        let (loaded, tally) = self.load_task(op.key)?;
+        if !op.checked.is_still_latest_write(loaded.state.as_ref()) {
             return Ok(Reply::Changed);
         }
 
         // If the tombstone has expired, the task starts from an empty state.
-        let state = touched
-            .after
+        let state = loaded
+            .state
             .get_or_insert_with(|| TaskState::new(TaskState::NO_DUE, op.target));
         reopen(state, op.checked.revision);
         state.target = op.target;
@@ -42,13 +44,9 @@ impl<V: View> Batch<'_, V> {
         state.delay_ms = op.delay_ms;
 
         let plan = &op.continuation;
-        state.next_due_ms = plan.next_due_ms;
-        state.dues_past = plan.dues_past;
-        state.begun = plan.begun;
-        state.is_touched = plan.moved_from_ms.is_some();
-        state.moved_from_ms = plan.moved_from_ms.unwrap_or(0);
-        state.pause.clone_from(&plan.pause);
-        state.templated.note_success(plan.last_success_ms);
+        restore_progress(state, plan);
+
+        // Remember the request, so that a repetition is recognised.
         answered(state, op.stamp);
 
         // Record the runs that are in doubt, or that were missed while the task was deleted.
@@ -63,12 +61,12 @@ impl<V: View> Batch<'_, V> {
             finish_if_done(state, op.expire_ms);
         }
 
-        touched.task = TaskChange::Put(op.task.to_vec());
-        touched.outcomes_seen = first_new;
+        loaded.definition = TaskChange::Put(op.task.to_vec());
+        loaded.first_new_outcome = first_new;
         tally.created += 1;
 
         // With `period`, have the task's ledger matched to the restored definition after this operation.
-        self.defined = has_period.then_some(op.key);
+        self.ledger_to_update = has_period.then_some(op.key);
         self.track_failures(op.key, &failures, first_new)?;
         Ok(Reply::Done)
     }
@@ -90,16 +88,34 @@ fn reopen(state: &mut TaskState, deleted_revision: u32) {
     state.expire_ms = None;
     state.failed = cleared.failed;
     state.tracking = cleared.tracking;
-    state.lifecycle.set_series(cleared.series);
-    state.lifecycle.set_cleared(None);
+    let countdown_restarts = cleared.series;
+    state.lifecycle.set_series(countdown_restarts);
+    state.lifecycle.set_saved_for_undelete(None);
 
-    // The new revision counts as an edit that keeps the schedule, so runs keep their ids and late reports still count.
+    // The new revision counts as one more edit across which runs are carried over. They therefore keep their ids, and
+    // late reports still count.
     state.revision = deleted_revision.saturating_add(1);
     state.carried = state.carried.saturating_add(1);
     state.tracking.edit(|tracked| {
         tracked.id_revision = Some(tracked.id_revision(deleted_revision));
-        tracked.notes.clear();
-        tracked.redriven.clear();
-        tracked.shared_due = None;
+        forget_outdated_records(tracked);
     });
+}
+
+/// Drops the records that do not survive a delete: those about the last edit, and the manual retries that it cancelled.
+fn forget_outdated_records(tracked: &mut Tracked) {
+    tracked.notes.clear();
+    tracked.redriven.clear();
+    tracked.shared_due = None;
+}
+
+/// Gives an undeleted task the next due time, counters and pause that the leader has planned.
+fn restore_progress(state: &mut TaskState, plan: &Continuation) {
+    state.next_due_ms = plan.next_due_ms;
+    state.dues_past = plan.dues_past;
+    state.begun = plan.begun;
+    state.is_touched = plan.moved_from_ms.is_some();
+    state.moved_from_ms = plan.moved_from_ms.unwrap_or(0);
+    state.pause.clone_from(&plan.pause);
+    state.templated.note_success(plan.last_success_ms);
 }

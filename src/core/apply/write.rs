@@ -13,8 +13,8 @@ use xcron_types::limits::{ANSWERED_KEPT, LEDGER_KEPT_MS, LIVE_FIRES_MAX};
 impl<V: View> Batch<'_, V> {
     pub(crate) fn create(&mut self, create: &Create<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
         let extract = extract_as(&create.task, self.is_tracking()?);
-        let (touched, tally) = self.touch(create.key)?;
-        if touched.after.is_some() {
+        let (loaded, tally) = self.load_task(create.key)?;
+        if loaded.state.is_some() {
             return Ok(Reply::Changed);
         }
         let mut state = TaskState::new(create.due_ms, create.target);
@@ -24,18 +24,18 @@ impl<V: View> Batch<'_, V> {
         }
         let has_period = extract.labels.contains(&WITH_PERIOD);
         state.extract = extract;
-        touched.after = Some(state);
-        touched.task = TaskChange::Put(create.task.to_vec());
+        loaded.state = Some(state);
+        loaded.definition = TaskChange::Put(create.task.to_vec());
         tally.created += 1;
-        self.defined = has_period.then_some(create.key);
+        self.ledger_to_update = has_period.then_some(create.key);
         Ok(Reply::Done)
     }
 
     /// Starts a new revision. If the schedule stays, the fires of the old one go on with the new content; else they end.
     pub(crate) fn replace(&mut self, replace: &Replace<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
         let extract = extract_as(&replace.task, self.is_tracking()?);
-        let (touched, tally) = self.touch(replace.key)?;
-        let Some(state) = touched.live(replace.revision.saturating_sub(1)) else {
+        let (loaded, tally) = self.load_task(replace.key)?;
+        let Some(state) = loaded.state_at_revision(replace.revision.saturating_sub(1)) else {
             return Ok(Reply::Changed);
         };
         let has_period = state.ledger.is_some() || extract.labels.contains(&WITH_PERIOD);
@@ -80,16 +80,16 @@ impl<V: View> Batch<'_, V> {
         state.delay_ms = delay_ms;
         state.expire_ms = None;
         answered(state, replace.stamp);
-        touched.task = TaskChange::Put(replace.task.to_vec());
-        touched.is_cancelled = true;
+        loaded.definition = TaskChange::Put(replace.task.to_vec());
+        loaded.refreshes_dispatcher = true;
         tally.updated += 1;
-        self.defined = has_period.then_some(replace.key);
+        self.ledger_to_update = has_period.then_some(replace.key);
         Ok(Reply::Done)
     }
 
     pub(crate) fn delete(&mut self, delete: &Delete) -> Result<Reply, V::Error> {
-        let (touched, tally) = self.touch(delete.key)?;
-        let Some(state) = touched.live(delete.revision) else {
+        let (loaded, tally) = self.load_task(delete.key)?;
+        let Some(state) = loaded.state_at_revision(delete.revision) else {
             return Ok(Reply::Changed);
         };
         if !pass(state, delete.passed, delete.at_ms, tally) {
@@ -101,20 +101,22 @@ impl<V: View> Batch<'_, V> {
         state.failed = Vec::new();
         state.expire_ms = Some(delete.expire_ms);
         if let Some(ledger) = state.ledger.as_mut().or(state.retired_ledger.as_mut()) {
-            ledger.reserved_ms = delete.expire_ms;
+            ledger.id_reserved_until_ms = delete.expire_ms;
             state.expire_ms = Some(delete.expire_ms.max(delete.at_ms + LEDGER_KEPT_MS));
         }
         state.pause = None;
-        touched.task = TaskChange::Drop;
-        touched.is_cancelled = true;
+        loaded.definition = TaskChange::Drop;
+        loaded.refreshes_dispatcher = true;
         tally.deleted += 1;
         Ok(Reply::Done)
     }
 
     /// Queued fires do not start any more. A claimed fire continues, because no other leadership may make its attempt.
     pub(crate) fn pause(&mut self, pause: &Pause) -> Result<Reply, V::Error> {
-        let (touched, _) = self.touch(pause.key)?;
-        let found = touched.live(pause.revision).filter(|state| state.life == Life::Pending);
+        let (loaded, _) = self.load_task(pause.key)?;
+        let found = loaded
+            .state_at_revision(pause.revision)
+            .filter(|state| state.life == Life::Pending);
         let Some(state) = found else {
             return Ok(Reply::Changed);
         };
@@ -128,13 +130,15 @@ impl<V: View> Batch<'_, V> {
             note: pause.note.clone(),
         });
         answered(state, pause.stamp);
-        touched.is_cancelled |= state.claimed().is_none();
+        loaded.refreshes_dispatcher |= state.claimed().is_none();
         Ok(Reply::Done)
     }
 
     pub(crate) fn resume(&mut self, resume: &Resume) -> Result<Reply, V::Error> {
-        let (touched, tally) = self.touch(resume.key)?;
-        let found = touched.live(resume.revision).filter(|state| state.pause.is_some());
+        let (loaded, tally) = self.load_task(resume.key)?;
+        let found = loaded
+            .state_at_revision(resume.revision)
+            .filter(|state| state.pause.is_some());
         let Some(state) = found else {
             return Ok(Reply::Changed);
         };
@@ -153,9 +157,9 @@ impl<V: View> Batch<'_, V> {
     /// Adds a manual fire beside the schedule. The task may be paused or finished.
     pub(crate) fn run(&mut self, run: &Run) -> Result<Reply, V::Error> {
         let is_tracking = self.is_tracking()?;
-        let (touched, _) = self.touch(run.key)?;
-        let found = touched
-            .live(run.revision)
+        let (loaded, _) = self.load_task(run.key)?;
+        let found = loaded
+            .state_at_revision(run.revision)
             .filter(|state| state.waiting() < LIVE_FIRES_MAX);
         let Some(state) = found else {
             return Ok(Reply::Changed);
@@ -183,9 +187,9 @@ impl<V: View> Batch<'_, V> {
 
     /// Moves the next due time. A queued fire for the old one does not start any more.
     pub(crate) fn touch_due(&mut self, touch: &Touch) -> Result<Reply, V::Error> {
-        let (touched, _) = self.touch(touch.key)?;
-        let found = touched
-            .live(touch.revision)
+        let (loaded, _) = self.load_task(touch.key)?;
+        let found = loaded
+            .state_at_revision(touch.revision)
             .filter(|state| state.next_due_ms == Some(touch.expected_ms));
         let Some(state) = found else {
             return Ok(Reply::Changed);
@@ -194,7 +198,7 @@ impl<V: View> Batch<'_, V> {
         state.is_touched = true;
         state.moved_from_ms = state.moved_from_ms.max(touch.expected_ms);
         answered(state, touch.stamp);
-        touched.is_cancelled |= state.claimed().is_none();
+        loaded.refreshes_dispatcher |= state.claimed().is_none();
         Ok(Reply::Done)
     }
 }

@@ -159,7 +159,7 @@ impl Directory {
 
     /// Checks references and size limits for an edit of a channel, a rule or a calendar. Other edits always pass.
     pub fn check_alerting(&self, edit: &Edit) -> Result<(), Conflict> {
-        match edit.bare() {
+        match edit.without_owner() {
             Edit::RemoveChannel(key) => {
                 if let Some(rule) = self.users_of(key).next() {
                     return Err(Conflict::InUse(rule.to_owned()));
@@ -175,6 +175,7 @@ impl Directory {
             }
             Edit::PutCalendar(key, days, at_ms) => {
                 if let Some(old) = self.calendars.get(key) {
+                    // A calendar keeps a limited number of earlier versions, and this edit may add one.
                     old.check_room(days, *at_ms)?;
                 }
             }
@@ -198,7 +199,7 @@ impl Directory {
         // A rule's size includes the hashes of its task ids and labels. Raft groups receive the rules with those
         // hashes, and all rules must fit into one log entry.
         let digests = |rule: &Rule| 16 * (1 + rule.tasks.len() + rule.labels.len());
-        Some(match edit.bare() {
+        Some(match edit.without_owner() {
             Edit::PutChannel(key, channel) => Usage::after(self, "channels", key, &**channel, |_| 0),
             Edit::PutRule(key, rule) => Usage::after(self, "alert rules", key, &self.as_stored(key, rule), digests),
             Edit::PutCalendar(key, days, at_ms) => {

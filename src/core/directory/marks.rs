@@ -80,15 +80,19 @@ impl Restored {
             fire.due_ms
         };
 
-        // The old cluster may have sent this run after the backup. Only the run's time matters here, so a one-shot task
-        // gets no special treatment.
-        let is_once = false;
-        if at_most_once && self.marks(created_ms, is_once, run_ms).is_some() {
+        if at_most_once && self.old_cluster_may_have_sent(created_ms, run_ms) {
             return Some(AttemptResult::Withheld);
         }
 
-        let is_from_backup = created_ms < self.at_ms && (fire.trigger.is_scheduled() || run_ms < self.at_ms);
+        let restored_ms = self.at_ms;
+        let is_from_backup = created_ms < restored_ms && (fire.trigger.is_scheduled() || run_ms < restored_ms);
         (is_from_backup && attempt.not_before_ms < self.fail_before_ms).then_some(AttemptResult::Failed)
+    }
+
+    /// Whether the old cluster may have sent the run at `run_ms` between the backup and the restore.
+    fn old_cluster_may_have_sent(&self, created_ms: u64, run_ms: u64) -> bool {
+        self.doubt_ms
+            .is_some_and(|(_, until_ms)| created_ms < until_ms && run_ms < until_ms)
     }
 }
 
@@ -205,15 +209,15 @@ impl Directory {
     }
 
     pub fn followed(&self) -> Option<Followed> {
-        self.mark(FOLLOWED)
+        self.read_mark(FOLLOWED)
     }
 
     pub fn restored(&self) -> Option<Restored> {
-        self.mark(RESTORED)
+        self.read_mark(RESTORED)
     }
 
     pub fn lineage(&self) -> Lineage {
-        self.mark(LINEAGE).unwrap_or_default()
+        self.read_mark(LINEAGE).unwrap_or_default()
     }
 
     /// Whether the cluster is a restore rehearsal, which sends no callbacks or alerts and cannot be backed up.
@@ -239,7 +243,7 @@ impl Directory {
         self.firing_held_ms.is_some() || self.is_frozen() || self.is_rehearsal()
     }
 
-    fn mark<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
+    fn read_mark<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
         serde_json::from_str(&self.flows.get(key)?.pause.as_ref()?.note).ok()
     }
 
@@ -266,12 +270,12 @@ impl Directory {
     pub fn backup_findings(&self, secrets: &[String], now_ms: u64) -> Vec<ClusterProblem> {
         let mut problems = Vec::new();
 
-        if let Some(progress) = self.followed() {
-            if progress.restorable_ms + LAG_MS_MAX < now_ms {
-                let since = rfc3339_ms(progress.restorable_ms);
+        if let Some(continuous_backup) = self.followed() {
+            if continuous_backup.restorable_ms + LAG_MS_MAX < now_ms {
+                let since = rfc3339_ms(continuous_backup.restorable_ms);
                 problems.push(ClusterProblem::BackupBehind { since });
             }
-            if let Some(detail) = self.mark(FOLLOWER_PROBLEM) {
+            if let Some(detail) = self.read_mark(FOLLOWER_PROBLEM) {
                 problems.push(ClusterProblem::BackupFailing { detail });
             }
         }

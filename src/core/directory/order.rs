@@ -58,12 +58,14 @@ impl Edit {
 }
 
 impl EditLog {
-    /// Returns whether the leader of `generation` may propose `edit`, and if so remembers it. The edit is refused if
-    /// its subject, such as one token or calendar, may have changed since the sender read the directory at
-    /// `seen_revision`.
+    /// Returns whether the leader may propose `edit` to the cluster settings, and if so adds it to this list of recent
+    /// edits. The edit is refused if its subject, such as one token or calendar, may have changed since the sender read
+    /// the settings at `seen_revision`.
+    ///
+    /// `generation` identifies the leader's term of office.
     pub fn admit(&mut self, edit: &Edit, seen_revision: u64, generation: u64, current_revision: u64) -> bool {
         if self.generation != Some(generation) {
-            // Start afresh, because another leader may have made edits that this log lacks.
+            // Start afresh, because another leader may have made edits that this list lacks.
             *self = Self {
                 generation: Some(generation),
                 since: current_revision,
@@ -71,7 +73,7 @@ impl EditLog {
             };
         }
 
-        // An outdated sender is accepted if the log has all edits since, and none of them has this subject.
+        // An outdated sender is accepted if the list has all edits since, and none of them has this subject.
         let subject = edit.subject();
         let mut unseen_edits = self
             .edits

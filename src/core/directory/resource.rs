@@ -97,7 +97,7 @@ fn raw(definition: &impl Serialize) -> RawJson {
 impl Edit {
     /// The [`Resource::WORD`] and key of the resource that this edit changes. `None` if it changes no resource.
     pub(super) fn resource(&self) -> Option<(&'static str, &str)> {
-        Some(match self.bare() {
+        Some(match self.without_owner() {
             Self::PaceFlow(key, _) | Self::PauseFlow(key, _) => (FlowLimits::WORD, key),
             Self::PutChannel(key, _) | Self::RemoveChannel(key) => (Channel::WORD, key),
             Self::PutRule(key, _) | Self::RemoveRule(key) => (Rule::WORD, key),
@@ -107,7 +107,7 @@ impl Edit {
     }
 
     pub(super) fn is_removal(&self) -> bool {
-        match self.bare() {
+        match self.without_owner() {
             Self::PaceFlow(_, pace) => *pace == Pace::default(),
             edit => matches!(
                 edit,
@@ -117,7 +117,7 @@ impl Edit {
     }
 
     /// The edit without its `WithOwner` wrapper, if it has one.
-    pub(super) fn bare(&self) -> &Self {
+    pub(super) fn without_owner(&self) -> &Self {
         if let Self::WithOwner(_, edit) = self {
             edit
         } else {

@@ -30,12 +30,12 @@ pub enum Denied {
 }
 
 impl Directory {
-    /// Checks whether an API token of `namespace` may make `edit`. The edit must concern only that namespace, and stay
-    /// within its fair share of the space.
+    /// Checks whether an API token of `namespace` may make `edit` to the cluster settings. The edit must concern only
+    /// that namespace, which may use only a fair share of the cluster's limits on flows, tokens and other entries.
     pub fn allows(&self, namespace: &str, edit: &Edit) -> Result<(), Denied> {
         let is_own = |token: &Token| token.namespace.as_deref() == Some(namespace);
 
-        match edit.bare() {
+        match edit.without_owner() {
             Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) if parts_of(key).0 != namespace => Err(Denied::NotOwn),
             // Removing a limit or a pause needs no room.
             Edit::PaceFlow(_, pace) if *pace == Pace::default() => Ok(()),
@@ -65,7 +65,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Checks that the flow's namespace has room for limits on this flow. A flow that has limits already needs none.
+    /// Checks that a namespace may store limits for one more flow (a group of tasks that share a rate limit). A flow
+    /// that has limits already always passes.
     fn allows_flow(&self, key: &str) -> Result<(), Denied> {
         if self.flows.contains_key(key) {
             return Ok(());
@@ -82,7 +83,9 @@ impl Directory {
             }
         }
 
-        if !has_room(own_flows, self.user_flows().count(), FLOWS_MAX) {
+        // A namespace's fair share shrinks as the cluster's table fills up. Internal entries of the table do not count.
+        let cluster_flows = self.user_flows().count();
+        if !has_room(own_flows, cluster_flows, FLOWS_MAX) {
             return Err(Denied::Flows(own_flows));
         }
         if name_bytes > FLOW_NAMES_BYTES_MAX {

@@ -2,7 +2,7 @@
 
 use crate::retry::RetryPolicy;
 use crate::task::{BodyForm, Bounds, Callback, Definition, Schedule};
-use crate::template::{formats_year_with, has_placeholder};
+use crate::template::{YearMixUp, has_placeholder, has_year_mix_up};
 use xcron_schedule::{LocalClock, Seed, Series, other_meanings};
 use xcron_types::instant::duration;
 use xcron_types::language::Language;
@@ -11,8 +11,21 @@ use xcron_types::text::plain;
 
 const DAY_MS: u64 = 86_400_000;
 
+const CALENDAR_YEAR_WITH_ISO_WEEK: YearMixUp = YearMixUp {
+    wrong_year: "Yy",
+    field: "V",
+    right_year: "Gg",
+};
+const ISO_YEAR_WITH_MONTH: YearMixUp = YearMixUp {
+    wrong_year: "Gg",
+    field: "mbBh",
+    right_year: "YyF",
+};
+
 /// Returns warnings about surprising behaviour of a valid schedule. Called on every create, so it must be nearly free
 /// for common schedules.
+///
+/// `bounds` has the schedule's options, such as its start, time zone and cron dialect.
 pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<String> {
     let mut notes = Vec::new();
     if schedule.is_fixed_delay() {
@@ -23,9 +36,12 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
     for entry in schedule.entries() {
         match (entry, bounds.start_ms) {
             (Schedule::Cron { expression, .. }, start_ms) => {
+                // A cron expression can be an interval too, such as `rate(1 hour)`.
                 if start_ms.is_some() && interval_ms(entry).is_some() {
                     notes.push(language.t("The interval counts from the task's creation, not from `start_at` as in EventBridge. To begin exactly then, use `every` with `anchor`.").into());
                 }
+
+                // Warn of syntax that other schedulers read differently.
                 notes.extend(other_meanings(expression, bounds.dialect, language));
             }
             (Schedule::Every { anchor_ms: None, .. }, Some(_)) => {
@@ -134,12 +150,10 @@ fn unreached_age(policy: RetryPolicy, language: Language) -> Option<String> {
 fn of_callback(callback: &Callback, language: Language) -> Vec<String> {
     let mut notes = Vec::new();
 
-    // The arguments are strftime letters: the kind of year, the field that clashes with it, and the right kind of year,
-    // whose presence silences the warning.
-    if callback.is_template() && formats_year_with(callback, "Yy", "V", "Gg") {
+    if callback.is_template() && has_year_mix_up(callback, &CALENDAR_YEAR_WITH_ISO_WEEK) {
         notes.push(language.t("A placeholder combines the calendar year with the ISO week (%V), which names the wrong year around New Year. Use %G with %V.").into());
     }
-    if callback.is_template() && formats_year_with(callback, "Gg", "mbBh", "YyF") {
+    if callback.is_template() && has_year_mix_up(callback, &ISO_YEAR_WITH_MONTH) {
         notes.push(language.t("A placeholder combines the ISO week's year (%G) with a month, which names the wrong year around New Year. Use %Y with a month.").into());
     }
 

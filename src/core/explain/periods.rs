@@ -19,8 +19,8 @@ const DAYS_SEARCHED: usize = 2 * 366;
 pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = u64>> {
     let TaskView { task, state } = view;
     let ledger = state.ledger.as_deref()?;
-    let dates = Dates::of(task)?;
-    let clock = clock_of(&task.definition)?;
+    let period_dates = Dates::of(task)?;
+    let timezone = clock_of(&task.definition)?;
 
     let mut next_ms = state.next_due_ms;
     let mut first_unreached = ledger.next;
@@ -28,17 +28,18 @@ pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Itera
         let due_ms = next_ms?;
 
         // A rescheduled run opens the period of the due time that it replaces, or of the last due time that it was
-        // postponed past. `previous` excludes its argument, hence the added millisecond.
+        // postponed past. `moved_from_ms` is 0 for any other run. `previous` excludes its argument, hence the added
+        // millisecond.
         let scheduled_ms = timetable
             .previous(due_ms.max(state.moved_from_ms) + 1)
             .unwrap_or(due_ms);
-        let period_index = dates.period_at(scheduled_ms);
+        let period_index = period_dates.period_at(scheduled_ms);
         let opens_period = (first_unreached..=period_index).any(|index| ledger.mark(index) == Mark::Unopened);
         first_unreached = first_unreached.max(period_index + 1);
 
         // All due times of one day belong to the same period, so continue at or after the next midnight.
-        let next_day = Day(clock.day(scheduled_ms).0 + 1);
-        next_ms = timetable.next_after(dates.start_ms(next_day) - 1);
+        let next_day = Day(timezone.day(scheduled_ms).0 + 1);
+        next_ms = timetable.next_after(period_dates.start_ms(next_day) - 1);
         Some(opens_period.then_some(due_ms))
     });
 

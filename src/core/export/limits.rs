@@ -10,6 +10,9 @@ use crate::quota::FullQuota;
 use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 
+/// The position of calendars in [`RESOURCES`].
+const CALENDARS_INDEX: usize = 0;
+
 /// One export line that holds a flow, a quota, a channel, an alert rule or a calendar.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct LimitLine {
@@ -88,12 +91,12 @@ pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
             text += &quota_line(namespace, directory.own_quota(namespace));
         }
     }
-    if is_wanted(QuotaLine::DEFAULT) && !directory.default_quota.is_free() {
+    let is_default_unlimited = directory.default_quota.is_free();
+    if is_wanted(QuotaLine::DEFAULT) && !is_default_unlimited {
         text += &quota_line(QuotaLine::DEFAULT, directory.default_quota);
     }
 
-    let calendars = &RESOURCES[0];
-    text + &lines(calendars, directory, only)
+    text + &lines(&RESOURCES[CALENDARS_INDEX], directory, only)
 }
 
 fn quota_line(namespace: &str, quota: FullQuota) -> String {

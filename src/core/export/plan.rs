@@ -83,6 +83,11 @@ impl PlannedTask {
         Some(merge(&merge(&self.definition, r#"{"schedule":null}"#), original))
     }
 
+    /// Adds a request that moves the task's next run to `at_ms` once the task is created.
+    fn move_next_run_to(&mut self, at_ms: u64) {
+        self.touches.push(at_ms);
+    }
+
     /// Whether the task exceeds a size limit for new tasks. A node accepts such a task only as a single import, not in
     /// a batch.
     pub fn is_oversize(&self) -> bool {
@@ -101,7 +106,7 @@ impl PlannedTask {
 
 /// The fields of a definition that planning needs. The node validates the complete definition later.
 #[derive(Deserialize)]
-struct Outline {
+struct DefinitionOutline {
     id: String,
     namespace: Option<String>,
     #[serde(default)]
@@ -143,7 +148,7 @@ struct TouchOutline {
 /// Plans the requests that import one line of an export at `now_ms`, and lists what they cannot carry over. The plan
 /// has no task if the exported one has no run left.
 pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<ImportPlan, serde_json::Error> {
-    let outline: Outline = serde_json::from_str(line.task.get())?;
+    let outline: DefinitionOutline = serde_json::from_str(line.task.get())?;
     let state = &line.state;
     let name = match &outline.namespace {
         Some(namespace) => format!("{namespace}/{}", outline.id),
@@ -152,8 +157,7 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
 
     let mut losses = Vec::new();
 
-    // `retrying` means that one of the open runs is a one-shot task's only run, which `plan_once` handles.
-    if state.open_runs > usize::from(state.retrying) {
+    if has_runs_beyond_definition(state) {
         losses.push(Loss::OpenRuns);
     }
     if state.open_failures > 0 {
@@ -176,6 +180,9 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     if outline.ledger.is_some() {
         losses.retain(|loss| matches!(loss, Loss::DisplacedRun | Loss::OtherNextRun));
     }
+
+    // A schedule that has ended leaves nothing to import. A task with a ledger is still needed for its periods, and has
+    // had this loss removed above.
     if losses.contains(&Loss::EndedInPause) {
         task = None;
     }
@@ -183,8 +190,15 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     Ok(ImportPlan { name, task, losses })
 }
 
+/// Whether the task had unfinished runs that its exported definition does not bring back. The definition covers only
+/// the retrying run of a one-shot task.
+pub(super) fn has_runs_beyond_definition(state: &ReadState<'_>) -> bool {
+    let runs_in_definition = usize::from(state.retrying);
+    state.open_runs > runs_in_definition
+}
+
 /// The requests for a task, before its next run is planned.
-fn task_as_exported(line: &ReadLine<'_>, outline: &Outline, now_ms: u64) -> PlannedTask {
+fn task_as_exported(line: &ReadLine<'_>, outline: &DefinitionOutline, now_ms: u64) -> PlannedTask {
     let namespace = outline.namespace.clone();
     PlannedTask {
         id: outline.id.clone(),
@@ -199,30 +213,38 @@ fn task_as_exported(line: &ReadLine<'_>, outline: &Outline, now_ms: u64) -> Plan
 }
 
 /// The exported task's definition as JSON, with the callback body restored to its exact original text.
+///
+/// An export escapes more characters than JSON requires. If that has altered a JSON body, `line.body` has the original.
 pub(super) fn definition(line: &ReadLine<'_>) -> String {
     let task = line.task.get();
     if let Some(body) = &line.body {
-        let exact = format!("\"body\":{body}");
-        return task.replacen(&escaped_json(&exact), &exact, 1);
+        let original_field = format!("\"body\":{body}");
+        let exported_field = escaped_json(&original_field);
+        return task.replacen(&exported_field, &original_field, 1);
     }
     if task.len() <= REQUEST_BYTES_MAX {
         return task.to_owned();
     }
 
-    // An export escapes more characters than JSON requires. Re-encode `body_text` without those escapes, so that the
-    // request fits the size limit again.
+    with_compact_body_text(task)
+}
+
+/// Re-encodes the definition's `body_text` without the export's extra escapes, so that it fits the size limit again.
+fn with_compact_body_text(task: &str) -> String {
     let callback = json::fields(task.as_bytes()).remove("callback");
     let members = json::fields(callback.map_or("", RawValue::get).as_bytes());
-    let text = members.get("body_text").and_then(|raw| json::string(raw, "").ok());
+    let text = members
+        .get("body_text")
+        .and_then(|raw| json::string(raw, "body_text").ok());
     merge(task, &json!({"callback": {"body_text": text}}).to_string())
 }
 
 /// Returns the next due time that the import must set explicitly, or `None` if the new cluster can compute it. The
 /// cluster cannot if a client has restarted the task's `after` countdown, or if the task has a calendar: its due time
 /// then depends on when the calendar was changed, which an export does not record.
-fn position(outline: &Outline, state: &ReadState<'_>, now_ms: u64) -> Option<TaskPosition> {
-    let next_ms = instant(state.next_due_at.as_ref()).filter(|next_ms| *next_ms > now_ms)?;
-    let since = instant(state.restarts_since.as_ref()).map(Timestamp::from_millis);
+fn position(outline: &DefinitionOutline, state: &ReadState<'_>, now_ms: u64) -> Option<TaskPosition> {
+    let next_ms = parse_time_ms(state.next_due_at.as_ref()).filter(|next_ms| *next_ms > now_ms)?;
+    let since = parse_time_ms(state.restarts_since.as_ref()).map(Timestamp::from_millis);
     (outline.schedule.calendar.is_some() || since.is_some())
         .then(|| TaskPosition::new(Timestamp::from_millis(next_ms), since))
 }
@@ -231,23 +253,32 @@ fn position(outline: &Outline, state: &ReadState<'_>, now_ms: u64) -> Option<Tas
 fn pause(state: &ReadState<'_>, now_ms: u64) -> Option<String> {
     let body = state.paused?.get();
     let until = serde_json::from_str(body).ok().and_then(|PauseOutline { until }| until);
-    let is_over = instant(until.as_ref()).is_some_and(|until_ms| until_ms <= now_ms);
+    let is_over = parse_time_ms(until.as_ref()).is_some_and(|until_ms| until_ms <= now_ms);
     (!is_over).then(|| body.to_owned())
 }
 
-fn instant(text: Option<&String>) -> Option<u64> {
+fn parse_time_ms(text: Option<&String>) -> Option<u64> {
     instant_ms(text?)
 }
 
-/// Plans what to do if a one-shot task's due time has passed. A paused task is imported even with `Overdue::Skip`,
-/// because it still runs only when somebody resumes it.
-fn plan_once(task: &mut PlannedTask, outline: &Outline, state: &ReadState<'_>, overdue: Overdue, now_ms: u64) {
+/// Plans the import of a one-shot task whose due time may have passed.
+///
+/// The cluster refuses a due time in the past. The importer then sends `task.when_past`, or skips the task if that is
+/// unset. This function sets that fallback to run at once if the user chose `Overdue::Fire`, or if the task is paused
+/// and so runs only when somebody resumes it.
+fn plan_once(
+    task: &mut PlannedTask,
+    outline: &DefinitionOutline,
+    state: &ReadState<'_>,
+    overdue: Overdue,
+    now_ms: u64,
+) {
     if overdue == Overdue::Skip && task.pause.is_none() {
         return;
     }
 
-    let due_immediately = || with_schedule(&task.definition, outline, "after", "0s");
-    let Some(at_ms) = instant(outline.schedule.at.as_ref()) else {
+    let due_immediately = || with_one_shot_schedule(&task.definition, outline, "after", "0s");
+    let Some(at_ms) = parse_time_ms(outline.schedule.at.as_ref()) else {
         // Release 0.1.0 exported the original countdown of a one-shot task whose run had already begun.
         if overdue == Overdue::Fire && state.next_due_at.is_none() {
             task.definition = due_immediately();
@@ -256,14 +287,19 @@ fn plan_once(task: &mut PlannedTask, outline: &Outline, state: &ReadState<'_>, o
     };
 
     // A run that has not begun must still start within its misfire grace.
-    let jitter_ms = outline.schedule.jitter.as_deref().and_then(duration_ms).unwrap_or(0);
-    let grace = outline.misfire.as_ref().and_then(|misfire| misfire.grace.as_deref());
-    let is_past_grace = grace
-        .and_then(duration_ms)
-        .is_some_and(|grace_ms| now_ms > at_ms + jitter_ms + grace_ms);
-    if state.retrying || !is_past_grace {
+    if state.retrying || !is_past_grace(outline, at_ms, now_ms) {
         task.when_past = Some(due_immediately());
     }
+}
+
+/// Whether a run that is due at `due_ms` is too late for the task's `misfire.grace`.
+fn is_past_grace(outline: &DefinitionOutline, due_ms: u64, now_ms: u64) -> bool {
+    let jitter_ms = outline.schedule.jitter.as_deref().and_then(duration_ms).unwrap_or(0);
+    let grace = outline.misfire.as_ref().and_then(|misfire| misfire.grace.as_deref());
+
+    grace
+        .and_then(duration_ms)
+        .is_some_and(|grace_ms| now_ms > due_ms + jitter_ms + grace_ms)
 }
 
 /// The time that an import allows itself to create a task with a fixed delay and to move its first run.
@@ -276,7 +312,7 @@ const DELAYED_RUN_LEAD_MS: u64 = 60_000;
 /// the later of the old and the new time.
 fn plan_periodic(
     task: &mut PlannedTask,
-    outline: &Outline,
+    outline: &DefinitionOutline,
     state: &ReadState<'_>,
     now_ms: u64,
 ) -> Result<Option<Loss>, serde_json::Error> {
@@ -284,7 +320,7 @@ fn plan_periodic(
         Some(raw) => instant_ms(&serde_json::from_str::<TouchOutline>(raw.get())?.at),
         None => None,
     };
-    let exported_due_ms = moved_to_ms.or(instant(state.next_due_at.as_ref()));
+    let exported_due_ms = moved_to_ms.or(parse_time_ms(state.next_due_at.as_ref()));
     let (Some(timetable), Some(exported_due_ms)) = (timetable(task, now_ms), exported_due_ms) else {
         return Ok(plan_unknown_schedule(task, state, moved_to_ms, now_ms));
     };
@@ -297,7 +333,7 @@ fn plan_periodic(
         let earliest_ms = first_due_ms.min(now_ms + DELAYED_RUN_LEAD_MS);
         let due_ms = exported_due_ms.max(earliest_ms);
         if due_ms != first_due_ms {
-            task.touches.push(due_ms);
+            task.move_next_run_to(due_ms);
         }
         return Ok(None);
     }
@@ -308,7 +344,9 @@ fn plan_periodic(
 
     let Some(first_due_ms) = first_due_ms else {
         // The last run was moved beyond the end of the schedule.
-        task.definition = with_schedule(&task.definition, outline, "at", &rfc3339_ms(exported_due_ms));
+        task.definition = with_one_shot_schedule(&task.definition, outline, "at", &rfc3339_ms(exported_due_ms));
+
+        // Drop the patch that would bring the recurring schedule back.
         task.original = None;
         return Ok(None);
     };
@@ -320,8 +358,8 @@ fn plan_periodic(
     }
 }
 
-/// Plans a task whose schedule cannot be evaluated here. That is left to the node, which either reports the error or is
-/// newer and understands the schedule.
+/// Plans the import of a recurring task whose schedule cannot be evaluated here. That is left to the node, which either
+/// reports the error or is newer and understands the schedule.
 ///
 /// `moved_to_ms` is the time to which a client had moved the next run, if any. Returns a loss if the exported due time
 /// has passed.
@@ -331,19 +369,22 @@ fn plan_unknown_schedule(
     moved_to_ms: Option<u64>,
     now_ms: u64,
 ) -> Option<Loss> {
-    // A position sets the next due time too, but does not record that a client has moved the run.
+    // The plan may set the next due time directly, but only a real move records which due time the run replaces.
+    let sets_due_time_directly = task.position.is_some();
+    let replaces_due_time = state.moved_from.is_some();
     if let Some(moved_to_ms) = moved_to_ms
-        && (task.position.is_none() || state.moved_from.is_some())
+        && (!sets_due_time_directly || replaces_due_time)
     {
-        task.touches.push(moved_to_ms);
+        task.move_next_run_to(moved_to_ms);
     }
 
-    let next_ms = instant(state.next_due_at.as_ref())?;
+    let next_ms = parse_time_ms(state.next_due_at.as_ref())?;
     let is_missed = state.paused.is_none() && next_ms <= now_ms;
     is_missed.then_some(Loss::MissedRun)
 }
 
-/// Plans a task whose exported due time has passed. `first_ms` is the schedule's first due time after the import.
+/// Plans the import of a recurring task whose exported due time has passed. `first_ms` is the schedule's first due time
+/// after the import.
 ///
 /// Returns what the import loses. A paused task would have skipped the run anyway, so it loses nothing unless its
 /// schedule has ended.
@@ -356,10 +397,10 @@ fn plan_past_run(
     let mut has_ended = first_ms.is_none();
 
     // A run that was brought forward has used up its original due time, so the task continues after that time.
-    if let Some(moved_from_ms) = instant(state.moved_from.as_ref()) {
+    if let Some(moved_from_ms) = parse_time_ms(state.moved_from.as_ref()) {
         match timetable.next_after(moved_from_ms) {
             Some(following_ms) if first_ms.is_none_or(|due_ms| due_ms < following_ms) => {
-                task.touches.push(following_ms);
+                task.move_next_run_to(following_ms);
             }
             Some(_) => {}
             None => has_ended = true,
@@ -375,21 +416,26 @@ fn plan_past_run(
     }
 }
 
-/// Plans the touches (requests that move the next run) for a run that a client had moved to `moved_to_ms`. `first_ms`
-/// is the due time that the imported task would have without them. Returns a loss if the moved run takes the place of
-/// that regular one.
+/// Plans the requests that give an imported task the run that a client had moved to `moved_to_ms`. `first_ms` is the
+/// due time that the task would have without them. Returns a loss if the moved run takes the place of that regular one.
+///
+/// After a move, the schedule continues after the later of the run's old and new time.
 fn plan_moved_run(task: &mut PlannedTask, state: &ReadState<'_>, moved_to_ms: u64, first_ms: u64) -> Option<Loss> {
-    // Move the run to its original due time first, so that the schedule continues after that time.
-    let moved_from_ms = instant(state.moved_from.as_ref());
+    let moved_from_ms = parse_time_ms(state.moved_from.as_ref());
+
+    // For example, Wednesday's run was brought forward to Monday, and the new task is first due on Tuesday. Moving the
+    // run to Wednesday and then to Monday makes the schedule continue on Thursday, as it would have.
     if let Some(from_ms) = moved_from_ms
         && from_ms > moved_to_ms.max(first_ms)
     {
-        task.touches.push(from_ms);
+        task.move_next_run_to(from_ms);
     }
     if moved_to_ms != first_ms || !task.touches.is_empty() {
-        task.touches.push(moved_to_ms);
+        task.move_next_run_to(moved_to_ms);
     }
 
+    // For example, today's 09:00 run was postponed to 15:00, and the import is at noon. The only run that the new task
+    // can move there is tomorrow's, which is then lost.
     let displaces_first_run = moved_from_ms.is_some_and(|from_ms| from_ms.max(moved_to_ms) < first_ms);
     displaces_first_run.then_some(Loss::DisplacedRun)
 }
@@ -398,7 +444,7 @@ fn plan_moved_run(task: &mut PlannedTask, state: &ReadState<'_>, moved_to_ms: u6
 fn plan_regular_run(task: &mut PlannedTask, timetable: &Timetable, exported_ms: u64, first_ms: u64) -> Option<Loss> {
     // The exported due time is a later one of the schedule if an earlier run was brought forward.
     if exported_ms > first_ms && timetable.next_after(exported_ms - 1) == Some(exported_ms) {
-        task.touches.push(exported_ms);
+        task.move_next_run_to(exported_ms);
         return None;
     }
 
@@ -415,7 +461,7 @@ fn timetable(task: &PlannedTask, now_ms: u64) -> Option<Timetable> {
 
 /// Replaces the definition's schedule with a one-shot schedule. `kind` is `at` or `after`, and `value` is that field's
 /// value.
-fn with_schedule(definition: &str, outline: &Outline, kind: &str, value: &str) -> String {
+fn with_one_shot_schedule(definition: &str, outline: &DefinitionOutline, kind: &str, value: &str) -> String {
     let mut patch = json!({"schedule": {kind: value, "jitter": outline.schedule.jitter}});
     if outline.schedule.is_one_shot() {
         patch["schedule"]["timezone"] = json!(outline.schedule.timezone);

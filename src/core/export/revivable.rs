@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use crate::export::ReadLine;
-use crate::export::plan::definition;
+use crate::export::plan::{definition, has_runs_beyond_definition};
 use crate::form::merge::merge;
 use xcron_types::id::DEFAULT;
 use xcron_types::json::Timestamp;
@@ -57,26 +57,15 @@ impl RevivableTask {
     /// a deleted task left behind), and for a task that had no work left.
     pub fn from_line(text: &[u8]) -> serde_json::Result<Option<Self>> {
         let line = ReadLine::from_json(text)?;
+
+        // `ReadLine` keeps the definition as text and lacks some fields, so parse those separately.
         let Outline { task, state } = serde_json::from_slice(text)?;
 
         let is_only_ledger = task.callback.is_none();
-        let has_open_work = line.state.open_runs > usize::from(line.state.retrying) || line.state.open_failures > 0;
+        let has_open_work = has_runs_beyond_definition(&line.state) || line.state.open_failures > 0;
         let may_have_work = has_open_work || task.period.is_some();
         if line.state.life == "finished" && (is_only_ledger || !may_have_work) {
             return Ok(None);
-        }
-
-        // A merge patch combines objects, so the exported schedule is removed before the original one is added.
-        let mut definition = definition(&line);
-        if let Some(original) = line.original {
-            definition = merge(&definition, r#"{"schedule":null}"#);
-            definition = merge(&definition, original.get());
-        } else {
-            let progress = json!({"progress": {"created_at": state.created_at}});
-            definition = merge(&definition, &progress.to_string());
-        }
-        if let Some(pause) = line.state.paused {
-            definition = merge(&definition, &format!(r#"{{"paused":{pause}}}"#));
         }
 
         Ok(Some(Self {
@@ -85,8 +74,30 @@ impl RevivableTask {
             labels: task.labels,
             revision: state.revision,
             next_due_at: state.next_due_at,
-            definition,
+            definition: undelete_body(&line, state.created_at),
+            // With `period`, the exported ledger has the unfinished work, so the line can restore it.
             has_open_work: has_open_work && task.period.is_none(),
         }))
     }
+}
+
+/// The exported definition, with the schedule as its client wrote it, the task's progress and its pause.
+fn undelete_body(line: &ReadLine<'_>, created_at: Option<Timestamp>) -> String {
+    let mut body = definition(line);
+
+    // If the export has rewritten the schedule, `original` has the client's version together with the progress. A merge
+    // patch combines objects, so the rewritten schedule is removed first.
+    if let Some(original) = line.original {
+        body = merge(&body, r#"{"schedule":null}"#);
+        body = merge(&body, original.get());
+    } else {
+        let progress = json!({"progress": {"created_at": created_at}});
+        body = merge(&body, &progress.to_string());
+    }
+
+    if let Some(pause) = line.state.paused {
+        body = merge(&body, &format!(r#"{{"paused":{pause}}}"#));
+    }
+
+    body
 }

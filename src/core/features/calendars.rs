@@ -16,7 +16,7 @@ use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::directory::Directory;
 use crate::op::calendar::Move;
 use crate::secondary_index::{Facet, label};
-use crate::spent::unspent;
+use crate::spent::skip_spent_due_times;
 use crate::task::{Bounds, Life, Task, TaskState};
 use xcron_schedule::{BusinessDays, Calendar, Day, Timetable};
 use xcron_types::id::TaskKey;
@@ -118,12 +118,14 @@ impl Directory {
 /// when the task expires if no run is left.
 pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_ms: u64) -> Option<Move> {
     let business = timetable.business()?;
-    if state.life != Life::Pending || state.calendar_ms == business.calendar.since_ms {
+    let known_version_ms = state.calendar_ms;
+    let is_up_to_date = known_version_ms == business.calendar.since_ms;
+    if state.life != Life::Pending || is_up_to_date {
         return None;
     }
 
-    // Even a move that changes no due time records that the task is up to date.
-    let mut moved = Move {
+    // Even an update that changes no due time records that the task is up to date.
+    let mut update = Move {
         key,
         revision: state.revision,
         expected_ms: state.next_due_ms,
@@ -131,29 +133,29 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
         moved_from_ms: state.moved_from_ms,
         expire_ms,
     };
-    let Some(change_ms) = business.calendar.first_change_after(state.calendar_ms) else {
-        return Some(moved);
+    let Some(change_ms) = business.calendar.first_change_after(known_version_ms) else {
+        return Some(update);
     };
 
     if state.moved_from_ms != 0 {
-        // A client has moved this run, so keep its time. Update `moved_from_ms`, the scheduled due time that the run
-        // replaces. Otherwise the replaced run would reappear on the day to which the new calendar shifts it.
-        moved.moved_from_ms = business.moved_ms(state.moved_from_ms);
-        return Some(moved);
+        // A client has rescheduled the next run, so that run keeps its time. Only the regular due time that it replaces
+        // follows the calendar, or the replaced run would reappear on its new day.
+        update.moved_from_ms = business.moved_ms(state.moved_from_ms);
+    } else if can_affect_next_run(state, change_ms) {
+        let latest_due_ms = state.latest_due_ms().unwrap_or(0);
+        let after_ms = change_ms.max(business.created_ms).max(latest_due_ms);
+        update.next_due_ms = skip_spent_due_times(timetable, state, timetable.next_after(after_ms));
     }
+    Some(update)
+}
 
-    // A calendar change never affects the runs that were due before it.
-    let is_affected = match state.next_due_ms {
+/// Whether a calendar change at `change_ms` can alter the task's next due time. Runs that were due by then stay.
+fn can_affect_next_run(state: &TaskState, change_ms: u64) -> bool {
+    match state.next_due_ms {
         Some(due_ms) => due_ms > change_ms,
         // A task that has run out of due times may get one from the new calendar.
         None => state.extract.stays_pending,
-    };
-    if is_affected {
-        let latest_due_ms = state.latest_due_ms().unwrap_or(0);
-        let after_ms = change_ms.max(business.created_ms).max(latest_due_ms);
-        moved.next_due_ms = unspent(timetable, state, timetable.next_after(after_ms));
     }
-    Some(moved)
 }
 
 /// A warning that the calendar will expire or has expired. `None` until [`CALENDAR_WARNING_DAYS`] before `valid_until`.

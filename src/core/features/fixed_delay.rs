@@ -69,11 +69,12 @@ impl TaskView {
 }
 
 impl<V: View> Batch<'_, V> {
-    /// Starts the delay if the latest operation has ended a scheduled run.
+    /// If the latest operation has ended a scheduled run of a fixed-delay task, makes the next run due one delay later.
+    /// A successful run also closes the task's earlier failures.
     ///
     /// Manual runs and redrives do not count. They can end while the request for the next due time is in flight, and
     /// moving that time would repeat its work under another id.
-    pub(crate) fn follow_fixed_delay(&mut self, key: TaskKey) -> Result<(), V::Error> {
+    pub(crate) fn start_fixed_delay(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let Some(ended) = self.ended_delayed_run(key) else {
             return Ok(());
         };
@@ -83,7 +84,7 @@ impl<V: View> Batch<'_, V> {
 
         let delay_ms = task.definition.schedule.fixed_delay_ms();
         let start_ms = task.definition.bounds.start_ms.unwrap_or(0);
-        let is_tracking = self.is_tracking()?;
+        let replicas_can_close_failures = self.is_tracking()?;
 
         let Some(delay_ms) = delay_ms else { return Ok(()) };
         let Some(state) = self.state_mut(key) else {
@@ -97,7 +98,8 @@ impl<V: View> Batch<'_, V> {
         }
 
         // A success makes up for earlier failures, unless placeholders make each run send a different request.
-        if ended.verdict == Verdict::Delivered && is_tracking && !state.extract.is_template {
+        let has_placeholders = state.extract.is_template;
+        if ended.verdict == Verdict::Delivered && replicas_can_close_failures && !has_placeholders {
             close_earlier_failures(state, &ended);
         }
         Ok(())
@@ -105,13 +107,13 @@ impl<V: View> Batch<'_, V> {
 
     /// The scheduled run that the latest operation has ended, if the task has a fixed delay.
     fn ended_delayed_run(&self, key: TaskKey) -> Option<Outcome> {
-        let touched = self.touched.get(&key)?;
-        let state = touched.after.as_ref()?;
+        let loaded = self.loaded_tasks.get(&key)?;
+        let state = loaded.state.as_ref()?;
         if !state.has_fixed_delay() {
             return None;
         }
 
-        let new_outcomes = state.outcomes.get(touched.outcomes_seen..)?;
+        let new_outcomes = state.outcomes.get(loaded.first_new_outcome..)?;
         let was_attempted = |outcome: &&Outcome| outcome.fire.trigger == Trigger::Schedule && outcome.attempts > 0;
         new_outcomes.iter().rfind(was_attempted).copied()
     }

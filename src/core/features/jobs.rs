@@ -134,11 +134,11 @@ pub fn decide_report<E>(
         (JobStanding::Unaccepted | JobStanding::Running, None) => {
             // The first heartbeat is always stored, because it may be the only sign that the job was accepted.
             let job = state.jobs.get(fire);
-            let is_worth_storing = job.is_none_or(|job| takes_heartbeat(job, report.at_ms));
+            let is_worth_storing = job.is_none_or(|job| is_time_to_store_heartbeat(job, report.at_ms));
             is_worth_storing.then_some(JobOp::Heartbeat { ticket, report })
         }
         (JobStanding::Unaccepted | JobStanding::Running, Some(has_succeeded)) => {
-            let attempts = attempts_with(state, &ticket);
+            let attempts = attempt_count(state, &ticket);
             let ending = ending(view, fire, attempts, has_succeeded, report.at_ms, defaults);
             Some(JobOp::Finish { ticket, report, ending })
         }
@@ -158,7 +158,7 @@ pub fn decide_report<E>(
 
 /// The number of attempts of the run that `ticket` identifies, including the attempt for which the ticket was issued,
 /// which may not be recorded yet.
-pub(crate) fn attempts_with(state: &TaskState, ticket: &JobTicket) -> u16 {
+pub(crate) fn attempt_count(state: &TaskState, ticket: &JobTicket) -> u16 {
     let live = state.live.iter().find(|live| live.fire == ticket.fire);
     live.map_or(0, |live| live.attempts).max(ticket.attempt)
 }
@@ -173,7 +173,7 @@ fn contradicts(report: &StoredReport, end_reason: Reason) -> bool {
 }
 
 /// Whether enough time has passed since the job's last stored heartbeat to store another.
-pub(crate) fn takes_heartbeat(job: &LongJob, at_ms: u64) -> bool {
+pub(crate) fn is_time_to_store_heartbeat(job: &LongJob, at_ms: u64) -> bool {
     job.heard_ms.is_none_or(|heard_ms| is_next_heartbeat(heard_ms, at_ms))
 }
 
@@ -201,27 +201,31 @@ pub struct JobWatch {
 /// Returns one operation for each job that is past its timeout or heartbeat deadline. The operation ends the job, or
 /// extends the deadline if reports may have been unable to reach a leader.
 pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -> Vec<JobOp> {
+    let reachable_since_ms = watch.since_ms;
     let mut ops = Vec::new();
 
     for (live, running) in view.state.running_jobs() {
-        // For a running job, `at_ms` is its next deadline.
-        if live.at_ms() > watch.now_ms {
+        let report_deadline_ms = live.at_ms();
+        if report_deadline_ms > watch.now_ms {
             continue;
         }
+
+        // The operation is ignored if a report moves the expected deadline in the meantime.
         let job = OverdueJob {
             key: view.task.id.key(),
             generation: watch.generation,
             fire: live.fire,
-            expected_ms: live.at_ms(),
+            expected_ms: report_deadline_ms,
         };
 
-        let until_ms = last_chance_ms(running, watch.since_ms);
+        let until_ms = last_chance_ms(running, reachable_since_ms);
         if watch.now_ms < until_ms {
             ops.push(JobOp::Extend { job, until_ms });
             continue;
         }
 
-        let reason = if running.deadline_ms() <= until_ms {
+        let has_exceeded_timeout = running.deadline_ms() <= until_ms;
+        let reason = if has_exceeded_timeout {
             Reason::JobTimeout
         } else {
             Reason::HeartbeatLost
@@ -266,7 +270,8 @@ fn ending(
     let state = &view.state;
     let definition = &view.task.definition;
 
-    let is_done = has_succeeded || state.tracking.resolution(state.run(fire)).is_some();
+    // A run also needs no rerun if a person has resolved it, or if another run or worker has done its work.
+    let is_done = has_succeeded || state.tracking.is_resolved(state.run(fire));
     let completion = definition.callback.completion();
     let retry_ms = if !is_done && completion.is_some_and(|completion| completion.rerun) {
         rerun_ms(view, fire, attempts, at_ms, defaults)
@@ -293,12 +298,14 @@ fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults:
 
     // With `overlap: queue_one`, the next scheduled run waits for this one, so the policy is told when that would
     // start.
-    let blocks_next_run = state.extract.is_queued
+    let has_queue_one = state.extract.is_queued;
+    let blocks_next_run = has_queue_one
         && fire.trigger == Trigger::Schedule
         && fixed_delay_ms.is_none()
         && state.next_due_ms.is_some_and(|next_ms| next_ms > fire.due_ms);
     let tried = Tried {
         attempt: attempts,
+        // The policy's `max_age` counts from this time.
         due_ms: state.aging_since_ms(fire, policy.is_persistent(), at_ms),
         next_from_ms: if blocks_next_run { state.next_start_ms() } else { None },
         success: &task.definition.callback.success,
@@ -338,9 +345,9 @@ pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults
     }
 
     // A worker that resumed its heartbeats after its job was given up must be told to stop too.
-    for execution in state.tracking.holders() {
-        if execution.is_resumed() && id.is_none_or(|id| execution.run.id(key) == id) {
-            fires.push(execution.fire);
+    for worker in state.tracking.resumed_workers() {
+        if id.is_none_or(|id| worker.run.id(key) == id) {
+            fires.push(worker.fire);
         }
     }
 
@@ -348,6 +355,7 @@ pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults
         return None;
     }
 
+    // Cancelling its last run finishes the task, which then expires after its retention.
     let kept_ms = retention_ms(view.task.definition.retention_ms, !state.failed.is_empty(), defaults);
     Some(JobOp::Cancel {
         key,

@@ -3,12 +3,11 @@
 //! Each run or period passes through these states:
 //!
 //! ```text
-//! owed --deadline passes--> overdue --leader reports it--> reported --each day, periods only--> reminded
+//! due --deadline passes--> overdue --leader reports it--> reported --each day, periods only--> reminded
 //! ```
 //!
-//! *Owed* means due but unfinished. An item leaves any state when it succeeds or is marked as resolved. For example, a
-//! daily period that is due at 01:00 and keeps failing is owed from 01:00, is reported at 01:15, and gets a reminder at
-//! 01:15 on the next day.
+//! An item leaves any state when it succeeds or is marked as resolved. For example, a daily period that is due at 01:00
+//! and keeps failing is reported at 01:15, and gets a reminder at 01:15 on the next day.
 //!
 //! `assess.rs` decides what is overdue. Alerts (`notice.rs`), the health report (`findings.rs`) and the health shown
 //! for a task all use that one result. `late.rs` covers the work that finished before any scan saw it.

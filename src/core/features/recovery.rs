@@ -100,32 +100,35 @@ pub fn route_of(namespace: &str, state: &TaskState, url: &str) -> Route {
 ///
 /// A parked run waits out a long backoff, but its leader can wake it once the receiver works again, or send it early as
 /// a *probe* to find that out.
+///
+/// `route` groups the runs that go to the same endpoint, and so recover together.
 pub fn park(
-    settle: &Settle,
+    attempt: &Settle,
     state: &TaskState,
     policy: &RetryPolicy,
     route: Route,
     not_before_ms: u64,
 ) -> Option<ParkedRun> {
-    let AttemptResult::Retry { at_ms: retry_ms } = settle.result else {
+    let AttemptResult::Retry { at_ms: retry_ms } = attempt.result else {
         return None;
     };
-    if retry_ms <= not_before_ms || retry_ms <= settle.at_ms + UNPARKED_DELAY_MS_MAX {
+    if retry_ms <= not_before_ms || retry_ms <= attempt.at_ms + UNPARKED_DELAY_MS_MAX {
         return None;
     }
 
     let probe_gap_ms = PROBE_REST_MS.max(policy.age_max_ms / PROBES_PER_RUN_MAX);
     Some(ParkedRun {
-        key: settle.of.key,
-        fire: settle.of.fire,
+        key: attempt.of.key,
+        fire: attempt.of.fire,
         route,
+        // The queue that the task's callbacks share with other tasks, which is that of its scheduled runs.
         flow: state.lane(Trigger::Schedule),
-        attempts: settle.attempt,
-        revision: settle.of.revision,
+        attempts: attempt.attempt,
+        revision: attempt.of.revision,
         retry_ms,
         not_before_ms,
-        probe_from_ms: not_before_ms.max(settle.at_ms + probe_gap_ms),
-        was_unavailable: is_unavailable(settle.reason),
+        probe_from_ms: not_before_ms.max(attempt.at_ms + probe_gap_ms),
+        was_unavailable: is_unavailable(attempt.reason),
     })
 }
 

@@ -55,7 +55,10 @@ pub struct RunSummary {
 }
 
 impl RunSummary {
-    /// Builds the summary of the run `fire`. Returns `None` if `state` does not contain the task's id.
+    /// Builds the summary of the run `fire`. `excerpt` is the response, error or job report of its last attempt.
+    ///
+    /// The id and labels come from `state.extract`, a copy of parts of the task's definition. Returns `None` if that
+    /// copy lacks the id.
     pub fn new(state: &TaskState, fire: FireKey, task: Option<&Task>, excerpt: &str) -> Option<Self> {
         // Take the latest attempt numbered 1, because an earlier revision may have had a run with the same key. If that
         // record was dropped, take the oldest one left.
@@ -65,6 +68,7 @@ impl RunSummary {
 
         Some(Self {
             task: state.extract.id.clone()?,
+            // An attempt's record has the time at which it ended.
             started_ms: first_attempt.map(|attempt| attempt.at_ms.saturating_sub(attempt.took_ms)),
             target: state.target,
             origin: task.and_then(|task| origin_text(&task.definition.callback.url)),

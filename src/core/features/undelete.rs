@@ -22,7 +22,7 @@ const UNTAGGED_BITS: u32 = 80;
 
 impl CheckedDelete {
     /// Whether `state` is still the tombstone that was checked, meaning that the task's id has had no write since.
-    pub(crate) fn holds_for(self, state: Option<&TaskState>) -> bool {
+    pub(crate) fn is_still_latest_write(self, state: Option<&TaskState>) -> bool {
         self.last_delete == state.map(last_delete)
             && state.is_none_or(|state| state.life == Life::Deleted && state.revision == self.revision)
     }
@@ -75,18 +75,13 @@ pub fn check(
         return Err(UndeleteResult::NotSelected);
     }
 
-    // Even a finished task with `period` is worth restoring, because child tasks may still depend on its periods.
     let cleared = cleared_state(state);
-    let has_periods = definition.period.is_some() && state.lifecycle.was_deleted(state.revision);
-    let has_work = !cleared.runs.is_empty() || !cleared.failed.is_empty() || state.extract.stays_pending || has_periods;
-    if !has_work {
+    if !is_worth_restoring(definition, state, &cleared) {
         return Err(UndeleteResult::Finished);
     }
 
-    // A later delete of this one task shows that its application no longer wants it.
-    let mut later_deletes = state.lifecycle.deletes_of(state.revision).skip(1);
-    let is_deleted_again = later_deletes.any(|key| !is_bulk(key));
-    if is_deleted_again && query.include_deleted_again != Some(true) {
+    // If an application has asked to delete the task while it was gone already, it no longer wants the task.
+    if was_deleted_again_individually(state) && query.include_deleted_again != Some(true) {
         return Err(UndeleteResult::DeletedAgain);
     }
 
@@ -94,6 +89,22 @@ pub fn check(
         return Err(UndeleteResult::Changed);
     }
     Ok(checked)
+}
+
+/// Whether the deleted task had unfinished runs or open failures, or can still be of use without any.
+fn is_worth_restoring(definition: &Definition, tombstone: &TaskState, cleared: &ClearedState) -> bool {
+    // Child tasks may depend even on a finished task with `period`. Such a task must have been deleted by a request,
+    // because expiry can leave a tombstone too.
+    let has_periods = definition.period.is_some() && tombstone.lifecycle.was_deleted(tombstone.revision);
+    let may_get_runs_later = tombstone.extract.stays_pending;
+
+    !cleared.runs.is_empty() || !cleared.failed.is_empty() || may_get_runs_later || has_periods
+}
+
+/// Whether a request to delete just this task has arrived after the one that deleted it.
+fn was_deleted_again_individually(tombstone: &TaskState) -> bool {
+    let mut later_requests = tombstone.lifecycle.deletes_of(tombstone.revision).skip(1);
+    later_requests.any(|request_key| !is_bulk(request_key))
 }
 
 /// Whether the delete has the time and the kind that `query` asks for.
@@ -110,6 +121,7 @@ fn is_selected(query: &UndeleteQuery, state: &TaskState, deleted_ms: Option<u64>
 /// Whether the deleted task's record, `state`, evidently belongs to a different task than `definition`. Equal revisions
 /// prove nothing, because revisions restart once an id has expired.
 fn is_other_task(definition: &Definition, state: &TaskState, cancelled_runs: &[Outcome]) -> bool {
+    // A task can never change the unit of its periods, such as from days to weeks.
     if let Some(rule) = &definition.period
         && let Some(ledger) = state.any_ledger()
         && rule.unit != ledger.unit
@@ -122,9 +134,9 @@ fn is_other_task(definition: &Definition, state: &TaskState, cancelled_runs: &[O
     };
     let Some(run) = cancelled_runs.last() else { return false };
 
-    // Compare the due time only for a run without attempts, because only then does the state show whether a client
-    // moved it.
-    let is_unmoved = run.fire.trigger == Trigger::Schedule && run.attempts == 0 && !state.is_touched;
+    // Another due time proves nothing if a client has moved the run. The first attempt clears the flag that says so.
+    let is_moved_by_client = state.is_touched;
+    let is_unmoved = run.fire.trigger == Trigger::Schedule && run.attempts == 0 && !is_moved_by_client;
     is_unmoved && run.fire.due_ms != at_ms
 }
 
@@ -138,7 +150,7 @@ pub(crate) fn is_cancelled_by_delete(outcome: &Outcome) -> bool {
 /// deleted task) has no copy of that state for a plain timer, or if an older release wrote it. In those cases the state
 /// is rebuilt from the last outcomes.
 pub(crate) fn cleared_state(tombstone: &TaskState) -> ClearedState {
-    let mut cleared = match tombstone.lifecycle.cleared() {
+    let mut cleared = match tombstone.lifecycle.saved_for_undelete() {
         Some(stored) => stored.clone(),
         None => rebuild_cleared_state(&tombstone.outcomes),
     };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use xcron_types::id::NodeId;
 
 /// A node loses its place if its next request is this late, in microseconds. The node may have died.
-const LATE_US: u64 = 250_000;
+const REQUEST_GRACE_US: u64 = 250_000;
 /// A slot that is kept for another node stays unused until that node asks again. To limit this loss to a few percent,
 /// each slot moves at most once in this time on average, in microseconds.
 const HANDOVER_EVERY_US: u64 = 1_000_000;
@@ -26,7 +26,7 @@ pub(super) struct Rank {
 struct WaitingNode {
     rank: Rank,
     lacking: u32,
-    until_us: u64,
+    loses_place_us: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -41,7 +41,7 @@ impl Seniority {
     /// Takes a node that is asking out of the line, and returns its rank.
     pub(super) fn take_rank(&mut self, node: NodeId, oldest_due_ms: u64, now_us: u64) -> Rank {
         let former = self.waiting.remove(&node);
-        self.waiting.retain(|_, waiting| now_us < waiting.until_us);
+        self.waiting.retain(|_, waiting| now_us < waiting.loses_place_us);
 
         Rank {
             oldest_due_secs: oldest_due_ms / 1_000,
@@ -70,11 +70,21 @@ impl Seniority {
         free.saturating_sub(wanted_ahead)
     }
 
-    /// Puts a node back into the line, unless it got all that it `wanted`.
-    pub(super) fn note_grant(&mut self, mut rank: Rank, wanted: u32, granted: u32, again_us: u64, now_us: u64) {
+    /// Records that a node has asked for `wanted` slots of a rate or concurrency limit, and got `granted`. If it lacks
+    /// any, the node waits in line with its `rank`, until its next request is overdue.
+    pub(super) fn note_grant(
+        &mut self,
+        mut rank: Rank,
+        wanted: u32,
+        granted: u32,
+        next_request_in_us: u64,
+        now_us: u64,
+    ) {
         if granted >= wanted {
             return;
         }
+
+        // Among nodes whose runs are equally old, the one that was served last goes last.
         if granted > 0 {
             rank.granted_at_us = now_us;
         }
@@ -82,7 +92,7 @@ impl Seniority {
         let waiting = WaitingNode {
             rank,
             lacking: wanted - granted,
-            until_us: now_us + again_us + LATE_US,
+            loses_place_us: now_us + next_request_in_us + REQUEST_GRACE_US,
         };
         self.waiting.insert(rank.node, waiting);
     }

@@ -11,7 +11,8 @@ pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms
     find_first_due_of_new(timetable, bounds, after_ms).map_err(|error| error.to_string())
 }
 
-/// Like [`first_due_of_new`], with a typed error.
+/// Finds the first due time after `after_ms` of a schedule that a client has just submitted. Rejects a schedule that
+/// takes too many steps to search.
 pub(super) fn find_first_due_of_new(
     timetable: Option<&Timetable>,
     bounds: &Bounds,
@@ -20,7 +21,8 @@ pub(super) fn find_first_due_of_new(
     let within_budget = steps::within(SCHEDULE_STEPS_MAX, || {
         let due_ms = find_first_due(timetable, bounds, after_ms)?;
 
-        // The second due time is searched only to charge its cost to the budget.
+        // If the schedule is more than a single expression or interval, its first due time may be cheap to find and
+        // later ones expensive. Search for the second one too, only to count its steps.
         if let Some(timetable) = timetable
             && !matches!(timetable.rhythm, Rhythm::Single(_))
         {

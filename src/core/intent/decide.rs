@@ -14,7 +14,7 @@ use crate::intent::budget::find_first_due_of_new;
 use crate::intent::{Arming, Condition, Intent, Rejection, Request, Written};
 use crate::op::calendar::SeenCalendar;
 use crate::op::{Create, Delete, LifecycleOp, Op, Passed, Stamp};
-use crate::spent::unspent;
+use crate::spent::skip_spent_due_times;
 use crate::stored;
 use crate::target::target_in;
 use crate::task::lifecycle::Deletion;
@@ -95,7 +95,7 @@ pub fn decide_with<V: View>(
     if let Intent::Undelete(definition, checked) = request.intent.bare() {
         return decider.undelete(definition, *checked, state.as_ref());
     }
-    if let Some(decision) = decider.on_whole_ledger(state.as_ref())? {
+    if let Some(decision) = decider.decide_ledger_request(state.as_ref())? {
         return Ok(decision);
     }
     let mut decision = match &state {
@@ -107,12 +107,12 @@ pub fn decide_with<V: View>(
         },
     };
     if let Decision::Propose(op, _) = &mut decision {
-        decider.fit_ledger(op, state.as_ref())?;
+        decider.reconcile_with_ledger(op, state.as_ref())?;
     } else if let Some(imported) = decider.imported_ledger() {
         // The definition is there already, but its ledger may not be.
         return decider.import_ledger(imported, state.as_ref());
     }
-    Ok(decider.with_terms(decision))
+    Ok(decider.with_calendar_check_and_initial_state(decision))
 }
 
 /// The decision for a create whose id nobody has used, as nearly all are. So the task is not read. If it exists after all, apply does
@@ -196,7 +196,7 @@ impl<V: View> Decider<'_, V> {
 
     fn deleted(&self, state: &TaskState) -> Decided<V> {
         // The record of a task with `period` stays for its ledger, when its id is free again.
-        let reserved_ms = state.any_ledger().map(|ledger| ledger.reserved_ms);
+        let reserved_ms = state.any_ledger().map(|ledger| ledger.id_reserved_until_ms);
         if reserved_ms.is_some_and(|until_ms| until_ms <= self.at.now_ms) {
             return match self.request.intent.bare() {
                 Intent::Put(_, Condition::Revision(_)) | Intent::Arm(_, Condition::Revision(_), _) => {
@@ -461,7 +461,7 @@ pub fn passed(timetable: &Timetable, state: &TaskState, now_ms: u64) -> Option<P
     Some(Passed {
         from_ms,
         count,
-        next_due_ms: unspent(timetable, state, timetable.next_after(after_ms)),
+        next_due_ms: skip_spent_due_times(timetable, state, timetable.next_after(after_ms)),
     })
 }
 

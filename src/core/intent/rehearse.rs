@@ -58,7 +58,7 @@ pub fn rehearse_over(
         .as_mut()
         .and_then(|state| state.ledger.as_mut().or(state.retired_ledger.as_mut()))
     {
-        ledger.reserved_ms = now_ms;
+        ledger.id_reserved_until_ms = now_ms;
     }
     if let Some(TaskView { task, state }) = &mut stored {
         directory.attach_calendar(task.id.namespace(), &mut task.definition.bounds);

@@ -66,12 +66,7 @@ impl Op<'_> {
             Self::Lifecycle(LifecycleOp::Undelete(_)) => Feature::Undeletes,
             Self::Calendar(op) => op.feature(),
             Self::With(_, op) => op.feature().max(Feature::Calendars),
-            Self::Period(op) => match op.change {
-                Change::Open(..) | Change::Doubt(_) | Change::Start(_) | Change::Resolve(..) | Change::Parents(_) => {
-                    Feature::Periods
-                }
-                Change::OpenRanges(..) | Change::Review(_) => Feature::Ledgers,
-            },
+            Self::Period(op) => op.change.feature(),
             Self::Ledger(_) => Feature::Ledgers,
             Self::Turn(_) => Feature::FlowTurns,
             Self::ChangeSchedule(..) => Feature::Tracking,
@@ -93,6 +88,8 @@ impl Op<'_> {
 }
 
 impl AlertOp {
+    /// The feature that a node's release must have to read this operation. Each feature names a set of formats that
+    /// came with one release.
     pub fn feature(&self) -> Feature {
         match self {
             Self::SetRules { .. }
@@ -105,6 +102,7 @@ impl AlertOp {
             | Self::NotSent { .. }
             | Self::Discard { .. } => Feature::Alerts,
             Self::Shared(op) => op.feature(),
+            // These came together with the quota on stored output, in the feature `Charging`.
             Self::EditRules { .. } | Self::Close { .. } => Feature::Charging,
             Self::ReportOverdue(_) | Self::ResolveExpired(..) => Feature::Overdue,
         }
@@ -116,6 +114,17 @@ impl CalendarOp {
         match self {
             Self::Set { .. } | Self::Remove { .. } | Self::Move { .. } | Self::Warn { .. } => Feature::Calendars,
             Self::WarnOfMissingYear { .. } => Feature::Overdue,
+        }
+    }
+}
+
+impl Change {
+    fn feature(&self) -> Feature {
+        match self {
+            Self::Open(..) | Self::PutInDoubt(_) | Self::Start(_) | Self::Resolve(..) | Self::Parents(_) => {
+                Feature::Periods
+            }
+            Self::OpenRanges(..) | Self::Review(_) => Feature::Ledgers,
         }
     }
 }

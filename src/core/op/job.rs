@@ -99,6 +99,7 @@ impl From<JobTicket> for StoredTicket {
 
 impl From<StoredTicket> for JobTicket {
     fn from((key, revision, fire, attempt, expected_ms, skipped, next_due_ms, terms, expire_ms): StoredTicket) -> Self {
+        // The stored format is frozen, so `edits` was added in the upper half of the revision's field.
         let (revision, edits) = widened::split(revision);
         Self {
             key,

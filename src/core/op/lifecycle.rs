@@ -277,7 +277,7 @@ mod tests {
     fn the_cleared_state_of_a_tombstone_keeps_its_bytes() {
         let mut state = TaskState::new(8, TARGET);
         state.lifecycle.add(DELETION);
-        state.lifecycle.set_cleared(Some(Box::new(ClearedState {
+        state.lifecycle.set_saved_for_undelete(Some(Box::new(ClearedState {
             series: Some(SERIES),
             ..ClearedState::default()
         })));

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::features::periods::ledger::{Entry, Parents, Ranges};
+use crate::features::periods::ledger::{Entry, ParentStatus, Ranges};
 use crate::op::Stamp;
 use xcron_types::id::TaskKey;
 
@@ -19,18 +19,30 @@ pub struct PeriodOp {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
     /// Creates runs for periods, or marks them as missed, because due times have come or the calendar has changed.
-    Open(Opened, Option<Tick>),
+    Open(DuePeriods, Option<ConsumedDueTimes>),
     /// Marks these periods and all unfinished ones as in doubt after a restore or an import, because the old cluster
     /// may have run them.
-    Doubt(Opened),
+    PutInDoubt(DuePeriods),
     /// Starts periods because a client asked.
     Start(Vec<Entry>),
     Resolve(u32, String),
     /// Updates the status of the parent tasks for each listed period index.
-    Parents(Vec<(u32, Parents)>),
+    Parents(Vec<(u32, ParentStatus)>),
     /// Like [`Self::Open`], with the new periods run-length encoded, to keep a long catch-up small in the log.
-    OpenRanges(Ranges, Opened, Option<Tick>),
+    OpenRanges(Ranges, DuePeriods, Option<ConsumedDueTimes>),
     Review(Review),
+}
+
+impl Change {
+    /// Records `periods` in the ledger, and leaves the schedule where it is.
+    pub(crate) fn record_periods(periods: DuePeriods) -> Self {
+        Self::Open(periods, None)
+    }
+
+    /// Whether the change only brings the ledger up to date, rather than serving a due time, a client or a parent task.
+    pub(crate) fn is_maintenance(&self) -> bool {
+        matches!(self, Self::PutInDoubt(_) | Self::Open(_, None) | Self::Review(_))
+    }
 }
 
 /// The changes that the leader has computed for a task's period ledger after an edit, a resume, a calendar change or
@@ -43,26 +55,41 @@ pub(crate) struct Review {
     pub(crate) in_doubt: Vec<Entry>,
     /// The past dates that were added to the calendar's `workdays`.
     pub(crate) late_workdays: Vec<Entry>,
-    pub(crate) opened: Opened,
-    /// Whether the schedule has reached its `end_at`. If so, `opened.missed` includes the periods that can no longer
-    /// run.
+    pub(crate) due_periods: DuePeriods,
+    /// Whether the schedule has reached its `end_at`. If so, `due_periods.missed` includes the periods that can no
+    /// longer run.
     pub(crate) has_ended: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Opened {
+pub(crate) struct DuePeriods {
     pub(crate) entries: Vec<Entry>,
     pub(crate) missed: Vec<u32>,
     /// The new values of the ledger's `next` and `end_ms`. `None` leaves them unchanged.
-    pub(crate) reached: Option<(u32, u64)>,
+    pub(crate) new_position: Option<LedgerPosition>,
+}
+
+/// How far a task's schedule has advanced through its periods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LedgerPosition {
+    /// Index of the first period that no due time has reached.
+    pub(crate) next: u32,
+    /// The end of the period before `next`.
+    pub(crate) end_ms: u64,
 }
 
 /// The schedule's due times, starting with `due_ms`, that an operation uses up when it creates the runs for their
 /// periods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Tick {
+pub(crate) struct ConsumedDueTimes {
     pub(crate) due_ms: u64,
-    /// The number of due times consumed, and the schedule's next due time. `None` if a pause or an edit has already
-    /// turned `due_ms` into a stored, unfinished run.
-    pub(crate) advance: Option<(u64, Option<u64>)>,
+    /// `None` if the schedule is past `due_ms` already, because a pause or an edit has queued a run for it.
+    pub(crate) schedule_advance: Option<ScheduleAdvance>,
+}
+
+/// A move of the schedule past one or more due times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ScheduleAdvance {
+    pub(crate) passed_count: u64,
+    pub(crate) next_due_ms: Option<u64>,
 }

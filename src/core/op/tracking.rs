@@ -104,21 +104,28 @@ pub(crate) enum Ruling {
     /// The report is for an unfinished job, and comes from the worker that claimed it or involves no claim.
     Current,
     /// The report is the first to claim an unfinished job, so its sender gets the job.
-    Claim,
+    WinsClaim,
     /// The report is for a job that the old cluster started after the backup. The restored cluster takes the job over.
-    Adopted,
-    /// The report is for a job that has ended. If the task still has a record of that worker's execution of the job,
-    /// holds the record's index in `Tracked::executions` and its new status.
-    Late(Option<(usize, ExecutionStatus)>),
+    StartedBeforeRestore,
+    /// The report is for a job that has ended. `None` means that the task has no record of the sender's work on it.
+    Late(Option<WorkerUpdate>),
     /// The report comes from a worker that did not get the claim, and is ignored.
     Refused,
+}
+
+/// The new status of a worker that has reported after its job had ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WorkerUpdate {
+    /// The position of the worker's record in `Tracked::executions`.
+    pub(crate) index: usize,
+    pub(crate) status: ExecutionStatus,
 }
 
 /// The effect of a schedule change on the runs of the old schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleChange {
     /// The task's jitter: how long after their due times its runs start.
-    pub(crate) delay_ms: u64,
+    pub(crate) jitter_ms: u64,
     pub(crate) next: NextDue,
     /// The unfinished runs to cancel. All others continue.
     pub(crate) cancelled: Vec<FireKey>,
@@ -132,23 +139,26 @@ pub struct ScheduleChange {
 pub(crate) enum NextDue {
     /// No outcome is recorded: there was no next due time, or the new schedule reaches it later.
     #[default]
-    Forgotten,
+    DropSilently,
     /// The due time is also the new schedule's next one. `following_ms` is the new schedule's due time after it.
-    Shared { following_ms: Option<u64> },
+    Keep { following_ms: Option<u64> },
     /// The due time is in the future and not on the new schedule, so its run is cancelled.
-    Cancelled,
+    Cancel,
     /// The due time has come, so its run is queued. `missed` further due times have passed since, starting at
     /// `missed_from_ms`.
-    Opened { missed_from_ms: u64, missed: u64 },
+    QueueRun { missed_from_ms: u64, missed: u64 },
 }
 
 impl TrackingOp {
-    /// The task whose runs this operation may end, if any.
+    /// The task whose unfinished runs ("fires") this operation may end, delay or unblock. The caller updates that
+    /// task's failures, history and indexes afterwards.
+    ///
+    /// `None` if no such update is needed. For example, `Resolve` concerns a run that has ended already.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
             Self::Park(run) | Self::Wake { run, .. } => Some(run.key),
             Self::Report(report) => Some(report.ticket.key),
-            Self::Postpone { touch, .. } => Some(touch.key),
+            Self::Postpone { touch: request, .. } => Some(request.key),
             Self::Release { key, .. } => Some(*key),
             Self::Start
             | Self::Resolve { .. }

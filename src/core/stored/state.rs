@@ -123,7 +123,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(PACKED_LEDGER, upgraded.map(PackedLedger::of));
     sections.put(RETIRED_LEDGER, state.retired_ledger.as_deref().map(PackedLedger::of));
     sections.put(OVERDUE, state.overdue.as_ref());
-    sections.put(CLEARED, state.lifecycle.cleared());
+    sections.put(CLEARED, state.lifecycle.saved_for_undelete());
     sections.put(PARKED, unless_default(&state.tracking.parked));
     let record = StateV1 {
         target: state.target,
@@ -157,7 +157,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         None => sections.get(WHAT, FAILED)?.unwrap_or_default(),
     };
     let mut lifecycle: Lifecycle = sections.get(WHAT, LIFECYCLE)?.unwrap_or_default();
-    lifecycle.set_cleared(sections.get(WHAT, CLEARED)?);
+    lifecycle.set_saved_for_undelete(sections.get(WHAT, CLEARED)?);
     let mut tracking: Tracking = sections.get(WHAT, TRACKING)?.unwrap_or_default();
     if let Some(parked) = sections.get(WHAT, PARKED)? {
         tracking.edit(|tracked| tracked.parked = parked);

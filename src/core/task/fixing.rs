@@ -20,8 +20,8 @@ impl TaskState {
         known_ms.max(self.outcomes.iter().filter_map(Outcome::success_ms).max())
     }
 
-    /// The placeholder inputs of a run: those pinned at its first attempt, or the current ones if it has had no
-    /// attempt.
+    /// The values from which a run's template variables, such as `{{last_success}}`, are computed. They are pinned at
+    /// the run's first attempt. Before that, returns the values that an attempt would pin now.
     pub fn fixed(&self, fire: FireKey) -> Fixed {
         if let Some(templated) = &self.templated.0
             && let Some((_, pinned)) = templated.runs.iter().find(|(key, _)| *key == run_key(fire))
@@ -36,10 +36,16 @@ impl TaskState {
         });
 
         Fixed {
-            revision: fire.origin(self.tracking.id_revision(self.revision)).revision,
+            revision: self.revision_in_run_id(fire),
             last_success_ms: self.last_success_ms(),
             calendar_ms: backfill_queued_ms.unwrap_or(fire.due_ms),
         }
+    }
+
+    /// The revision from which the id of `fire` is derived if its first attempt is made now. Edits that keep run ids do
+    /// not count, and a manual retry has the revision of the run that failed.
+    fn revision_in_run_id(&self, fire: FireKey) -> u32 {
+        fire.origin(self.tracking.id_revision(self.revision)).revision
     }
 
     /// Pins the placeholder inputs of a run attempted under `revision`, and drops those of runs that can no longer be
@@ -47,13 +53,17 @@ impl TaskState {
     ///
     /// Pinning makes every retry of a run send the same values, even if `last_success` or the calendar changes in
     /// between.
-    pub(crate) fn fix(&mut self, fire: FireKey, revision: u32) {
-        if !self.extract.is_template || fire.trigger == Trigger::Result {
+    pub(crate) fn pin_template_inputs(&mut self, fire: FireKey, revision: u32) {
+        let has_placeholders = self.extract.is_template;
+        let is_result_notification = fire.trigger == Trigger::Result;
+        if !has_placeholders || is_result_notification {
             return;
         }
 
         self.templated.note_success(self.last_success_ms());
         let mut pinned = self.fixed(fire);
+
+        // The task may have been edited while the attempt was in flight. Keep the revision that was sent.
         pinned.revision = pinned.revision.min(revision);
 
         let unfinished = self.live.iter().map(|live| live.fire);

@@ -10,7 +10,9 @@ impl TaskState {
     /// The task's health status. If several apply, the precedence is running, paused, failing, retrying. A task that
     /// fails every time therefore stays failing while its next run is retried.
     pub fn health(&self) -> Health {
-        if self.life != Life::Pending {
+        let is_finished_or_deleted = self.life != Life::Pending;
+
+        if is_finished_or_deleted {
             self.final_health()
         } else if self.is_running() {
             Health::Running
@@ -30,8 +32,12 @@ impl TaskState {
         // Ignore runs that were cancelled because the receiver responded 410 Gone, which ends the task. They are
         // recorded after the run that determines the health.
         let is_cut_off = |run: &Outcome| run.verdict == Verdict::Cancelled && run.reason == Reason::Gone;
+
+        // A call to the task's `on_result` URL has an outcome too, but only reports on a run.
+        let is_notification = |run: &Outcome| run.fire.trigger == Trigger::Result;
+
         let mut runs = self.outcomes.iter().rev();
-        let last = runs.find(|run| run.fire.trigger != Trigger::Result && !is_cut_off(run));
+        let last = runs.find(|run| !is_notification(run) && !is_cut_off(run));
 
         match last.map(|run| run.verdict) {
             Some(Verdict::Delivered) => Health::Succeeded,

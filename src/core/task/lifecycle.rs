@@ -97,11 +97,11 @@ impl Lifecycle {
             .map(|deletion| deletion.request)
     }
 
-    pub(crate) fn cleared(&self) -> Option<&ClearedState> {
+    pub(crate) fn saved_for_undelete(&self) -> Option<&ClearedState> {
         self.0.as_ref()?.cleared.as_deref()
     }
 
-    pub(crate) fn set_cleared(&mut self, cleared: Option<Box<ClearedState>>) {
+    pub(crate) fn set_saved_for_undelete(&mut self, cleared: Option<Box<ClearedState>>) {
         if cleared.is_some() || self.0.is_some() {
             self.0.get_or_insert_default().cleared = cleared;
         }

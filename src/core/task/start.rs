@@ -45,11 +45,11 @@ impl TaskState {
     fn run_admission(&self, live: &LiveFire) -> Admission {
         let is_scheduled = live.fire.trigger == Trigger::Schedule;
 
-        // A pause cannot stop a run that is under way. It stops a queued run only with `holds_all`, which a state from
-        // release 0.2.0 lacks.
+        // A pause cannot stop a run that is under way. A queued run stops only if the pause has set
+        // `blocks_queued_runs`, which pauses from release 0.2.0 did not.
         let is_under_way = live.is_claimed() || live.is_running();
         let is_queued = matches!(live.phase, Phase::Queued { .. });
-        let obeys_pause = is_scheduled && !is_under_way && (self.tracking.holds_all || !is_queued);
+        let obeys_pause = is_scheduled && !is_under_way && (self.tracking.blocks_queued_runs || !is_queued);
 
         if obeys_pause && self.pause.is_some() {
             Admission::Paused
@@ -69,25 +69,23 @@ impl TaskState {
             Admission::BehindJob
         } else if self.first_in_line().is_some() {
             Admission::BehindRun
-        } else if self.at_work().next().is_some() || self.scheduled().next().is_some() {
+        } else if self.active_jobs().next().is_some() || self.scheduled().next().is_some() {
             Admission::Overlaps
         } else {
             Admission::Start
         }
     }
 
-    /// Like [`Self::admission`], for a task with `period`. A due time of such a task sends nothing itself and only
-    /// queues the runs of its periods, so nothing but a pause delays the due time.
+    /// Decides whether `run` of a task with `period` may start, or why it must wait. `None` asks about the next due
+    /// time, which only queues the runs of its periods, so that nothing but a pause delays it.
     fn period_admission(&self, ledger: &PeriodLedger, run: Option<&LiveFire>, trigger: Trigger) -> Admission {
         // A period waits while any job is at work, or while another period's job has gone silent and may still be.
         let waits_for_job = |period: PeriodRun| {
-            self.at_work().next().is_some()
-                || ledger
-                    .doubt
-                    .is_some_and(|(doubtful_index, _)| doubtful_index != period.index)
+            self.active_jobs().next().is_some() || ledger.silent_job.is_some_and(|job| job.period_index != period.index)
         };
 
         if run.is_some_and(LiveFire::is_running) {
+            // Nothing holds back a job that has started already.
             Admission::Start
         } else if trigger.is_scheduled() && self.pause.is_some() {
             Admission::Paused
@@ -121,8 +119,8 @@ impl TaskState {
     /// Whether the schedule's next due time must wait for a job. Even with `overlap: skip`, a due time waits for the
     /// job of a backfill or redrive instead of being skipped.
     pub fn waits_for_job(&self) -> bool {
-        let is_exclusive = self.extract.has_exclusive_jobs && self.tracking.holds_all;
-        self.at_work()
+        let is_exclusive = self.extract.has_exclusive_jobs && self.tracking.blocks_queued_runs;
+        self.active_jobs()
             .any(|fire| self.extract.is_queued || (is_exclusive && fire.trigger.is_replay()))
     }
 
@@ -133,14 +131,14 @@ impl TaskState {
             return false;
         }
         let is_exclusive = self.extract.has_exclusive_jobs
-            && (self.tracking.holds_all || self.extract.is_queued || live.fire.trigger != Trigger::Schedule);
-        (is_exclusive && self.at_work().next().is_some())
+            && (self.tracking.blocks_queued_runs || self.extract.is_queued || live.fire.trigger != Trigger::Schedule);
+        (is_exclusive && self.active_jobs().next().is_some())
             || self.tracking.holders().any(|holder| holder.run == self.run(live.fire))
     }
 
     /// The runs that a receiver is still working on as long jobs. These count toward `overlap` and their flow's
     /// concurrency.
-    pub(crate) fn at_work(&self) -> impl Iterator<Item = FireKey> {
+    pub(crate) fn active_jobs(&self) -> impl Iterator<Item = FireKey> {
         let running = self.jobs.running().iter().map(|job| job.fire);
         running.chain(self.tracking.holders().map(|holder| holder.fire))
     }
@@ -194,7 +192,7 @@ mod tests {
             until_ms: None,
             note: String::new(),
         });
-        state.tracking.edit(|tracked| tracked.holds_all = true);
+        state.tracking.edit(|tracked| tracked.blocks_queued_runs = true);
         state
             .live
             .extend(earlier.map(|(trigger, phase)| live(1, trigger, phase)));

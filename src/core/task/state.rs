@@ -204,7 +204,9 @@ impl TaskState {
 
     /// Until when the id of a deleted task is reserved. Its ledger is kept for longer.
     pub fn reserved_until_ms(&self) -> Option<u64> {
-        self.any_ledger().map(|ledger| ledger.reserved_ms).or(self.expire_ms)
+        self.any_ledger()
+            .map(|ledger| ledger.id_reserved_until_ms)
+            .or(self.expire_ms)
     }
 
     /// Whether no due time is left that could open a period.
@@ -218,16 +220,16 @@ impl TaskState {
     pub(crate) fn ledger_review_ms(&self) -> Option<u64> {
         self.ledger
             .as_ref()?
-            .upkeep
+            .metadata
             .as_ref()?
-            .review_ms
+            .review_requested_ms
             .or(self.ledger_end_ms())
     }
 
     /// When to mark the periods that the end of the schedule cuts off: at `end_at`, or else once the last opened period is over.
     pub(crate) fn ledger_end_ms(&self) -> Option<u64> {
         let ledger = self.ledger.as_ref()?;
-        let (end_ms, runs_max) = ledger.upkeep.as_ref()?.end?;
+        let (end_ms, runs_max) = ledger.metadata.as_ref()?.unhandled_schedule_end?;
         let end_ms = if end_ms == 0 { ledger.end_ms } else { end_ms };
         (self.is_schedule_over() && (runs_max == 0 || self.begun < runs_max.into())).then_some(end_ms)
     }

@@ -3,7 +3,7 @@
 use super::{
     Bounds, Callback, Definition, Delivery, HistoryLimit, Misfire, Overlap, Schedule, Task, TaskState, TaskView,
 };
-use crate::features::periods::ledger::{PeriodLedger, Upkeep};
+use crate::features::periods::ledger::{LedgerMetadata, PeriodLedger};
 use crate::stored::{encode_task, extract_of};
 use crate::target::target_in;
 use xcron_schedule::period::Unit;
@@ -78,6 +78,6 @@ pub fn old_ledger() -> PeriodLedger {
 /// An empty ledger of days, in the current format.
 pub fn upgraded_ledger() -> PeriodLedger {
     let mut ledger = old_ledger();
-    ledger.upkeep = Some(Upkeep::default());
+    ledger.metadata = Some(LedgerMetadata::default());
     ledger
 }

@@ -41,11 +41,11 @@ pub struct Tracked {
     pub(crate) shared_due: Option<SharedDue>,
     /// Due times that were skipped or run ahead of time, and must not run again. Trimmed to `SPENT_DUES_MAX` whenever a
     /// due time passes.
-    pub(crate) spent_ms: Vec<u64>,
+    pub(crate) spent_due_times: Vec<u64>,
     /// Whether a pause or a job also blocks the runs that release 0.2.0 let through, such as a scheduled run that was
     /// already queued when the pause began. This is a stored flag, because the on-disk timer indexes written by that
     /// release still list those runs as due.
-    pub(crate) holds_all: bool,
+    pub(crate) blocks_queued_runs: bool,
     /// The keys of the latest requests for a manual run, each with the number of the run that it started, or the period
     /// index for a task with `period`; at most `ANSWERED_KEPT`.
     pub manual_runs: Vec<(u128, u32)>,
@@ -65,8 +65,8 @@ pub struct Tracked {
 static EMPTY: Tracked = Tracked {
     id_revision: None,
     shared_due: None,
-    spent_ms: Vec::new(),
-    holds_all: false,
+    spent_due_times: Vec::new(),
+    blocks_queued_runs: false,
     manual_runs: Vec::new(),
     executions: Vec::new(),
     resolutions: Vec::new(),
@@ -97,7 +97,7 @@ pub struct Execution {
     /// claim.
     pub(crate) claim: Option<(u128, u64)>,
     /// How long after each report the worker is assumed to be still working, and so blocks other runs.
-    pub(crate) silence_ms: u64,
+    pub(crate) allowed_silence_ms: u64,
     pub(crate) deadline_ms: u64,
     /// Whether the execution lost its heartbeat and has sent no final report, so that its result is unknown.
     pub(crate) is_in_doubt: bool,
@@ -182,6 +182,16 @@ impl Tracked {
             .filter(|execution| execution.holds_until_ms().is_some())
     }
 
+    /// The workers that send heartbeats again after their job was given up.
+    pub(crate) fn resumed_workers(&self) -> impl Iterator<Item = &Execution> {
+        self.executions.iter().filter(|execution| execution.is_resumed())
+    }
+
+    /// Whether a person has resolved the run's failure, or its work has been done after all.
+    pub(crate) fn is_resolved(&self, run: RunRef) -> bool {
+        self.resolution(run).is_some()
+    }
+
     pub fn resolution(&self, run: RunRef) -> Option<&Resolution> {
         self.resolutions.iter().rfind(|resolution| resolution.run == run)
     }
@@ -241,7 +251,7 @@ impl Execution {
             ExecutionStatus::Stopping { limit_ms, .. } => limit_ms,
             _ => at_ms.saturating_add(STOPPING_MS_MAX),
         };
-        let until_ms = at_ms.saturating_add(self.silence_ms).min(limit_ms);
+        let until_ms = at_ms.saturating_add(self.allowed_silence_ms).min(limit_ms);
         ExecutionStatus::Stopping { until_ms, limit_ms }
     }
 

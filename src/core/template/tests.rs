@@ -119,7 +119,7 @@ fn a_run_keeps_the_values_of_its_first_attempt() {
     let (mut state, fire) = (view(task.clone(), 9_000).state, FireKey::scheduled(9_000));
     state.extract.is_template = true;
     state.templated.note_success(Some(3_000));
-    state.fix(fire, 1);
+    state.pin_template_inputs(fire, 1);
     state.templated.note_success(Some(5_000));
     let bodies = [fire, FireKey::scheduled(10_000)].map(|fire| render(&task, &state, fire).body);
     assert_eq!(bodies, [b"3", b"5"]);

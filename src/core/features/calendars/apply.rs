@@ -5,26 +5,28 @@ use crate::apply::{Batch, View};
 use crate::features::calendars::{CalendarCopy, CalendarId};
 use crate::op::calendar::{CalendarOp, CalendarUpdate, Move, SeenCalendar, Terms};
 use crate::op::{Op, Reply};
-use crate::task::{Life, PauseState};
+use crate::task::{InitialState, Life, PauseState, TaskState};
 use xcron_schedule::Calendar;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies an operation on this group's copy of a calendar.
-    pub(crate) fn calendar(&mut self, op: &CalendarOp) -> Result<Reply, V::Error> {
-        let home = self.view.home();
+    /// Applies an operation on this Raft group's copy of a business-day calendar.
+    ///
+    /// In an operation, `seen` is the id and version of the calendar that the leader read.
+    pub(crate) fn apply_calendar_op(&mut self, op: &CalendarOp) -> Result<Reply, V::Error> {
+        let group_key = self.group_key();
 
         match op {
             CalendarOp::Set { update, at_ms } => self.set_calendar(update, *at_ms)?,
             CalendarOp::Remove { id, version } => {
-                let copy: Option<CalendarCopy> = self.row(&id.row(home))?;
+                let copy: Option<CalendarCopy> = self.row(&id.row(group_key))?;
                 if copy.is_some_and(|copy| copy.is_deleted && copy.calendar.version == *version) {
-                    self.remove_row(id.row(home))?;
+                    self.remove_row(id.row(group_key))?;
                 }
             }
             CalendarOp::Move { seen, moves } => {
                 if self.calendar_if_unchanged(*seen)?.is_some() {
-                    for moved in moves {
-                        self.move_due(*seen, moved)?;
+                    for due_time_update in moves {
+                        self.move_due(*seen, due_time_update)?;
                     }
                 }
 
@@ -38,7 +40,7 @@ impl<V: View> Batch<'_, V> {
                 {
                     self.warn_of_expiry(&copy, tasks, *at_ms)?;
                     copy.warned_ms = *at_ms;
-                    self.put_row(seen.id.row(home), &copy)?;
+                    self.put_row(seen.id.row(group_key), &copy)?;
                 }
             }
         }
@@ -48,14 +50,14 @@ impl<V: View> Batch<'_, V> {
 
     /// The group's copy of a calendar, if it still has the version that the leader saw.
     fn calendar_if_unchanged(&mut self, seen: SeenCalendar) -> Result<Option<CalendarCopy>, V::Error> {
-        let copy: Option<CalendarCopy> = self.row(&seen.id.row(self.view.home()))?;
+        let copy: Option<CalendarCopy> = self.row(&seen.id.row(self.group_key()))?;
         Ok(copy.filter(|copy| copy.calendar.since_ms == seen.since_ms))
     }
 
     /// Updates the group's copy of a calendar, unless the copy is as new. An update without `days` is a delete.
     fn set_calendar(&mut self, update: &CalendarUpdate, at_ms: u64) -> Result<(), V::Error> {
         let CalendarUpdate { key, version, days } = update.clone();
-        let row = CalendarId::of_key(&key).row(self.view.home());
+        let row = CalendarId::of_key(&key).row(self.group_key());
 
         let copy = match (self.row::<CalendarCopy>(&row)?, days) {
             (Some(old), _) if old.calendar.version >= version => return Ok(()),
@@ -74,44 +76,40 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Moves a task's next due time after a calendar change, unless the task has changed since the leader read it.
-    fn move_due(&mut self, seen: SeenCalendar, moved: &Move) -> Result<(), V::Error> {
-        let (touched, _) = self.touch(moved.key)?;
-        let Some(state) = touched.live(moved.revision) else {
+    fn move_due(&mut self, calendar: SeenCalendar, update: &Move) -> Result<(), V::Error> {
+        let (loaded, _) = self.load_task(update.key)?;
+        let Some(state) = loaded.state_at_revision(update.revision) else {
             return Ok(());
         };
 
-        let is_as_expected = state.life == Life::Pending && state.next_due_ms == moved.expected_ms;
-        let is_up_to_date = state.calendar_ms == seen.since_ms;
+        // A calendar's version is the time of its last change. The task's `calendar_ms` is the version that it follows.
+        let is_as_expected = state.life == Life::Pending && state.next_due_ms == update.expected_ms;
+        let is_up_to_date = state.calendar_ms == calendar.since_ms;
         if !is_as_expected || is_up_to_date {
             return Ok(());
         }
 
-        state.calendar_ms = seen.since_ms;
-        state.moved_from_ms = moved.moved_from_ms;
+        state.calendar_ms = calendar.since_ms;
+        state.moved_from_ms = update.moved_from_ms;
 
-        if moved.next_due_ms != moved.expected_ms {
-            state.next_due_ms = moved.next_due_ms;
-            finish_if_done(state, moved.expire_ms);
+        if update.next_due_ms != update.expected_ms {
+            state.next_due_ms = update.next_due_ms;
+            finish_if_done(state, update.expire_ms);
             // The dispatcher may be about to send the run at its old time.
-            touched.is_cancelled |= state.claimed().is_none();
+            loaded.refresh_dispatcher();
         }
         Ok(())
     }
 
-    /// Applies `op` if the task's calendar is still as the leader saw it, and then gives the task the initial state in
-    /// `terms`, if any.
-    pub(crate) fn with_terms(&mut self, terms: &Terms, op: &Op<'_>) -> Result<Reply, V::Error> {
-        if let Some(seen) = terms.calendar {
-            let (touched, _) = self.touch(terms.key)?;
-            let state = touched.after.as_ref();
-            let is_in_use =
-                state.is_some_and(|state| state.life != Life::Deleted && state.extract.calendar == Some(seen.id));
-
-            // A deleted calendar remains available only to the tasks that already use it.
-            let copy = self.calendar_if_unchanged(seen)?;
-            if copy.is_none_or(|copy| copy.is_deleted && !is_in_use) {
-                return Ok(Reply::Changed);
-            }
+    /// Applies `op` together with its `terms`: the calendar version that it requires, and the initial state of a new
+    /// task. Both are optional.
+    ///
+    /// Rejects `op` with [`Reply::Changed`] if the calendar has changed since the leader read it.
+    pub(crate) fn apply_with_terms(&mut self, terms: &Terms, op: &Op<'_>) -> Result<Reply, V::Error> {
+        if let Some(seen) = terms.calendar
+            && !self.can_use_calendar(terms.key, seen)?
+        {
+            return Ok(Reply::Changed);
         }
 
         let reply = self.execute(op)?;
@@ -129,12 +127,28 @@ impl<V: View> Batch<'_, V> {
         };
 
         if let Some((initial, at_ms)) = terms.outset.clone() {
-            state.pause = initial
-                .pause
-                .map(|(until_ms, note)| PauseState { at_ms, until_ms, note });
-            state.begun = initial.runs.into();
-            state.templated.note_success(initial.last_success_ms);
+            set_initial_state(state, initial, at_ms);
         }
         Ok(reply)
     }
+
+    /// Whether the calendar still has the version that the leader saw, and is available to the task.
+    fn can_use_calendar(&mut self, key: TaskKey, seen: SeenCalendar) -> Result<bool, V::Error> {
+        let state = self.load_state(key)?;
+        let is_in_use =
+            state.is_some_and(|state| state.life != Life::Deleted && state.extract.calendar == Some(seen.id));
+
+        // A deleted calendar remains available only to the tasks that already use it.
+        let copy = self.calendar_if_unchanged(seen)?;
+        Ok(copy.is_some_and(|copy| !copy.is_deleted || is_in_use))
+    }
+}
+
+/// Gives a task that is created at `at_ms` the pause, run count and last success that its client has asked for.
+fn set_initial_state(state: &mut TaskState, initial: InitialState, at_ms: u64) {
+    state.pause = initial
+        .pause
+        .map(|(until_ms, note)| PauseState { at_ms, until_ms, note });
+    state.begun = initial.runs.into();
+    state.templated.note_success(initial.last_success_ms);
 }

@@ -260,7 +260,7 @@ fn a_task_and_its_state_are_frozen() {
     state.extract = crate::stored::extract_of(&encode_task(&task));
     state.calendar_ms = 8;
     state.templated.note_success(Some(6));
-    state.fix(FireKey::scheduled(7), 1);
+    state.pin_template_inputs(FireKey::scheduled(7), 1);
     let (of_task, of_state) = (encode_task(&task), encode_state(&state));
     assert_eq!(
         [hex(&of_task), hex(&of_state)],

@@ -3,11 +3,12 @@
 //! An operation that no longer matches the task's state changes nothing, and returns [`Reply::Changed`] so that the
 //! leader decides again.
 
-use crate::apply::fire::{cancel, conclude, end_task, finish_if_done, put_back, record_new_attempt, take};
+use crate::apply::failures::cancel_runs;
+use crate::apply::fire::{conclude, end_task, finish_if_done, put_back, record_new_attempt, take};
 use crate::apply::write::{answered, is_done};
-use crate::apply::{Batch, Tally, Touched, View};
+use crate::apply::{Batch, LoadedTask, Tally, View};
 use crate::features::jobs::{
-    ACCEPTED, JobStanding, attempts_with, can_cancel, is_current, reason_of, replaces, takes_heartbeat,
+    ACCEPTED, JobStanding, attempt_count, can_cancel, is_current, is_time_to_store_heartbeat, reason_of, replaces,
 };
 use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
 use crate::op::{AttemptResult, FireRef, Reply, Settle, Skipped, Stamp};
@@ -20,18 +21,18 @@ use xcron_types::id::{NodeId, TaskKey};
 use xcron_types::limits::RUNNING_MESSAGE_BYTES_MAX;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies an operation on a long job.
-    pub(crate) fn job(&mut self, op: &JobOp) -> Result<Reply, V::Error> {
+    /// Applies an operation on a long job: a run that its receiver accepts with HTTP 202, and reports on later.
+    pub(crate) fn apply_job_op(&mut self, op: &JobOp) -> Result<Reply, V::Error> {
         match op {
             JobOp::Accept {
-                settle,
-                captured,
-                terms,
-            } => self.accept(settle, captured.as_deref(), *terms),
+                settle: attempt,
+                captured: response,
+                terms: time_limits,
+            } => self.accept(attempt, response.as_deref(), *time_limits),
             JobOp::Heartbeat { ticket, report } => self.heartbeat(ticket, report),
             JobOp::Finish { ticket, report, ending } => self.finish_job(ticket, report, *ending),
             JobOp::Late { key, attempt, report } => self.store_late_report(*key, *attempt, report),
-            // Only the current leader can tell that a job has not reported.
+            // Each new leader has a new generation. Only the current one can tell that a job has not reported.
             JobOp::Extend { job, .. } | JobOp::TimeOut { job, .. } if job.generation != self.group.generation => {
                 Ok(Reply::Stale)
             }
@@ -53,105 +54,81 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Records an attempt that got a 202 response, and marks its job as running.
-    fn accept(&mut self, settle: &Settle, captured: Option<&Captured>, terms: JobTerms) -> Result<Reply, V::Error> {
-        let run = &settle.of;
+    fn accept(&mut self, attempt: &Settle, response: Option<&Captured>, terms: JobTerms) -> Result<Reply, V::Error> {
+        let run = &attempt.of;
         if run.generation != self.group.generation {
             return Ok(Reply::Stale);
         }
 
-        // A 202 begins a job in the same way as a first report, so build the ticket that such a report would have.
-        let ticket = JobTicket {
-            key: run.key,
-            revision: run.revision,
-            fire: run.fire,
-            attempt: settle.attempt,
-            expected_ms: run.expected_ms,
-            skipped: run.skipped,
-            next_due_ms: run.next_due_ms,
-            terms,
-            expire_ms: 0,
-            edits: 0,
-        };
-        let (touched, tally) = self.touch(run.key)?;
-        if let Some(state) = &mut touched.after {
-            begin(state, &ticket, settle.at_ms, tally);
+        let ticket = ticket_of_attempt(attempt, terms);
+        let (loaded, tally) = self.load_task(run.key)?;
+        if let Some(state) = &mut loaded.state {
+            mark_job_running(state, &ticket, attempt.at_ms, tally);
         }
 
-        self.attempted(settle, captured)
+        self.record_attempt_and_response(attempt, response)
     }
 
     /// Records the result of an attempt whose job was already accepted. `standing` is that job's current state.
     pub(crate) fn settle_job(&mut self, settle: &Settle, standing: JobStanding) -> Result<Reply, V::Error> {
         let recorded_by = (self.group.leader.unwrap_or_default(), self.log_index);
-        let (touched, tally) = self.touch(settle.of.key)?;
-        Ok(settle_accepted(touched, settle, standing, recorded_by, tally))
+        let (loaded, tally) = self.load_task(settle.of.key)?;
+        Ok(settle_accepted(loaded, settle, standing, recorded_by, tally))
     }
 
     /// Stores a job's heartbeat with its progress, and postpones the time at which the job counts as lost.
+    ///
+    /// Replies `Changed` and drops the heartbeat if the job has ended, or has only just had one stored.
     fn heartbeat(&mut self, ticket: &JobTicket, report: &StoredReport) -> Result<Reply, V::Error> {
-        let (touched, tally) = self.touch(ticket.key)?;
-        let Some(state) = touched.after.as_mut().filter(|state| is_open(state, ticket)) else {
+        let (loaded, tally) = self.load_task(ticket.key)?;
+        let Some(state) = loaded.state.as_mut().filter(|state| is_unfinished(state, ticket)) else {
             return Ok(Reply::Changed);
         };
+
+        let is_first_sign = mark_job_running(state, ticket, report.at_ms, tally);
+        let reply = store_heartbeat(state, ticket, report);
 
         // If this heartbeat is the first sign that the job was accepted, stop any retry that is about to be sent.
-        let is_first_sign = begin(state, ticket, report.at_ms, tally);
-        touched.is_cancelled |= is_first_sign && state.claimed().is_none();
-
-        let Some(job) = state.jobs.get_mut(ticket.fire) else {
-            return Ok(Reply::Changed);
-        };
-        if !takes_heartbeat(job, report.at_ms) {
-            return Ok(Reply::Changed);
+        if is_first_sign {
+            loaded.refresh_dispatcher();
         }
 
-        job.heard_ms = Some(report.at_ms);
-        job.progress = report.progress.or(job.progress);
-        if !report.message.is_empty() {
-            let end = report.message.floor_char_boundary(RUNNING_MESSAGE_BYTES_MAX);
-            report.message[..end].clone_into(&mut job.message);
-        }
-
-        // The run's phase holds the job's next deadline.
-        let phase = job.phase();
-        let attempts = attempts_with(state, ticket);
-        if let Some(live) = live_mut(state, ticket.fire) {
-            live.attempts = attempts;
-            live.phase = phase;
-        }
-        Ok(Reply::Done)
+        Ok(reply)
     }
 
     /// Ends a job with its final report, and stores that report.
+    ///
+    /// Replies `Changed` and does nothing if the operation does not apply, so that the leader decides again.
     fn finish_job(&mut self, ticket: &JobTicket, report: &StoredReport, ending: Ending) -> Result<Reply, V::Error> {
-        let (touched, tally) = self.touch(ticket.key)?;
-        let Some(state) = &mut touched.after else {
+        let (loaded, tally) = self.load_task(ticket.key)?;
+        let Some(state) = &mut loaded.state else {
             return Ok(Reply::Changed);
         };
         let Some(reason) = reason_of(report) else {
+            // A report without a result is a heartbeat, which cannot end a job.
             return Ok(Reply::Changed);
         };
         // The leader's decision is outdated if the job has ended, or the run has had another attempt since.
-        if !is_open(state, ticket) || attempts_with(state, ticket) != ending.attempts {
+        if !is_unfinished(state, ticket) || attempt_count(state, ticket) != ending.attempts {
             return Ok(Reply::Changed);
         }
 
         // A quick job can report its result before its 202 is recorded.
-        begin(state, ticket, report.at_ms, tally);
-        let job = end_running_job(touched, ticket.fire, report.at_ms, reason, ending, tally);
+        mark_job_running(state, ticket, report.at_ms, tally);
+        let job = end_running_job(loaded, ticket.fire, report.at_ms, reason, ending, tally);
 
         let last_progress = job.and_then(|job| job.progress);
         let report = StoredReport {
             progress: report.progress.or(last_progress),
             ..report.clone()
         };
-        self.keep_report(ticket.key, ticket.fire, ending.attempts, report)?;
+        self.store_report(ticket.key, ticket.fire, ending.attempts, report)?;
         Ok(Reply::Done)
     }
 
     fn extend_job(&mut self, job: &OverdueJob, until_ms: u64) -> Result<Reply, V::Error> {
-        let (touched, _) = self.touch(job.key)?;
-        let Some(live) = overdue_run(touched, job) else {
+        let (loaded, _) = self.load_task(job.key)?;
+        let Some(live) = overdue_run(loaded, job) else {
             return Ok(Reply::Changed);
         };
 
@@ -161,19 +138,21 @@ impl<V: View> Batch<'_, V> {
 
     /// Ends a job that has exceeded its timeout or lost its heartbeat, and keeps its last heartbeat as its report.
     fn time_out(&mut self, job: &OverdueJob, at_ms: u64, reason: Reason, ending: Ending) -> Result<Reply, V::Error> {
-        let (touched, tally) = self.touch(job.key)?;
-        if overdue_run(touched, job).is_none_or(|live| live.attempts != ending.attempts) {
+        let (loaded, tally) = self.load_task(job.key)?;
+        if overdue_run(loaded, job).is_none_or(|live| live.attempts != ending.attempts) {
             return Ok(Reply::Changed);
         }
 
-        let ended = end_running_job(touched, job.fire, at_ms, reason, ending, tally);
+        let ended = end_running_job(loaded, job.fire, at_ms, reason, ending, tally);
         if let Some(heartbeat) = ended.as_ref().and_then(last_heartbeat) {
-            self.keep_report(job.key, job.fire, ending.attempts, heartbeat)?;
+            self.store_report(job.key, job.fire, ending.attempts, heartbeat)?;
         }
         Ok(Reply::Done)
     }
 
     /// Cancels the runs in `fires` at a client's request, and asks the workers that still work on them to stop.
+    ///
+    /// If no run is left, the task finishes and expires at `expire_ms`. Replies `Changed` if there is nothing to do.
     fn cancel_fires(
         &mut self,
         key: TaskKey,
@@ -182,15 +161,15 @@ impl<V: View> Batch<'_, V> {
         stamp: Stamp,
         expire_ms: u64,
     ) -> Result<Reply, V::Error> {
-        let (touched, tally) = self.touch(key)?;
-        let Some(state) = touched.live(revision) else {
+        let (loaded, tally) = self.load_task(key)?;
+        let Some(state) = loaded.state_at_revision(revision) else {
             return Ok(Reply::Changed);
         };
 
         let is_selected = |live: &LiveFire| can_cancel(live) && fires.contains(&live.fire);
         // A resumed worker is one that sent a heartbeat again after its job had been given up.
         let must_stop = |execution: &Execution| execution.is_resumed() && fires.contains(&execution.fire);
-        let has_effect = state.live.iter().any(is_selected) || state.tracking.holders().any(must_stop);
+        let has_effect = state.live.iter().any(is_selected) || state.tracking.resumed_workers().any(must_stop);
         let is_repeated_request = is_done(state, stamp);
         if is_repeated_request || !has_effect {
             return Ok(Reply::Changed);
@@ -206,28 +185,28 @@ impl<V: View> Batch<'_, V> {
             }
         }
 
-        let keeps_run = |live: &LiveFire| !is_selected(live);
-        cancel(state, keeps_run, None, (stamp.at_ms, Reason::Cancelled), tally);
+        cancel_runs(state, is_selected, (stamp.at_ms, Reason::Cancelled), tally);
         state.tracking.edit_executions(|execution| {
             if must_stop(execution) {
                 execution.status = execution.stopping(stamp.at_ms);
             }
         });
 
+        // Remember the request, so that a repetition is recognised.
         answered(state, stamp);
         finish_if_done(state, expire_ms);
         // The dispatcher may be about to send one of the cancelled runs.
-        touched.is_cancelled |= state.claimed().is_none();
+        loaded.refresh_dispatcher();
 
         for (fire, attempts, heartbeat) in heartbeats {
-            self.keep_report(key, fire, attempts, heartbeat)?;
+            self.store_report(key, fire, attempts, heartbeat)?;
         }
         Ok(Reply::Done)
     }
 
     /// Stores `report` with attempt `number` of the run `fire`. A report without output keeps the output that the job
     /// wrote while it was running.
-    fn keep_report(
+    fn store_report(
         &mut self,
         key: TaskKey,
         fire: FireKey,
@@ -235,7 +214,8 @@ impl<V: View> Batch<'_, V> {
         mut report: StoredReport,
     ) -> Result<(), V::Error> {
         self.edit_detail(key, AttemptKey { fire, number }, |detail| {
-            // Only `save_output` stores a heartbeat with output, so the logs of earlier releases replay unchanged.
+            // A running job's output is stored in a report without a result. Releases up to 0.4.0 never store such
+            // output, so this step changes nothing when their logs are replayed.
             if let Some(saved) = detail.report.take()
                 && saved.has_succeeded.is_none()
                 && report.output.is_empty()
@@ -246,7 +226,7 @@ impl<V: View> Batch<'_, V> {
         })
     }
 
-    /// Stores the output that a running job has written so far.
+    /// Stores the output that a running job has written so far. Replies `Changed` if the job is no longer running.
     pub(crate) fn save_output(
         &mut self,
         key: TaskKey,
@@ -254,8 +234,10 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
         output: &str,
     ) -> Result<Reply, V::Error> {
-        let state = self.touch(key)?.0.after.as_ref();
-        let running = state.and_then(|state| state.running_jobs().find(|(live, _)| live.fire == fire));
+        let state = self.load_state(key)?;
+        let running = state
+            .as_deref()
+            .and_then(|state| state.running_jobs().find(|(live, _)| live.fire == fire));
         let Some((live, job)) = running else {
             return Ok(Reply::Changed);
         };
@@ -268,23 +250,24 @@ impl<V: View> Batch<'_, V> {
             message: job.message.clone(),
             output: output.to_owned(),
         };
-        self.keep_report(key, fire, attempts, report)?;
+        self.store_report(key, fire, attempts, report)?;
         Ok(Reply::Done)
     }
 
     /// Stores a report that arrived after its job had ended. The run's outcome stays as it is.
+    ///
+    /// Rejects the report with [`Reply::Changed`] if the task is gone, or if the stored late report takes precedence.
     fn store_late_report(
         &mut self,
         key: TaskKey,
         attempt: AttemptKey,
         report: &StoredReport,
     ) -> Result<Reply, V::Error> {
-        let (touched, _) = self.touch(key)?;
-        let exists = touched.after.as_ref().is_some_and(|state| state.life != Life::Deleted);
+        let task_exists = self.load_state(key)?.is_some_and(|state| state.life != Life::Deleted);
 
         let detail = self.detail(key, attempt.fire, attempt.number)?;
         let stored = detail.and_then(|detail| detail.late_report);
-        if !exists || !replaces(report, stored.as_ref()) {
+        if !task_exists || !replaces(report, stored.as_ref()) {
             return Ok(Reply::Changed);
         }
 
@@ -299,50 +282,79 @@ impl<V: View> Batch<'_, V> {
 /// `recorded_by` is the leader and the log index. Returns [`Reply::Repeat`] if the attempt is neither new nor ends the
 /// job.
 fn settle_accepted(
-    touched: &mut Touched,
-    settle: &Settle,
+    loaded: &mut LoadedTask,
+    attempt: &Settle,
     standing: JobStanding,
     recorded_by: (NodeId, u64),
     tally: &mut Tally,
 ) -> Reply {
-    let Some(state) = &mut touched.after else {
+    let Some(state) = &mut loaded.state else {
         return Reply::Repeat;
     };
-    let fire = settle.of.fire;
+    let fire = attempt.of.fire;
     let is_running = standing == JobStanding::Running;
 
-    let is_new_attempt = record_new_attempt(state, settle, recorded_by);
-    let mut attempts = settle.attempt;
+    let is_new_attempt = record_new_attempt(state, attempt, recorded_by);
+    let mut attempts = attempt.attempt;
     if is_running && let Some(live) = live_mut(state, fire) {
         attempts = live.attempts.max(attempts);
         live.attempts = attempts;
     }
 
-    // A response can end the whole task, whatever becomes of the job.
-    if settle.result.ends_task() && state.life == Life::Pending && is_current(state, settle.of.revision) {
-        end_task(state, fire, settle.at_ms, tally);
-        finish_if_done(state, settle.expire_ms);
+    // A response such as HTTP 410 stops the task's future runs, whatever becomes of this job.
+    if attempt.result.ends_task() && state.life == Life::Pending && is_current(state, attempt.of.revision) {
+        end_task(state, fire, attempt.at_ms, tally);
+        finish_if_done(state, attempt.expire_ms);
     }
 
-    let is_delivered = matches!(settle.result, AttemptResult::Delivered | AttemptResult::DeliveredLast);
-    if is_running && is_delivered && settle.reason != Reason::Http(ACCEPTED) {
+    // `DeliveredLast` is a success that also stops the task.
+    let is_delivered = matches!(attempt.result, AttemptResult::Delivered | AttemptResult::DeliveredLast);
+    if is_running && is_delivered && attempt.reason != Reason::Http(ACCEPTED) {
         let ending = Ending {
             attempts,
             retry_ms: None,
-            expire_ms: settle.expire_ms,
+            expire_ms: attempt.expire_ms,
         };
-        end_running_job(touched, fire, settle.at_ms, settle.reason, ending, tally);
+        end_running_job(loaded, fire, attempt.at_ms, attempt.reason, ending, tally);
         return Reply::Done;
     }
 
     if is_new_attempt { Reply::Done } else { Reply::Repeat }
 }
 
-fn is_open(state: &TaskState, ticket: &JobTicket) -> bool {
+fn is_unfinished(state: &TaskState, ticket: &JobTicket) -> bool {
     matches!(
         JobStanding::of(state, ticket),
         JobStanding::Unaccepted | JobStanding::Running
     )
+}
+
+/// Copies a heartbeat's time, progress and message to its job. Replies `Changed` and stores nothing if the job is not
+/// running, or has only just had a heartbeat stored.
+fn store_heartbeat(state: &mut TaskState, ticket: &JobTicket, report: &StoredReport) -> Reply {
+    let Some(job) = state.jobs.get_mut(ticket.fire) else {
+        return Reply::Changed;
+    };
+    if !is_time_to_store_heartbeat(job, report.at_ms) {
+        return Reply::Changed;
+    }
+
+    job.heard_ms = Some(report.at_ms);
+    job.progress = report.progress.or(job.progress);
+    if !report.message.is_empty() {
+        let end = report.message.floor_char_boundary(RUNNING_MESSAGE_BYTES_MAX);
+        report.message[..end].clone_into(&mut job.message);
+    }
+
+    // The run's phase holds the job's next deadline.
+    let phase = job.phase();
+    let attempts = attempt_count(state, ticket);
+    if let Some(run) = live_mut(state, ticket.fire) {
+        run.attempts = attempts;
+        run.phase = phase;
+    }
+
+    Reply::Done
 }
 
 fn live_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
@@ -351,23 +363,24 @@ fn live_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
 
 /// The task's entry for the unfinished run of a job that is past its deadline. `None` if the job has ended or its
 /// deadline has moved since the leader checked it.
-fn overdue_run<'t>(touched: &'t mut Touched, job: &OverdueJob) -> Option<&'t mut LiveFire> {
+fn overdue_run<'t>(loaded: &'t mut LoadedTask, job: &OverdueJob) -> Option<&'t mut LiveFire> {
     let at_ms = job.expected_ms;
-    live_mut(touched.after.as_mut()?, job.fire).filter(|live| live.phase == Phase::Running { at_ms })
+    live_mut(loaded.state.as_mut()?, job.fire).filter(|live| live.phase == Phase::Running { at_ms })
 }
 
 /// Records the long job that `ticket` identifies as running, and advances the schedule if the job is for the next due
 /// time. Returns false if the job was already accepted or its run is over.
-pub(crate) fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tally) -> bool {
+pub(crate) fn mark_job_running(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tally) -> bool {
     if JobStanding::of(state, ticket) != JobStanding::Unaccepted {
         return false;
     }
-    let attempts = attempts_with(state, ticket);
+    let attempts = attempt_count(state, ticket);
 
-    // Pass the highest attempt number: this attempt may already be recorded as failed, and must not be rejected as a
-    // duplicate.
     let run = run_of_ticket(state, ticket);
-    let Some(mut live) = take(state, &run, u16::MAX, at_ms, tally) else {
+
+    // Take the run out of the task's unfinished runs, or off its schedule, to put it back as running. Pass the highest
+    // attempt number: this attempt may already be recorded as failed, and must not be rejected as a duplicate.
+    let Some(mut unfinished_run) = take(state, &run, u16::MAX, at_ms, tally) else {
         return false;
     };
 
@@ -380,45 +393,70 @@ pub(crate) fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally
         progress: None,
         message: String::new(),
     };
-    live.attempts = attempts;
-    live.phase = job.phase();
+    unfinished_run.attempts = attempts;
+    unfinished_run.phase = job.phase();
 
-    put_back(state, live);
+    put_back(state, unfinished_run);
     state.jobs.begin(job);
     true
 }
 
-/// Describes the ticket's run as the leader that sent it would have recorded it.
+/// Converts a ticket (the data in a job's report URL) to the form in which the leader records an attempt's run.
+///
+/// `expected_ms` is the task's next due time as the leader saw it. That is earlier than the run's own due time if the
+/// leader has `skipped` due times to reach this run. `next_due_ms` follows the run.
 fn run_of_ticket(state: &TaskState, ticket: &JobTicket) -> FireRef {
-    let mut run = FireRef {
+    let has_schedule_moved_on = state.next_due_ms != Some(ticket.expected_ms);
+    let (expected_ms, skipped) = if has_schedule_moved_on {
+        // The due times before this run have been skipped already.
+        (ticket.fire.due_ms, Skipped::default())
+    } else {
+        (ticket.expected_ms, ticket.skipped)
+    };
+
+    FireRef {
         key: ticket.key,
+        // A report is valid under any leader, so nothing reads the leader's generation.
         generation: 0,
         revision: ticket.revision,
         fire: ticket.fire,
-        expected_ms: ticket.expected_ms,
-        skipped: ticket.skipped,
+        expected_ms,
+        skipped,
         next_due_ms: ticket.next_due_ms,
-    };
-
-    // If the schedule has moved on, the due times before this run have been skipped already.
-    if state.next_due_ms != Some(ticket.expected_ms) {
-        run.expected_ms = ticket.fire.due_ms;
-        run.skipped = Skipped::default();
     }
-    run
+}
+
+/// Builds the ticket (the data that identifies a job in its reports) for an attempt that got a 202 response. The
+/// response can then start the job in the same way as a first report does.
+fn ticket_of_attempt(attempt: &Settle, terms: JobTerms) -> JobTicket {
+    let run = &attempt.of;
+
+    JobTicket {
+        key: run.key,
+        revision: run.revision,
+        fire: run.fire,
+        attempt: attempt.attempt,
+        expected_ms: run.expected_ms,
+        skipped: run.skipped,
+        next_due_ms: run.next_due_ms,
+        terms,
+        // Starting a job reads neither of these fields.
+        expire_ms: 0,
+        edits: 0,
+    }
 }
 
 /// Ends a running job and returns it. The run gets its outcome, or waits for another attempt if `retry_ms` is set.
 /// `None` if `fire` has no running job.
 fn end_running_job(
-    touched: &mut Touched,
+    loaded: &mut LoadedTask,
     fire: FireKey,
     at_ms: u64,
     reason: Reason,
     ending: Ending,
     tally: &mut Tally,
 ) -> Option<LongJob> {
-    let state = touched.after.as_mut()?;
+    let state = loaded.state.as_mut()?;
     let position = state
         .live
         .iter()
@@ -436,31 +474,37 @@ fn end_running_job(
         };
         put_back(state, live);
     } else {
-        // An HTTP status ends a job only if it means success.
-        let verdict = match reason {
-            Reason::JobSucceeded | Reason::Http(_) => Verdict::Delivered,
-            _ => Verdict::Failed,
-        };
-        let outcome = Outcome {
-            fire,
-            revision: job.revision,
-            count: 1,
-            attempts: ending.attempts,
-            verdict,
-            reason,
-            is_sent: true,
-            at_ms,
-            edits: 0,
-            has_reported_doubt: false,
-        };
+        let outcome = job_outcome(fire, job.revision, ending.attempts, reason, at_ms);
         conclude(state, outcome, tally);
         finish_if_done(state, ending.expire_ms);
     }
 
-    // Make the dispatcher read the task again: it may be sleeping until the job's deadline, or be about to send a
-    // retry.
-    touched.is_cancelled |= state.claimed().is_none();
+    // The dispatcher may be sleeping until the job's deadline, or be about to send a retry.
+    loaded.refresh_dispatcher();
     Some(job)
+}
+
+/// The outcome of the run `fire`, whose job has ended at `at_ms` for `reason`.
+fn job_outcome(fire: FireKey, revision: u32, attempts: u16, reason: Reason, at_ms: u64) -> Outcome {
+    // An HTTP status ends a job only if it means success.
+    let verdict = match reason {
+        Reason::JobSucceeded | Reason::Http(_) => Verdict::Delivered,
+        _ => Verdict::Failed,
+    };
+
+    Outcome {
+        fire,
+        revision,
+        count: 1,
+        attempts,
+        verdict,
+        reason,
+        is_sent: true,
+        at_ms,
+        // This is filled in when the outcome is recorded.
+        edits: 0,
+        has_reported_doubt: false,
+    }
 }
 
 fn last_heartbeat(job: &LongJob) -> Option<StoredReport> {

@@ -4,65 +4,64 @@
 use crate::apply::failures::{end_early, failure};
 use crate::apply::tracking::execution_of;
 use crate::apply::write::queue;
-use crate::apply::{Batch, View};
+use crate::apply::{Batch, Tally, View};
 use crate::auxiliary::GroupTracking;
-use crate::features::jobs::apply::begin;
-use crate::features::jobs::ruling::ruling;
+use crate::features::jobs::apply::mark_job_running;
+use crate::features::jobs::ruling::classify_report;
 use crate::op::Reply;
+use crate::op::job::JobTicket;
 use crate::op::tracking::{RuledReport, Ruling};
 use crate::reason::Reason;
-use crate::task::Phase;
 use crate::task::tracking::Execution;
+use crate::task::{Phase, TaskState};
 
 /// Number of low bits of a fencing token that count claims; the leader's generation goes above them. Tokens stay below
 /// 2^53 for decades, so every JSON parser reads them exactly.
 const FENCE_BITS: u32 = 20;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies a job's report as the leader has classified it, unless that classification no longer holds.
-    pub(crate) fn report(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
+    /// Applies a worker's report on a long job.
+    ///
+    /// `report.ruling` is the leader's classification of the report, for example that its sender wins the exclusive
+    /// claim to the job. If that no longer holds, replies `Changed`, so that the leader decides again.
+    pub(crate) fn apply_job_report(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
         let ticket = &report.ticket;
         let at_ms = report.at_ms;
 
-        let (touched, tally) = self.touch(ticket.key)?;
-        let Some(state) = &mut touched.after else {
+        let (loaded, tally) = self.load_task(ticket.key)?;
+        let Some(state) = &mut loaded.state else {
             return Ok(Reply::Changed);
         };
-        if ruling(state, ticket, report.sender, report.has_succeeded, at_ms) != report.ruling {
+        if classify_report(state, ticket, report.sender, report.has_succeeded, at_ms) != report.ruling {
             return Ok(Reply::Changed);
         }
 
         match report.ruling {
-            // The job began after the backup was taken, so the restored task first needs a run for it.
-            Ruling::Adopted => {
-                state.manual_fires = state.manual_fires.max(ticket.fire.number);
-                state.failed.retain(|failed| failed.run() != ticket.run());
-                queue(state, ticket.fire, at_ms);
-                begin(state, ticket, at_ms, tally);
-            }
+            Ruling::StartedBeforeRestore => take_over_job(state, ticket, at_ms, tally),
             // The job has ended, but the task still has a record of this worker, whose status changes.
-            Ruling::Late(Some((index, status))) => {
+            Ruling::Late(Some(worker)) => {
                 state.tracking.edit(|tracked| {
-                    let execution = &mut tracked.executions[index];
-                    execution.status = status;
+                    let execution = &mut tracked.executions[worker.index];
+                    execution.status = worker.status;
                     if report.has_succeeded.is_some() {
                         execution.is_in_doubt = false;
                     }
                 });
-                // Make the dispatcher read the task again, because the new status may block or unblock other runs.
-                touched.is_cancelled |= state.claimed().is_none();
+
+                // The new status may block or unblock other runs.
+                loaded.refresh_dispatcher();
             }
-            Ruling::Current | Ruling::Claim | Ruling::Late(None) | Ruling::Refused => {}
+            Ruling::Current | Ruling::WinsClaim | Ruling::Late(None) | Ruling::Refused => {}
         }
 
         // Store the report itself. The remaining steps need the job that this may begin or end.
         let is_stored = match &report.job {
-            Some(op) => self.job(op)? == Reply::Done,
+            Some(op) => self.apply_job_op(op)? == Reply::Done,
             None => false,
         };
 
         match report.ruling {
-            Ruling::Claim => return self.grant_claim(report),
+            Ruling::WinsClaim => return self.grant_claim(report),
             Ruling::Current if !is_stored => return Ok(Reply::Changed),
             Ruling::Late(_) if report.has_succeeded == Some(true) => {
                 self.late_success(
@@ -72,19 +71,23 @@ impl<V: View> Batch<'_, V> {
                     report.expire_ms,
                 )?;
             }
-            Ruling::Current | Ruling::Late(_) if report.sender.is_in_doubt => self.note_doubt(report)?,
+            Ruling::Current | Ruling::Late(_) if report.sender.is_in_doubt => self.mark_run_in_doubt(report)?,
             _ => {}
         }
         Ok(Reply::Done)
     }
 
-    /// Gives the job to the report's sender, with a fencing token greater than all earlier ones of this group.
+    /// Gives the report's sender the exclusive right to run the job, with a fencing token greater than all earlier ones
+    /// of this Raft group. Replies `Changed` if the job is no longer running.
     fn grant_claim(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
         let ticket = &report.ticket;
         let claimant = report.sender.claimant;
 
         let (row, group_tracking) = self.group_tracking()?;
-        let fence = (group_tracking.fence + 1).max(self.group.generation << FENCE_BITS);
+
+        // A token has the leader's generation in its high bits, and counts claims in its low bits.
+        let first_fence_of_leader = self.group.generation << FENCE_BITS;
+        let fence = (group_tracking.fence + 1).max(first_fence_of_leader);
 
         let Some(state) = self.state_mut(ticket.key) else {
             return Ok(Reply::Changed);
@@ -126,11 +129,12 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// Marks the run as in doubt. A pending rerun becomes a failure, because the work may already be done.
-    fn note_doubt(&mut self, report: &RuledReport) -> Result<(), V::Error> {
+    /// Marks a run as in doubt, because its worker reports that it cannot tell whether the work was done. A pending
+    /// rerun becomes a failure, because it could repeat that work.
+    fn mark_run_in_doubt(&mut self, report: &RuledReport) -> Result<(), V::Error> {
         let fire = report.ticket.fire;
-        let (touched, tally) = self.touch(report.ticket.key)?;
-        let Some(state) = &mut touched.after else { return Ok(()) };
+        let (loaded, tally) = self.load_task(report.ticket.key)?;
+        let Some(state) = &mut loaded.state else { return Ok(()) };
 
         if let Some(live) = state.live.iter().find(|live| live.fire == fire)
             && let Phase::Retrying { reason, .. } = live.phase
@@ -142,10 +146,20 @@ impl<V: View> Batch<'_, V> {
         // The history, the open failures and the pending `on_result` calls each have a copy of the outcome.
         let results = state.results.iter_mut().map(|(_, outcome)| outcome);
         for outcome in state.outcomes.iter_mut().chain(&mut state.failed).chain(results) {
-            if outcome.fire == fire && outcome.is_undone() {
+            let is_unsuccessful = outcome.is_undone();
+            if outcome.fire == fire && is_unsuccessful {
                 outcome.has_reported_doubt = true;
             }
         }
         Ok(())
     }
+}
+
+/// Gives a restored task a run for a job that the old cluster started after the backup, and marks that job as running.
+fn take_over_job(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tally) {
+    // Unscheduled runs are numbered, and later ones must not reuse this run's number.
+    state.manual_fires = state.manual_fires.max(ticket.fire.number);
+    state.failed.retain(|failed| failed.run() != ticket.run());
+    queue(state, ticket.fire, at_ms);
+    mark_job_running(state, ticket, at_ms, tally);
 }

@@ -23,7 +23,8 @@ pub enum JobStanding {
 }
 
 impl JobStanding {
-    /// Looks up the job that `ticket` identifies in the task's state.
+    /// Looks up how far the long job that `ticket` identifies has got. The job is `Unaccepted` if its run is
+    /// unfinished, but neither the receiver's HTTP 202 nor a report has been recorded yet.
     pub fn of(state: &TaskState, ticket: &JobTicket) -> Self {
         let fire = ticket.fire;
         if let Some(standing) = job_of_attempt(state, ticket.revision, fire, ticket.attempt) {
@@ -72,7 +73,8 @@ pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, at
         return None;
     }
 
-    // Compare revisions too, because a new schedule may have the same due time as an old one.
+    // An edit may give the new schedule the same due time as an old one. Keep the jobs of the current schedule apart
+    // from those of all earlier ones.
     let is_current_schedule = is_current(state, revision);
     let mut ended_jobs = state
         .jobs
@@ -87,14 +89,20 @@ pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, at
         return live.is_running().then_some(JobStanding::Running);
     }
 
-    // If the run had further attempts after its last job, those were never accepted and do not belong to that job.
     let last_job = ended_jobs.next_back()?;
+    standing_after_last_job(state, last_job)
+}
+
+/// Classifies an attempt of a finished run whose number is beyond that of the run's last job. The attempt was a resend
+/// of that job's request, unless the run went on to further attempts, none of which was accepted.
+fn standing_after_last_job(state: &TaskState, last_job: &EndedJob) -> Option<JobStanding> {
     let has_later_attempts = state
         .outcomes
         .iter()
-        .any(|outcome| outcome.fire == fire && outcome.attempts > last_job.attempt);
+        .any(|outcome| outcome.fire == last_job.fire && outcome.attempts > last_job.attempt);
     if has_later_attempts {
         return None;
     }
+
     Some(JobStanding::ended(last_job))
 }

@@ -19,8 +19,7 @@ impl<V: View> Batch<'_, V> {
     /// read that task. The leader's next scan finds the other tasks again.
     pub(crate) fn report_overdue(&mut self, report: &OverdueReport) -> Result<bool, V::Error> {
         for (key, marks) in &report.marks {
-            let (touched, _) = self.touch(*key)?;
-            let stored = touched.after.as_ref().and_then(|state| state.overdue.as_ref());
+            let stored = self.load_state(*key)?.and_then(|state| state.overdue.as_ref());
             if stored.is_some_and(|stored| stored.version != marks.version) {
                 return Ok(false);
             }
@@ -36,8 +35,9 @@ impl<V: View> Batch<'_, V> {
             stored.resumed_ms = resumed_ms;
             stored.version = marks.version.wrapping_add(1);
 
-            // Remember which rules alerted, so that they report the recovery later.
-            if state.life == Life::Pending {
+            // Remember which rules alerted, so that they report the recovery when a later run succeeds.
+            let has_runs_left = state.life == Life::Pending;
+            if has_runs_left {
                 state.alerted.edit(|alerted| {
                     for rule in &marks.rules {
                         alerted.rules.entry(*rule).or_default();
@@ -55,15 +55,15 @@ impl<V: View> Batch<'_, V> {
     /// Resumes a task. If the pause had an end time, records when it ended, because the overdue deadline of the runs
     /// that the pause held back counts from then.
     pub(crate) fn resume_and_note_end(&mut self, resume: &Resume) -> Result<Reply, V::Error> {
-        let (touched, _) = self.touch(resume.key)?;
-        let pause = touched.after.as_ref().and_then(|state| state.pause.as_ref());
+        let (loaded, _) = self.load_task(resume.key)?;
+        let pause = loaded.state.as_ref().and_then(|state| state.pause.as_ref());
         let planned_end_ms = pause.and_then(|pause| pause.until_ms);
 
         let reply = self.resume(resume)?;
 
-        // Replicas that are too old to keep ledgers cannot store this time either.
+        // Release 0.3.0 cannot store this time.
         if let Some(planned_end_ms) = planned_end_ms
-            && self.keeps_ledgers()?
+            && self.replicas_are_newer_than_0_3()?
             && let Some(state) = self.state_mut(resume.key)
             && state.pause.is_none()
         {
@@ -74,8 +74,9 @@ impl<V: View> Batch<'_, V> {
 
     /// Adds the open failures of a task that expires at `at_ms` to the count of its namespace.
     pub(crate) fn count_expiring_failures(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
-        let (touched, _) = self.touch(key)?;
-        let Some(state) = &touched.after else { return Ok(()) };
+        let Some(state) = self.load_state(key)? else {
+            return Ok(());
+        };
 
         let expires = state.life == Life::Finished && state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
         if !expires || state.failed.is_empty() {
@@ -87,12 +88,12 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
 
-        // Replicas that are too old to keep ledgers cannot store this count either.
-        if !self.keeps_ledgers()? {
+        // Release 0.3.0 cannot store this count.
+        if !self.replicas_are_newer_than_0_3()? {
             return Ok(());
         }
 
-        let row = ExpiredFailures::key(id.namespace(), self.view.home());
+        let row = ExpiredFailures::key(id.namespace(), self.group_key());
         let mut expired: ExpiredFailures = self.row(&row)?.unwrap_or_default();
         expired.count += open_failures;
         self.put_row(row, &expired)

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::directory::Directory;
-use crate::features::overdue::item::{Cause, Owed};
-use crate::features::periods::owed::owed_periods;
+use crate::features::overdue::item::{Cause, UnfinishedWork};
+use crate::features::periods::owed::unfinished_periods;
 use crate::flow::{governing_flow_keys, parts_of};
 use crate::task::{FireKey, Life, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::steps;
@@ -44,10 +44,11 @@ pub struct Assessment<'a> {
     pub(super) state: &'a TaskState,
     pub(super) context: &'a OverdueContext,
     /// The unfinished runs and periods, oldest first, each with the time at which it becomes overdue.
-    pub(super) owed: Vec<(Owed, u64)>,
+    pub(super) unfinished: Vec<(UnfinishedWork, u64)>,
 }
 
-/// The freeze, hold or paused flow that keeps all runs of a task from being sent, if there is one.
+/// The setting that keeps all runs of a task from being sent, if there is one: a freeze of the cluster (no writes and
+/// no runs), a hold (no runs), or a pause of the task's flow (its group of rate-limited tasks).
 fn obstacle(task: Option<&Task>, directory: &Directory) -> Option<Cause> {
     if directory.is_frozen() {
         return Some(Cause::Frozen);
@@ -63,17 +64,18 @@ fn obstacle(task: Option<&Task>, directory: &Directory) -> Option<Cause> {
     let keys = governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
     let is_paused = |key: &&String| directory.flows.get(*key).is_some_and(|limits| limits.pause.is_some());
     let paused = keys.iter().find(is_paused)?;
-    Some(Cause::FlowPaused(parts_of(paused).1.to_owned()))
+    let (_namespace, flow_name) = parts_of(paused);
+    Some(Cause::FlowPaused(flow_name.to_owned()))
 }
 
 /// The earliest time for the next attempt of a persistent run, if that is too far away to call the run's recovery prompt.
-fn long_rest_end_ms(state: &TaskState, fire: FireKey, now_ms: u64) -> Option<u64> {
-    const LONG_REST_MS: u64 = 60_000;
+fn long_backoff_end_ms(state: &TaskState, fire: FireKey, now_ms: u64) -> Option<u64> {
+    const LONG_BACKOFF_MS: u64 = 60_000;
 
     let live = state.live.iter().find(|live| live.fire == fire)?;
     let parked = state.tracking.parked.iter().find(|parked| parked.describes(live));
     let end_ms = parked.map_or(live.at_ms(), |parked| parked.not_before_ms);
-    (end_ms > now_ms + LONG_REST_MS).then_some(end_ms)
+    (end_ms > now_ms + LONG_BACKOFF_MS).then_some(end_ms)
 }
 
 /// Whether the task can have overdue work. If not, an [`Assessment`] of the task needs neither the task's definition
@@ -88,7 +90,7 @@ impl<'a> Assessment<'a> {
     /// `task` is `None` for a deleted task. No deadline counts from before the task's creation or the cluster's
     /// restore.
     pub fn new(task: Option<&'a Task>, state: &'a TaskState, context: &'a OverdueContext) -> Self {
-        let items = owed_work(task, state, context.now_ms);
+        let items = unfinished_work(task, state, context.now_ms);
         let obstacle = if items.is_empty() {
             None
         } else {
@@ -101,7 +103,7 @@ impl<'a> Assessment<'a> {
         let policy = task.and_then(|task| task.definition.retry);
         let is_persistent = policy.is_some_and(|policy| policy.is_persistent());
 
-        let mut owed = Vec::with_capacity(items.len());
+        let mut unfinished = Vec::with_capacity(items.len());
         for mut item in items {
             // Replace a general cause by a more helpful one.
             if let Some(obstacle) = &obstacle
@@ -109,9 +111,12 @@ impl<'a> Assessment<'a> {
             {
                 item.cause = obstacle.clone();
             }
+
+            // With the persistent retry policy, a run resumes by itself once its receiver works, so nobody needs to
+            // retry it.
             if is_persistent && let Cause::Retrying(reason) = item.cause {
-                let rests_until_ms = long_rest_end_ms(state, item.fire, context.now_ms);
-                item.cause = Cause::Recovering { reason, rests_until_ms };
+                let backoff_end_ms = long_backoff_end_ms(state, item.fire, context.now_ms);
+                item.cause = Cause::Recovering { reason, backoff_end_ms };
             }
 
             let since_ms = item.due_ms.max(earliest_ms);
@@ -119,20 +124,20 @@ impl<'a> Assessment<'a> {
                 Some(after_ms) => since_ms.saturating_add(after_ms),
                 None => default_deadline_ms(&item, state, since_ms, job_grace_end_ms),
             };
-            owed.push((item, deadline_ms));
+            unfinished.push((item, deadline_ms));
         }
 
         Self {
             task,
             state,
             context,
-            owed,
+            unfinished,
         }
     }
 
-    pub(super) fn overdue(&self) -> impl Iterator<Item = &Owed> {
+    pub(super) fn overdue(&self) -> impl Iterator<Item = &UnfinishedWork> {
         let overdue = self
-            .owed
+            .unfinished
             .iter()
             .filter(|(_, deadline_ms)| *deadline_ms <= self.context.now_ms);
         overdue.map(|(item, _)| item)
@@ -140,7 +145,7 @@ impl<'a> Assessment<'a> {
 
     /// The number of unfinished runs and periods, overdue or not. Callers use it to measure the cost of the assessment.
     pub fn owed_count(&self) -> usize {
-        self.owed.len()
+        self.unfinished.len()
     }
 
     pub fn overdue_count(&self) -> u64 {
@@ -148,15 +153,15 @@ impl<'a> Assessment<'a> {
     }
 }
 
-/// When `item` becomes overdue if its task sets no `overdue_after`. Deliberate waits and recent progress extend this
-/// deadline.
+/// When `item` becomes overdue if its task sets no `overdue_after`. `u64::MAX` means that it has no deadline for now.
 ///
-/// The allowed time counts from `since_ms` at the earliest. Queued and running work is never overdue before
-/// `job_grace_end_ms`. `u64::MAX` means that the item has no deadline for now.
-fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, job_grace_end_ms: u64) -> u64 {
-    let excused_until_ms = match item.cause {
+/// The allowed time counts from `due_since_ms`, or from the end of a later pause, progress or deliberate wait. A
+/// running job, and the work queued behind it, may take until `due_after_job_ms`: the first due time after the job
+/// began.
+fn default_deadline_ms(item: &UnfinishedWork, state: &TaskState, due_since_ms: u64, due_after_job_ms: u64) -> u64 {
+    let pause_end_or_progress_ms = match item.cause {
         // A wait for a parent has its own limit, `needs.alert_after`.
-        Cause::Parent { has_alerted: true, .. } => return since_ms,
+        Cause::Parent { has_alerted: true, .. } => return due_since_ms,
         Cause::Parent { has_alerted: false, .. } => return u64::MAX,
         Cause::Paused => state.pause.as_ref().and_then(|pause| pause.until_ms).unwrap_or(0),
         Cause::Queued | Cause::Running => latest_progress_ms(state).unwrap_or(0),
@@ -164,14 +169,14 @@ fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, job_grace_
     };
 
     let resumed_ms = state.overdue.as_ref().map_or(0, |marks| marks.resumed_ms);
-    let from_ms = since_ms
-        .max(excused_until_ms)
+    let from_ms = due_since_ms
+        .max(pause_end_or_progress_ms)
         .max(resumed_ms)
         .max(item.excused_until_ms);
     let deadline_ms = from_ms.saturating_add(DEFAULT_OVERDUE_AFTER_MS);
 
     match item.cause {
-        Cause::Queued | Cause::Running => deadline_ms.max(job_grace_end_ms),
+        Cause::Queued | Cause::Running => deadline_ms.max(due_after_job_ms),
         _ => deadline_ms,
     }
 }
@@ -200,24 +205,24 @@ fn latest_progress_ms(state: &TaskState) -> Option<u64> {
 }
 
 /// The task's unfinished periods, followed by its other unfinished runs.
-fn owed_work(task: Option<&Task>, state: &TaskState, now_ms: u64) -> Vec<Owed> {
+fn unfinished_work(task: Option<&Task>, state: &TaskState, now_ms: u64) -> Vec<UnfinishedWork> {
     // List the unfinished periods within a small search budget. If the schedule is too expensive for that, its next
     // due time is assessed instead, as for a task without `period`.
     let mut items = Vec::new();
-    let has_all_periods = steps::quickly(|| items = owed_periods(task, state, now_ms)).is_some();
+    let has_all_periods = steps::quickly(|| items = unfinished_periods(task, state, now_ms)).is_some();
     if state.life != Life::Pending {
         return items;
     }
 
     let counts_due_times = state.ledger.is_none() || !has_all_periods;
-    let runs = owed_runs(state).chain(owed_next_run(state, now_ms));
+    let runs = unfinished_runs(state).chain(next_run_if_due(state, now_ms));
     items.extend(runs.filter(|run| counts_due_times || run.fire.trigger != Trigger::Schedule));
     items
 }
 
 /// The task's stored runs that have no outcome yet, except runs that process a period. A run that has failed for good
 /// is not included, because it is reported as an open failure instead.
-fn owed_runs(state: &TaskState) -> impl Iterator<Item = Owed> {
+fn unfinished_runs(state: &TaskState) -> impl Iterator<Item = UnfinishedWork> {
     let is_plain_run = |live: &&LiveFire| !matches!(live.fire.trigger, Trigger::Result | Trigger::Period(_));
 
     state.live.iter().filter(is_plain_run).map(|live| {
@@ -226,12 +231,13 @@ fn owed_runs(state: &TaskState) -> impl Iterator<Item = Owed> {
         } else {
             state.start_ms(live.fire)
         };
-        Owed::new(live.fire, due_ms, Cause::of_live(state, live))
+        UnfinishedWork::new(live.fire, due_ms, Cause::of_live(state, live))
     })
 }
 
 /// The run for the task's next due time, if that time has come.
-fn owed_next_run(state: &TaskState, now_ms: u64) -> Option<Owed> {
+fn next_run_if_due(state: &TaskState, now_ms: u64) -> Option<UnfinishedWork> {
+    // With a fixed delay, the next due time is not firm until the previous run has ended.
     let due_ms = state.firm_next_due_ms()?;
     if due_ms > now_ms {
         return None;
@@ -245,7 +251,7 @@ fn owed_next_run(state: &TaskState, now_ms: u64) -> Option<Owed> {
 
     let fire = FireKey::scheduled(due_ms);
     let cause = if is_paused { Cause::Paused } else { Cause::Queued };
-    Some(Owed::new(fire, state.start_ms(fire), cause))
+    Some(UnfinishedWork::new(fire, state.start_ms(fire), cause))
 }
 
 /// When a client requested this backfill or redrive (retry of a failed run). Used instead of the run's due time, which
@@ -262,9 +268,10 @@ fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
         return attempt.at_ms;
     }
 
-    // The first attempt is no longer on record, so the last write before the recorded ones is the best estimate.
-    let before_ms = oldest_attempt.map_or(u64::MAX, |attempt| attempt.at_ms);
-    let write_times = state.answered.iter().map(|write| write.at_ms);
-    let last_write_ms = write_times.filter(|at_ms| *at_ms <= before_ms).max();
-    last_write_ms.unwrap_or(0).max(live.fire.due_ms)
+    // The first attempt is no longer on record. The best estimate is the last client request that the task answered
+    // before the oldest attempt that is.
+    let oldest_attempt_ms = oldest_attempt.map_or(u64::MAX, |attempt| attempt.at_ms);
+    let request_times = state.answered.iter().map(|request| request.at_ms);
+    let last_request_ms = request_times.filter(|at_ms| *at_ms <= oldest_attempt_ms).max();
+    last_request_ms.unwrap_or(0).max(live.fire.due_ms)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::directory::Directory;
 use crate::features::alerts::event;
 use crate::features::overdue::assess::Assessment;
-use crate::features::overdue::item::{Cause, Owed, RETRY_MANY, command, namespace_command};
+use crate::features::overdue::item::{Cause, RETRY_MANY, UnfinishedWork, command, namespace_command};
 use crate::features::periods::coarse::coarsened;
 use crate::task::{Delivery, Life, Task};
 use xcron_schedule::local_time;
@@ -17,29 +17,31 @@ const PERIODS_NAMED: usize = 8;
 /// Maximum number of tasks listed individually for each namespace and kind of finding.
 const TASKS_NAMED: usize = 20;
 /// Maximum number of separate counts for the tasks that are not listed. Further ones share a count without a target.
-const COUNTS_MAX: usize = 16;
+const SUMMARIES_MAX: usize = 16;
 
 impl Assessment<'_> {
     /// At most one finding each for the task's overdue work, its open failures, its retries that are not overdue yet,
     /// and its schedule.
     pub fn findings(&self) -> Vec<HealthFinding> {
-        let overdue: Vec<&Owed> = self.overdue().collect();
+        let overdue: Vec<&UnfinishedWork> = self.overdue().collect();
 
         let mut findings = Vec::new();
-        findings.extend(self.finding(FindingKind::Overdue, &overdue, 0));
+        let unlisted_count = 0;
+        findings.extend(self.finding(FindingKind::Overdue, &overdue, unlisted_count));
         findings.extend(self.open_failures());
 
         if overdue.is_empty() {
-            let retrying = self.owed_because(|cause| matches!(cause, Cause::Retrying(_) | Cause::Recovering { .. }));
-            findings.extend(self.finding(FindingKind::Retrying, &retrying, 0));
+            let retrying =
+                self.unfinished_because(|cause| matches!(cause, Cause::Retrying(_) | Cause::Recovering { .. }));
+            findings.extend(self.finding(FindingKind::Retrying, &retrying, unlisted_count));
         }
 
-        findings.extend(self.coarse_schedule());
+        findings.extend(self.schedule_rarer_than_period());
         findings
     }
 
-    fn owed_because(&self, is_wanted: impl Fn(&Cause) -> bool) -> Vec<&Owed> {
-        let items = self.owed.iter().map(|(item, _)| item);
+    fn unfinished_because(&self, is_wanted: impl Fn(&Cause) -> bool) -> Vec<&UnfinishedWork> {
+        let items = self.unfinished.iter().map(|(item, _)| item);
         items.filter(|item| is_wanted(&item.cause)).collect()
     }
 
@@ -49,34 +51,30 @@ impl Assessment<'_> {
         let mut unlisted_count = 0;
 
         for outcome in self.state.listed_failures() {
-            // Failed periods are in `self.owed`, from which they are taken below.
+            // Failed periods are added below.
             if outcome.fire.trigger.period().is_some() {
                 continue;
             }
 
-            // A listed failure that is no longer in `failed` is being retried.
-            let cause = if self.state.failed.contains(outcome) {
-                Cause::Failed(*outcome)
+            // A failure leaves `failed` while a client's retry of it is under way, but is still shown to users.
+            let is_being_retried = !self.state.failed.contains(outcome);
+            let cause = if is_being_retried {
+                Cause::RetriedByClient(*outcome)
             } else {
-                Cause::Redriving(*outcome)
+                Cause::Failed(*outcome)
             };
-            failed_runs.push(Owed::new(outcome.fire, outcome.fire.due_ms, cause));
+            failed_runs.push(UnfinishedWork::new(outcome.fire, outcome.fire.due_ms, cause));
 
             // One outcome can stand for many old failures.
             unlisted_count += outcome.count.saturating_sub(1);
         }
 
-        let mut failures = self.owed_because(|cause| {
-            matches!(
-                cause,
-                Cause::Failed(_) | Cause::Retired(_) | Cause::Parent { has_alerted: true, .. }
-            )
-        });
+        let mut failures = self.unfinished_because(Cause::needs_intervention);
         failures.extend(&failed_runs);
         self.finding(FindingKind::OpenFailures, &failures, unlisted_count)
     }
 
-    fn coarse_schedule(&self) -> Option<HealthFinding> {
+    fn schedule_rarer_than_period(&self) -> Option<HealthFinding> {
         let task = self.task?;
         let periods = coarsened(task, self.state)?;
         let next = local_time(self.state.next_due_ms?, task.definition.timezone());
@@ -92,12 +90,16 @@ impl Assessment<'_> {
     /// For each task that this one needs, its id and the finding to report if it does not exist.
     pub fn findings_if_parents_are_gone(&self) -> Vec<(String, HealthFinding)> {
         let Some(task) = self.task else { return Vec::new() };
-        if self.state.life != Life::Pending {
+        let has_ended = self.state.life != Life::Pending;
+        if has_ended {
             return Vec::new();
         }
 
         let mut findings = Vec::new();
-        for parent in task.definition.period.iter().flat_map(|rule| &rule.needs) {
+        let Some(period_settings) = &task.definition.period else {
+            return findings;
+        };
+        for parent in &period_settings.needs {
             let message = format!(
                 "Task {} needs {parent}, which was deleted or has no `period`. Put {parent} back, or remove it from `needs`",
                 task.id.id()
@@ -121,17 +123,17 @@ impl Assessment<'_> {
         finding
     }
 
-    fn timer_key(&self) -> Option<&str> {
+    fn timer_name(&self) -> Option<&str> {
         self.state.timer_key(&self.task?.definition)
     }
 
     /// Names the items at the start of a message, such as `Period 2027-03-02`. The caller appends why the oldest item
     /// is unfinished.
-    pub(super) fn subject(&self, items: &[&Owed], count: u64) -> String {
+    pub(super) fn subject(&self, items: &[&UnfinishedWork], count: u64) -> String {
         let labels = labels(items);
         let more = if count > labels.len() as u64 { ", …" } else { "" };
         match (&labels[..], count) {
-            ([], 1) => match self.timer_key() {
+            ([], 1) => match self.timer_name() {
                 Some(key) => format!("Timer {key}"),
                 None => "One run".to_owned(),
             },
@@ -143,7 +145,7 @@ impl Assessment<'_> {
 
     /// Builds one finding for `items`, with the details of the oldest. `unlisted` is the number of further runs of
     /// which the task keeps only a count. `None` if `items` is empty.
-    pub(super) fn finding(&self, kind: FindingKind, items: &[&Owed], unlisted: u64) -> Option<HealthFinding> {
+    pub(super) fn finding(&self, kind: FindingKind, items: &[&UnfinishedWork], unlisted: u64) -> Option<HealthFinding> {
         let oldest = items.first()?;
         let id = self.state.extract.id.as_ref()?;
         let definition = self.task.map(|task| &task.definition);
@@ -160,13 +162,15 @@ impl Assessment<'_> {
 
         let mut finding = HealthFinding::new(kind, Some(id.namespace()), message);
         finding.task = Some(id.id().to_owned());
-        finding.name = self.timer_key().map(str::to_owned);
+        finding.name = self.timer_name().map(str::to_owned);
         finding.count = count;
         finding.periods = labels(items);
         finding.recurring = self.state.is_recurring() || !finding.periods.is_empty();
 
         finding.fire_id = Some(oldest.run(self.state).id(id.key()).to_string());
         finding.since = Some(Timestamp::from_millis(oldest.due_ms));
+
+        // In the API, `reason` says how the last attempt ended, and `cause` why the work is still unfinished.
         finding.reason = oldest.cause.reason().map(|reason| reason.name().into_owned());
         finding.cause = Some(advice.name.to_owned());
         finding.command = Some(advice.command);
@@ -191,7 +195,7 @@ pub(super) fn matching_rules(directory: &Directory, id: &TaskId, labels: &[(Stri
     matching.map(|(name, _)| name.to_owned()).collect()
 }
 
-fn labels(items: &[&Owed]) -> Vec<String> {
+fn labels(items: &[&UnfinishedWork]) -> Vec<String> {
     items
         .iter()
         .filter_map(|item| item.label())
@@ -206,33 +210,33 @@ pub struct WorkSummary(BTreeMap<(String, FindingKind), Bucket>);
 
 #[derive(Clone, Debug, Default)]
 struct Bucket {
-    named: Vec<HealthFinding>,
-    /// The runs and periods of the tasks that are not in `named`, counted by target and alert rules.
-    others: Vec<HealthFinding>,
+    listed: Vec<HealthFinding>,
+    /// The runs and periods of the tasks that are not in `listed`, counted by target and alert rules.
+    summaries: Vec<HealthFinding>,
 }
 
 impl Bucket {
-    /// The index in `others` of the summary for tasks like that of `finding`. `None` if a new summary is needed.
+    /// The index in `summaries` of the summary for tasks like that of `finding`. `None` if a new summary is needed.
     fn summary_index(&self, finding: &HealthFinding) -> Option<usize> {
         let is_alike =
             |summary: &HealthFinding| summary.target == finding.target && summary.alert_rules == finding.alert_rules;
-        let shared = (self.others.len() > COUNTS_MAX).then_some(COUNTS_MAX);
-        self.others.iter().position(is_alike).or(shared)
+        let shared = (self.summaries.len() > SUMMARIES_MAX).then_some(SUMMARIES_MAX);
+        self.summaries.iter().position(is_alike).or(shared)
     }
 
     /// Adds `finding` to the summary of similar tasks, instead of listing its task.
     fn add_to_summary(&mut self, finding: HealthFinding) {
-        let index = self.summary_index(&finding).unwrap_or(self.others.len());
-        if index == self.others.len() {
+        let index = self.summary_index(&finding).unwrap_or(self.summaries.len());
+        if index == self.summaries.len() {
             let mut summary = HealthFinding::new(finding.kind, finding.namespace.as_deref(), "");
             // The last summary is shared by all further targets, so it names none.
-            if index < COUNTS_MAX {
+            if index < SUMMARIES_MAX {
                 summary.target = finding.target;
             }
-            self.others.push(summary);
+            self.summaries.push(summary);
         }
 
-        let summary = &mut self.others[index];
+        let summary = &mut self.summaries[index];
         summary.count += finding.count;
         summary.has_deadline |= finding.has_deadline;
         summary.at_most_once |= finding.at_most_once;
@@ -248,10 +252,11 @@ impl Bucket {
     /// The heading and the suggested subcommand for the summaries of the tasks that are not listed.
     fn summary_texts(&self, kind: FindingKind) -> (&'static str, &'static str) {
         match kind {
+            // This kind is about a task's definition rather than its runs.
             FindingKind::Task => ("Further tasks whose schedule is coarser than their period", "task list"),
             FindingKind::Overdue => {
-                // A retry does not help work that is overdue without a failed attempt.
-                let has_failed_attempts = self.named.iter().any(|finding| finding.reason.is_some());
+                // A retry helps only after a failed attempt. The listed tasks serve as a sample of the others.
+                let has_failed_attempts = self.listed.iter().any(|finding| finding.reason.is_some());
                 let verb = if has_failed_attempts {
                     RETRY_MANY
                 } else {
@@ -269,7 +274,11 @@ impl Bucket {
     }
 
     fn total(&self) -> u64 {
-        self.named.iter().chain(&self.others).map(|finding| finding.count).sum()
+        self.listed
+            .iter()
+            .chain(&self.summaries)
+            .map(|finding| finding.count)
+            .sum()
     }
 }
 
@@ -291,13 +300,13 @@ impl WorkSummary {
     fn insert(&mut self, finding: HealthFinding, may_be_counted: bool) {
         let namespace = finding.namespace.clone().unwrap_or_default();
         let bucket = self.0.entry((namespace, finding.kind)).or_default();
-        if bucket.named.iter().any(|listed| listed.task == finding.task) {
+        if bucket.listed.iter().any(|listed| listed.task == finding.task) {
             return;
         }
 
         // Take the task's runs out of the summary first, so that they are not counted twice.
         if may_be_counted && let Some(index) = bucket.summary_index(&finding) {
-            let summary = &mut bucket.others[index];
+            let summary = &mut bucket.summaries[index];
             summary.count = summary.count.saturating_sub(finding.count);
         }
 
@@ -309,12 +318,12 @@ impl WorkSummary {
         // Recurring tasks come first, and then the oldest work. A task that no longer fits is only counted.
         let rank = (!finding.recurring, finding.since, &finding.task);
         let position = bucket
-            .named
+            .listed
             .partition_point(|listed| (!listed.recurring, listed.since, &listed.task) < rank);
-        bucket.named.insert(position, finding);
+        bucket.listed.insert(position, finding);
 
-        if bucket.named.len() > TASKS_NAMED
-            && let Some(displaced) = bucket.named.pop()
+        if bucket.listed.len() > TASKS_NAMED
+            && let Some(displaced) = bucket.listed.pop()
         {
             bucket.add_to_summary(displaced);
         }
@@ -335,10 +344,10 @@ impl WorkSummary {
             if only_namespace.is_some_and(|wanted| wanted != namespace) {
                 continue;
             }
-            findings.extend_from_slice(&bucket.named);
+            findings.extend_from_slice(&bucket.listed);
 
             let (heading, subcommand) = bucket.summary_texts(*kind);
-            let summaries: Vec<&HealthFinding> = bucket.others.iter().filter(|summary| summary.count > 0).collect();
+            let summaries: Vec<&HealthFinding> = bucket.summaries.iter().filter(|summary| summary.count > 0).collect();
             for &summary in &summaries {
                 let mut finding = summary.clone();
                 finding.message = match &summary.target {

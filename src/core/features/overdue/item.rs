@@ -17,7 +17,7 @@ const RUNNING: &str = "the job is still running; if it is meant to take this lon
 
 /// A run or period that is due but unfinished. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Owed {
+pub(crate) struct UnfinishedWork {
     pub(crate) fire: FireKey,
     /// The due time with its jitter. For work that a client has asked for, the time of that request.
     pub(crate) due_ms: u64,
@@ -36,7 +36,7 @@ pub(crate) enum Cause {
     Recovering {
         reason: Reason,
         /// The end of a long wait that no repair shortens, as after `Retry-After` or a timeout.
-        rests_until_ms: Option<u64>,
+        backoff_end_ms: Option<u64>,
     },
     Paused,
     FlowPaused(String),
@@ -55,9 +55,9 @@ pub(crate) enum Cause {
     },
     Failed(Outcome),
     /// An open failure whose retry has no outcome yet.
-    Redriving(Outcome),
+    RetriedByClient(Outcome),
     /// A period of a task that was deleted or no longer has `period`, with its failure if it has had one.
-    Retired(Option<Outcome>),
+    TaskOrPeriodRemoved(Option<Outcome>),
 }
 
 impl Cause {
@@ -70,13 +70,22 @@ impl Cause {
         }
     }
 
+    /// Whether a period counts as an open failure: it has failed, has no task left to run it, or has waited too long
+    /// for a parent task.
+    pub(super) fn needs_intervention(&self) -> bool {
+        matches!(
+            self,
+            Self::Failed(_) | Self::TaskOrPeriodRemoved(_) | Self::Parent { has_alerted: true, .. }
+        )
+    }
+
     /// How the last attempt ended, for a failed or retrying item. `None` for other causes.
     pub(super) fn reason(&self) -> Option<Reason> {
         match self {
             Self::Retrying(reason)
             | Self::Recovering { reason, .. }
             | Self::Failed(Outcome { reason, .. })
-            | Self::Redriving(Outcome { reason, .. }) => Some(*reason),
+            | Self::RetriedByClient(Outcome { reason, .. }) => Some(*reason),
             _ => None,
         }
     }
@@ -90,7 +99,7 @@ pub(super) struct Advice {
     pub(super) command: String,
 }
 
-impl Owed {
+impl UnfinishedWork {
     pub(crate) fn new(fire: FireKey, due_ms: u64, cause: Cause) -> Self {
         Self {
             fire,
@@ -107,7 +116,7 @@ impl Owed {
     /// The run from which this item's `webhook-id` is derived.
     pub(super) fn run(&self, state: &TaskState) -> RunRef {
         match &self.cause {
-            Cause::Failed(outcome) | Cause::Redriving(outcome) => outcome.run(),
+            Cause::Failed(outcome) | Cause::RetriedByClient(outcome) => outcome.run(),
             _ => state.run(self.fire),
         }
     }
@@ -146,7 +155,7 @@ impl Owed {
                 format!("being retried after {}", in_words(*reason)),
                 retry(),
             ),
-            Cause::Recovering { reason, rests_until_ms } => ("retrying", recovering(*reason, *rests_until_ms), retry()),
+            Cause::Recovering { reason, backoff_end_ms } => ("retrying", recovering(*reason, *backoff_end_ms), retry()),
             Cause::Paused => ("paused", "the task is paused".into(), on_task("task resume")),
             Cause::FlowPaused(flow) => (
                 "flow_paused",
@@ -176,8 +185,8 @@ impl Owed {
                 inspect(),
             ),
             Cause::Failed(outcome) => ("failed", format!("not done ({})", in_words(outcome.reason)), retry()),
-            Cause::Redriving(_) => ("redriving", "its retry has not succeeded yet".into(), inspect()),
-            Cause::Retired(_) => (
+            Cause::RetriedByClient(_) => ("redriving", "its retry has not succeeded yet".into(), inspect()),
+            Cause::TaskOrPeriodRemoved(_) => (
                 "retired",
                 "the task was deleted or lost its `period`: put it back, or do the work by hand and resolve the period"
                     .into(),
@@ -200,10 +209,10 @@ fn in_words(reason: Reason) -> Cow<'static, str> {
     }
 }
 
-fn recovering(reason: Reason, rests_until_ms: Option<u64>) -> String {
+fn recovering(reason: Reason, backoff_end_ms: Option<u64>) -> String {
     let reason = in_words(reason);
     let text = format!("being retried after {reason}, and resumes by itself once the receiver works");
-    match rests_until_ms {
+    match backoff_end_ms {
         Some(until_ms) => format!("{text}, but not before {}", local_time(until_ms, None)),
         None => text,
     }

@@ -11,7 +11,6 @@ use crate::features::overdue::assess::DEFAULT_OVERDUE_AFTER_MS;
 use crate::features::overdue::findings::matching_rules;
 use crate::features::periods::dates::Dates;
 use crate::task::{FireKey, Task, TaskState};
-use xcron_schedule::steps;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::TaskId;
 use xcron_types::instant::duration;
@@ -72,8 +71,8 @@ impl<'a> FinishedRun<'a> {
         self.period_due_ms().unwrap_or_else(|| self.state.start_ms(self.fire))
     }
 
-    /// When the schedule made the run's period due. For a period that is caught up, that is earlier than the run's own
-    /// due time. `None` if the run's own due time applies.
+    /// When the schedule should have started the period (day, week or month) that this run processes. After an outage,
+    /// that is earlier than the run's own due time. `None` if the run's own due time applies.
     fn period_due_ms(&self) -> Option<u64> {
         let index = self.fire.trigger.period()?.index;
         let dates = Dates::of(self.task?)?;
@@ -83,11 +82,16 @@ impl<'a> FinishedRun<'a> {
             return None;
         }
 
-        let due_ms = steps::quickly(|| dates.due_of(index))??;
-        if due_ms < self.created_ms || self.state.is_touched {
+        let due_ms = dates.due_ms_within_search_budget(index)?;
+
+        // A delay is not lateness if the task did not exist yet, or if a client has chosen another time.
+        let is_rescheduled_by_client = self.state.is_touched;
+        if due_ms < self.created_ms || is_rescheduled_by_client {
             return None;
         }
-        Some(due_ms + self.state.delay_ms)
+
+        let jitter_ms = self.state.delay_ms;
+        Some(due_ms + jitter_ms)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::features::alerts::event;
 use crate::features::alerts::message::{AlertEvent, EventKind, EventRun};
 use crate::features::alerts::rules::{GroupRule, RuleSet};
 use crate::features::overdue::assess::Assessment;
-use crate::features::overdue::item::{Cause, Owed, namespace_command};
+use crate::features::overdue::item::{Cause, UnfinishedWork, namespace_command};
 use crate::op::alert::OverdueReport;
 use crate::reason::Reason;
 use crate::task::overdue::OverdueMarks;
@@ -21,7 +21,7 @@ impl Assessment<'_> {
     /// is due.
     pub fn report(&self, key: TaskKey, rules: &RuleSet, report: &mut OverdueReport) {
         let now_ms = self.context.now_ms;
-        let overdue: Vec<&Owed> = self.overdue().collect();
+        let overdue: Vec<&UnfinishedWork> = self.overdue().collect();
         if overdue.is_empty() {
             return;
         }
@@ -37,9 +37,12 @@ impl Assessment<'_> {
         let mut marks = old_marks.clone();
         marks.rules = watching_rules.iter().map(|rule| rule.id).collect();
 
-        // Count the day until the first reminder from the original failure alert. A period that failed long before
-        // the cluster supported reminders therefore gets one at once.
-        let is_first_report = !self.owed.iter().any(|(item, _)| old_marks.has_reported(item.fire));
+        // The first reminder comes a day after the first alert, which may have been a failure alert long ago. All rules
+        // share one reminder time, so the first rule stands in for them.
+        let is_first_report = !self
+            .unfinished
+            .iter()
+            .any(|(item, _)| old_marks.has_reported(item.fire));
         if is_first_report {
             let alert_times = overdue
                 .iter()
@@ -47,6 +50,7 @@ impl Assessment<'_> {
             marks.reminded_ms = alert_times.fold(now_ms, u64::min);
         }
 
+        // Only periods (days, weeks or months that must each be processed) get reminders. Other runs alert once.
         let is_reminder_due = marks.reminded_ms + REMINDER_MS <= now_ms && overdue.iter().any(|item| is_period(item));
         let has_new_work = overdue.iter().any(|item| !old_marks.has_reported(item.fire));
         if !is_reminder_due && !has_new_work && marks.rules == old_marks.rules {
@@ -63,7 +67,7 @@ impl Assessment<'_> {
         // A run or period stays marked as reported until it finishes, even while it is not overdue, so that another
         // delay does not raise a second alert.
         let reported = self
-            .owed
+            .unfinished
             .iter()
             .filter(|(item, deadline_ms)| *deadline_ms <= now_ms || old_marks.has_reported(item.fire));
         marks.set_reported(reported.map(|(item, _)| item.fire));
@@ -90,7 +94,7 @@ impl Assessment<'_> {
     }
 
     /// Whether `rule` has already reported `item`, as overdue or as failed.
-    fn was_notified(&self, rule: &GroupRule, marks: &OverdueMarks, item: &Owed) -> bool {
+    fn was_notified(&self, rule: &GroupRule, marks: &OverdueMarks, item: &UnfinishedWork) -> bool {
         let was_reported_overdue = marks.rules.contains(&rule.id) && marks.has_reported(item.fire);
         if was_reported_overdue || self.failure_alerted_ms(rule, item).is_some() {
             return true;
@@ -103,7 +107,7 @@ impl Assessment<'_> {
     /// The first instant after `after_ms` at which there may be something new to report. A test clock that is being
     /// advanced stops at that instant, so that the report is made on time.
     pub fn next_report_ms(&self, after_ms: u64) -> Option<u64> {
-        let deadlines = self.owed.iter().map(|(_, deadline_ms)| *deadline_ms);
+        let deadlines = self.unfinished.iter().map(|(_, deadline_ms)| *deadline_ms);
         if !self.overdue().any(is_period) {
             return deadlines.filter(|at_ms| *at_ms > after_ms).min();
         }
@@ -115,11 +119,13 @@ impl Assessment<'_> {
     }
 
     /// The time at which `rule` reported this item as a failure. `None` if it has not.
-    fn failure_alerted_ms(&self, rule: &GroupRule, item: &Owed) -> Option<u64> {
+    fn failure_alerted_ms(&self, rule: &GroupRule, item: &UnfinishedWork) -> Option<u64> {
         let threshold = rule.when.failed_after?;
         let raised_alert = |outcome: &Outcome| match outcome.reason {
+            // Missed periods, and runs that a restore leaves in doubt, alert at once.
             Reason::Missed | Reason::Restored => true,
             Reason::Cancelled | Reason::Deleted | Reason::Updated => false,
+            // This failure itself counts, even if a later success has reset the streak.
             _ => outcome.verdict == Verdict::Failed && self.state.consecutive_failures().max(1) >= threshold,
         };
 
@@ -129,7 +135,7 @@ impl Assessment<'_> {
                 self.state.alerted.by(rule.id)?;
                 self.context.now_ms
             }
-            Cause::Failed(outcome) | Cause::Retired(Some(outcome)) => {
+            Cause::Failed(outcome) | Cause::TaskOrPeriodRemoved(Some(outcome)) => {
                 if !raised_alert(outcome) {
                     return None;
                 }
@@ -154,7 +160,7 @@ impl Assessment<'_> {
 
     /// Builds one alert event for a task's overdue runs and periods, `items`, with the details of the oldest. `None` if
     /// there are none.
-    fn event(&self, kind: EventKind, items: &[&Owed]) -> Option<AlertEvent> {
+    fn event(&self, kind: EventKind, items: &[&UnfinishedWork]) -> Option<AlertEvent> {
         let oldest = items.first()?;
         let task_id = self.state.extract.id.as_ref()?;
         let count = items.len() as u64;
@@ -194,7 +200,7 @@ impl Assessment<'_> {
         })
     }
 
-    fn event_run(&self, key: TaskKey, item: &Owed) -> EventRun {
+    fn event_run(&self, key: TaskKey, item: &UnfinishedWork) -> EventRun {
         let live = self.state.live.iter().find(|live| live.fire == item.fire);
 
         EventRun {
@@ -209,6 +215,6 @@ impl Assessment<'_> {
     }
 }
 
-fn is_period(item: &Owed) -> bool {
+fn is_period(item: &UnfinishedWork) -> bool {
     item.fire.trigger.period().is_some()
 }

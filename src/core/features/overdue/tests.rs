@@ -30,7 +30,7 @@ fn timer() -> TaskView {
 /// Returns how many minutes after its due time the one-shot task `timer` becomes overdue.
 fn overdue_after_minutes(timer: &TaskView) -> u64 {
     let context = OverdueContext::new(DUE_MS, Arc::default());
-    (Assessment::new(Some(&timer.task), &timer.state, &context).owed[0].1 - DUE_MS) / MINUTE_MS
+    (Assessment::new(Some(&timer.task), &timer.state, &context).unfinished[0].1 - DUE_MS) / MINUTE_MS
 }
 
 #[test]

@@ -2,9 +2,12 @@
 //! outcomes of runs, and starts the next period.
 
 use crate::apply::Tally;
-use crate::apply::fire::{cancel, finish_if_done};
+use crate::apply::failures::{NO_NOTE, cancel_runs};
+use crate::apply::fire::finish_if_done;
 use crate::apply::write::queue;
-use crate::features::periods::ledger::{ClosedPeriod, Entry, Mark, Parents, PeriodLedger, Stage, unsent};
+use crate::features::periods::ledger::{
+    ClosedPeriod, Entry, Mark, ParentStatus, PeriodLedger, SilentJob, Stage, failure_without_attempt,
+};
 use crate::reason::Reason;
 use crate::task::tracking::ExecutionStatus;
 use crate::task::{FireKey, Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy, TaskState, Verdict};
@@ -30,13 +33,14 @@ pub(super) fn advance(
         closed.extend(record_outcome(&mut ledger, state, state.outcomes[position]));
     }
     closed.extend(close_late_successes(&mut ledger, &before, state, at_ms));
-    update_from_jobs(&mut ledger, state);
+    record_running_jobs(&mut ledger, state);
+    record_reported_doubts(&mut ledger, state);
 
     // Cancel the runs whose periods are done or have a newer run, but let running jobs finish.
-    let keeps_run = |live: &LiveFire| live.is_running() || !is_superseded(&ledger, live.fire);
-    cancel(state, keeps_run, None, (at_ms, Reason::Cancelled), tally);
+    let is_obsolete = |run: &LiveFire| !run.is_running() && is_superseded(&ledger, run.fire);
+    cancel_runs(state, is_obsolete, (at_ms, Reason::Cancelled), tally);
 
-    ledger.doubt = blocking_silent_job(&ledger, state, at_ms);
+    ledger.silent_job = blocking_silent_job(&ledger, state, at_ms);
     if state.life != Life::Deleted {
         start_next(&mut ledger, state, at_ms);
         state.failed = ledger.failures();
@@ -62,15 +66,16 @@ pub(super) fn advance(
     closed
 }
 
-/// Closes the periods whose jobs reported success after they had been given up. `before` is the ledger as it was
-/// before the current operation.
+/// Closes the periods whose jobs reported success after they had been given up.
+///
+/// `before` is a copy of the ledger from the start of this update, which can be iterated while `ledger` changes.
 fn close_late_successes(
     ledger: &mut PeriodLedger,
     before: &PeriodLedger,
     state: &TaskState,
     at_ms: u64,
 ) -> Vec<ClosedPeriod> {
-    // Late successes are rare, and visiting every entry unpacks the whole backlog.
+    // Late successes are rare, and the loop below has to decompress all entries, so check first.
     let mut resolutions = state.tracking.resolutions.iter();
     if !resolutions.any(|resolution| resolution.by == ResolvedBy::LateSuccess) {
         return Vec::new();
@@ -78,8 +83,10 @@ fn close_late_successes(
 
     let mut closed = Vec::new();
     for entry in before.entries.values() {
-        // The id of a period's run does not depend on the task's revision, so any will do.
-        let resolution = state.tracking.resolution(entry.fire().run(0));
+        // The id of a period's run does not depend on the task's revision.
+        let any_revision = 0;
+        let run_id = entry.fire().run(any_revision);
+        let resolution = state.tracking.resolution(run_id);
         if resolution.is_some_and(|resolution| resolution.by == ResolvedBy::LateSuccess) {
             closed.extend(close(ledger, entry.run, at_ms));
         }
@@ -87,16 +94,19 @@ fn close_late_successes(
     closed
 }
 
-/// Updates the ledger entries that a long job has changed without adding an outcome.
-fn update_from_jobs(ledger: &mut PeriodLedger, state: &TaskState) {
-    // A restored cluster takes over the jobs that the old one started.
+/// Marks the period of each running job as running. Most are already, but not those whose jobs a restored cluster has
+/// taken over from the old one.
+fn record_running_jobs(ledger: &mut PeriodLedger, state: &TaskState) {
     for job in state.jobs.running() {
         if let Some(entry) = entry_mut(ledger, job.fire) {
             entry.stage = Stage::Live(job.fire);
         }
     }
+}
 
-    // A job's report can say that a failed run may have done its work.
+/// Copies to the ledger the failures whose workers have since reported that the work may be done. A period that has a
+/// newer run by now is left alone.
+fn record_reported_doubts(ledger: &mut PeriodLedger, state: &TaskState) {
     for failure in &state.failed {
         if failure.has_reported_doubt
             && let Some(entry) = entry_mut(ledger, failure.fire)
@@ -110,7 +120,7 @@ fn update_from_jobs(ledger: &mut PeriodLedger, state: &TaskState) {
 /// The entry of the period that the run `fire` processes.
 fn entry_mut(ledger: &mut PeriodLedger, fire: FireKey) -> Option<&mut Entry> {
     let index = fire.trigger.period()?.index;
-    ledger.entries.around(index).get_mut(&index)
+    ledger.entries.at_mut(index)
 }
 
 /// Whether `fire` processes a period that has since been closed, or been given another run.
@@ -124,7 +134,8 @@ fn is_superseded(ledger: &PeriodLedger, fire: FireKey) -> bool {
 /// Records how a run ended in the ledger entry of its period. Returns the period if the run's success has completed it.
 fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
     let Some(run) = outcome.fire.trigger.period() else {
-        replace_skipped_final_due(state, &outcome);
+        // An outcome without a period can be that of a skipped due time, whose periods must still be started.
+        add_due_time_if_last_was_skipped(state, &outcome);
         return None;
     };
 
@@ -132,14 +143,15 @@ fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Out
     if outcome.reason == Reason::Cancelled && run.by == StartedBy::Backfill {
         for entry in ledger.entries.values_mut() {
             if matches!(entry.stage, Stage::Waiting(_)) && entry.run.by == StartedBy::Backfill {
-                entry.stage = Stage::Failed(unsent(entry.run, Reason::Cancelled, outcome.at_ms));
+                entry.stage = Stage::Failed(failure_without_attempt(entry.run, Reason::Cancelled, outcome.at_ms));
             }
         }
     }
 
     if outcome.verdict == Verdict::Delivered {
-        if run.by == StartedBy::Redrive {
-            state.resolve(outcome.run(), ResolvedBy::Redrive, outcome.at_ms, "");
+        let is_manual_retry = run.by == StartedBy::Redrive;
+        if is_manual_retry {
+            state.resolve(outcome.run(), ResolvedBy::Redrive, outcome.at_ms, NO_NOTE);
         }
         return close(ledger, run, outcome.at_ms);
     }
@@ -154,7 +166,7 @@ fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Out
 
 /// Adds an extra due time if `outcome` skipped the schedule's final one, because no later due time would start the
 /// periods that it covered.
-fn replace_skipped_final_due(state: &mut TaskState, outcome: &Outcome) {
+fn add_due_time_if_last_was_skipped(state: &mut TaskState, outcome: &Outcome) {
     let was_skipped = matches!(outcome.reason, Reason::Paused | Reason::Asked);
     if was_skipped && state.next_due_ms.is_none() && state.life != Life::Deleted {
         state.next_due_ms = Some(outcome.at_ms.max(outcome.fire.due_ms) + 1);
@@ -175,9 +187,7 @@ pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Op
         return None;
     }
 
-    // An opened period without an entry counts as succeeded.
-    ledger.set(run.index, Mark::Opened);
-    let entry = ledger.entries.around(run.index).remove(&run.index);
+    let entry = ledger.mark_succeeded(run.index);
 
     let (span_ms, note) = entry.map(|entry| (entry.span_ms, entry.note)).unwrap_or_default();
     Some(ClosedPeriod {
@@ -191,7 +201,7 @@ pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Op
 /// Marks a period as resolved by a user, which closes it (counts it as done) without a successful run. Returns `None`
 /// if it was already closed.
 pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: u64) -> Option<ClosedPeriod> {
-    let closed = close(ledger, ledger.latest_round(index), at_ms);
+    let closed = close(ledger, ledger.latest_run(index), at_ms);
     ledger.set(index, Mark::Resolved);
     closed.map(|closed| ClosedPeriod {
         note: note.to_owned(),
@@ -203,7 +213,7 @@ pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: 
 ///
 /// The job may still be working, so other periods must wait until that deadline. Retrying the period gives it a new
 /// run, which ends the wait.
-fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<(u32, u64)> {
+fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<SilentJob> {
     for job in &state.tracking.executions {
         let may_be_working = job.is_in_doubt && job.status == ExecutionStatus::Silent && job.deadline_ms > at_ms;
         if may_be_working
@@ -211,7 +221,10 @@ fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> 
             && let Some(entry) = ledger.entries.get(&run.index)
             && entry.fire() == job.fire
         {
-            return Some((entry.run.index, job.deadline_ms));
+            return Some(SilentJob {
+                period_index: entry.run.index,
+                deadline_ms: job.deadline_ms,
+            });
         }
     }
 
@@ -219,19 +232,20 @@ fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> 
 }
 
 /// Queues a run for the oldest period that is ready. Does nothing while another period is about to be sent, a job is
-/// running or in doubt, or the task has too many unfinished runs.
+/// running or has gone silent, or the task has too many unfinished runs.
 fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
-    let is_busy = state.live.len() >= REPLAYS_MAX
+    let has_too_many_runs = state.live.len() >= REPLAYS_MAX;
+    let is_busy = has_too_many_runs
         || state.live.iter().any(|live| is_about_to_start(state, live, at_ms))
-        || state.at_work().next().is_some();
-    if is_busy || ledger.doubt.is_some() {
+        || state.active_jobs().next().is_some();
+    if is_busy || ledger.silent_job.is_some() {
         return;
     }
 
     let Some(index) = next_ready_period(ledger, state, at_ms) else {
         return;
     };
-    let Some(entry) = ledger.entries.around(index).get_mut(&index) else {
+    let Some(entry) = ledger.entries.at_mut(index) else {
         return;
     };
 
@@ -252,11 +266,12 @@ fn next_ready_period(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Op
         u32::MAX
     };
 
+    // The periods in the backlog wait behind an earlier one, so none of them can be next.
     let next = ledger
         .entries
-        .front()
+        .without_backlog()
         .take_while(|entry| entry.run.index <= last_allowed)
-        .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Met | Parents::Ignored)))
+        .filter(|entry| matches!(entry.stage, Stage::Waiting(ParentStatus::Met | ParentStatus::Ignored)))
         .filter(|entry| !is_held_by_pause(state, entry.run))
         .min_by_key(|entry| entry.not_before_ms.max(at_ms))?;
     Some(next.run.index)

@@ -8,9 +8,9 @@ use crate::apply::{Batch, Tally, View};
 use crate::auxiliary::{AuxKey, AuxRow};
 use crate::features::periods::advance::{advance, resolve};
 use crate::features::periods::ledger::{
-    ClosedPeriod, DETAIL_ROWS, Entry, Mark, Parents, PeriodLedger, RestoredLedgers, Stage, unsent,
+    ClosedPeriod, DETAIL_ROWS, Entry, Mark, ParentStatus, PeriodLedger, RestoredLedgers, Stage, failure_without_attempt,
 };
-use crate::op::period::{Change, Opened, PeriodOp, Review, Tick};
+use crate::op::period::{Change, ConsumedDueTimes, DuePeriods, PeriodOp, Review, ScheduleAdvance};
 use crate::op::tracking::TrackingOp;
 use crate::op::{Op, Reply, Stamp};
 use crate::reason::Reason;
@@ -20,18 +20,22 @@ use xcron_types::id::TaskKey;
 use xcron_types::limits::ANSWERED_KEPT;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies a change to a task's period ledger, unless the task has changed since the leader decided on it.
-    pub(crate) fn period(&mut self, op: &PeriodOp) -> Result<Reply, V::Error> {
+    /// Applies a change to a task's ledger: its record of which periods (days, weeks or months) are done.
+    ///
+    /// The reply `Changed` makes the leader decide again. That is needed if the task has changed since the leader read
+    /// it, and after maintenance, which the leader may have proposed ahead of a client's write.
+    pub(crate) fn apply_period_op(&mut self, op: &PeriodOp) -> Result<Reply, V::Error> {
         let at_ms = op.stamp.at_ms;
         let generation = self.group.generation;
-        let (restored_row, mut restored) = self.restored_ledgers()?;
+        let (restored_row, mut restored) = self.latest_restore()?;
 
         let (seen_revision, seen_version) = op.seen;
-        let (touched, tally) = self.touch(op.key)?;
-        let Some(state) = touched.live(seen_revision) else {
+        let (loaded, tally) = self.load_task(op.key)?;
+        let Some(state) = loaded.state_at_revision(seen_revision) else {
             return Ok(Reply::Changed);
         };
-        if is_done(state, op.stamp) || !is_due_time_pending(state, &op.change) {
+        let is_repeated_request = is_done(state, op.stamp);
+        if is_repeated_request || !is_due_time_pending(state, &op.change) {
             return Ok(Reply::Changed);
         }
         let Some(mut ledger) = state.ledger.take_if(|ledger| ledger.version == seen_version) else {
@@ -41,24 +45,26 @@ impl<V: View> Batch<'_, V> {
         let mut closed = Vec::new();
         let mut overdue_alerts = Vec::new();
         match &op.change {
+            // The leader has worked out how an edit, a resume or the schedule's end affects the periods.
             Change::Review(review) => closed = apply_review(&mut ledger, state, review, at_ms, tally),
-            Change::Open(opened, tick) => open_on_tick(&mut ledger, state, Vec::new(), opened, *tick, at_ms, tally),
-            Change::OpenRanges(ranges, opened, tick) => {
-                open_on_tick(&mut ledger, state, ranges.unpack(), opened, *tick, at_ms, tally);
+            Change::Open(periods, due_times) => {
+                open_due_periods(&mut ledger, state, Vec::new(), periods, *due_times, at_ms, tally);
+            }
+            Change::OpenRanges(ranges, periods, due_times) => {
+                open_due_periods(&mut ledger, state, ranges.unpack(), periods, *due_times, at_ms, tally);
             }
             // After a restore or an import, the old cluster may have run any period that is due.
-            Change::Doubt(opened) => {
-                add_periods(&mut ledger, state, opened, at_ms, tally);
+            Change::PutInDoubt(periods) => {
+                add_periods(&mut ledger, state, periods, at_ms, tally);
                 put_in_doubt(&mut ledger, state, at_ms, tally);
-                ledger.epoch = restored.epoch;
+                ledger.handled_restore_epoch = restored.epoch;
                 ledger.is_imported = false;
             }
             Change::Start(entries) => add_requested_periods(&mut ledger, state, entries, op.stamp, generation),
             Change::Resolve(index, note) => {
-                let run = ledger.latest_round(*index);
+                let run = ledger.latest_run(*index);
                 closed.extend(resolve(&mut ledger, *index, note, at_ms));
-                // The id of a period's run depends on no due time, run number or revision.
-                state.resolve(run.fire(0, 0).run(0), ResolvedBy::Person, at_ms, note);
+                state.resolve(run.identity(), ResolvedBy::Person, at_ms, note);
             }
             Change::Parents(updates) => {
                 for (index, parents) in updates {
@@ -71,10 +77,12 @@ impl<V: View> Batch<'_, V> {
 
         ledger.version = ledger.version.wrapping_add(1);
         state.ledger = Some(ledger);
+
+        // Remember the request, so that a repetition is recognised.
         answered(state, op.stamp);
 
         // The first ledger to handle a restore fixes the time until which the old cluster may have run periods.
-        if matches!(op.change, Change::Doubt(_)) && restored.epoch > 0 && restored.at_ms.is_none() {
+        if matches!(op.change, Change::PutInDoubt(_)) && restored.epoch > 0 && restored.at_ms.is_none() {
             restored.at_ms = Some(at_ms);
             self.put_row(restored_row, &restored)?;
         }
@@ -82,12 +90,12 @@ impl<V: View> Batch<'_, V> {
         if let Some(text) = overdue_alerts.first() {
             self.raise_overdue(op.key, text, overdue_alerts.len() as u64, at_ms)?;
         }
-        self.keep_closed(op.key, closed)?;
+        self.store_closed_periods(op.key, closed)?;
 
-        // Ledger maintenance may have been proposed in place of a client's write. `Reply::Changed` makes the leader
-        // decide that write again, on the updated ledger.
-        let is_maintenance = matches!(op.change, Change::Doubt(_) | Change::Open(_, None) | Change::Review(_));
-        Ok(if is_maintenance { Reply::Changed } else { Reply::Done })
+        if op.change.is_maintenance() {
+            return Ok(Reply::Changed);
+        }
+        Ok(Reply::Done)
     }
 
     /// Updates the task's ledger (its record of which periods are done) after `op`. Called after every operation that
@@ -98,49 +106,51 @@ impl<V: View> Batch<'_, V> {
         op: &Op<'_>,
         first_new_outcome: usize,
     ) -> Result<(), V::Error> {
-        let (touched, tally) = self.touch(key)?;
-        let Some(state) = &mut touched.after else { return Ok(()) };
+        let (loaded, tally) = self.load_task(key)?;
+        let Some(state) = &mut loaded.state else { return Ok(()) };
 
         let at_ms = time_of(op, state);
         request_catch_up(state, op, at_ms);
 
         let outcomes_before = state.outcomes.len();
-        let closed = advance(state, first_new_outcome, at_ms, tally);
+        let succeeded_periods = advance(state, first_new_outcome, at_ms, tally);
 
         // New outcomes mean that runs were cancelled. Notify the dispatcher, which may be about to send one of them.
-        touched.is_cancelled |= state.outcomes.len() > outcomes_before;
-        self.keep_closed(key, closed)
+        loaded.refreshes_dispatcher |= state.outcomes.len() > outcomes_before;
+        self.store_closed_periods(key, succeeded_periods)
     }
 
     pub(crate) fn drop_ledger(&mut self, key: TaskKey, ledger: &PeriodLedger) -> Result<(), V::Error> {
-        for index in ledger.marked().take(DETAIL_ROWS as usize) {
+        for index in ledger.recorded_indexes().take(DETAIL_ROWS as usize) {
             self.remove_row(ClosedPeriod::row(key, index))?;
         }
         Ok(())
     }
 
     pub(crate) fn note_restored(&mut self, ledger: &PeriodLedger) -> Result<(), V::Error> {
-        let (row, mut restored) = self.restored_ledgers()?;
-        restored.epoch = restored.epoch.max(ledger.epoch + 1);
+        let (row, mut restored) = self.latest_restore()?;
+        restored.epoch = restored.epoch.max(ledger.handled_restore_epoch + 1);
         self.put_row(row, &restored)
     }
 
-    pub(super) fn restored_ledgers(&mut self) -> Result<(AuxKey, RestoredLedgers), V::Error> {
-        let row = RestoredLedgers::key([], self.view.home());
+    pub(super) fn latest_restore(&mut self) -> Result<(AuxKey, RestoredLedgers), V::Error> {
+        let row = RestoredLedgers::key([], self.group_key());
         let restored = self.row(&row)?;
         Ok((row, restored.unwrap_or_default()))
     }
 
     /// Stores the details of newly closed periods, for the list of the task's periods.
-    pub(super) fn keep_closed(
+    pub(super) fn store_closed_periods(
         &mut self,
         key: TaskKey,
         periods: impl IntoIterator<Item = ClosedPeriod>,
     ) -> Result<(), V::Error> {
+        // The ledger may be in use, or be left over from a deleted task.
         let ledger = self.state_mut(key).and_then(|state| state.any_ledger());
         let first_index = ledger.map_or(0, |ledger| ledger.first);
 
         for closed in periods {
+            // A client can run a period from before the ledger's first one, but the list omits it once it is closed.
             if closed.run.index < first_index {
                 continue;
             }
@@ -160,19 +170,20 @@ impl<V: View> Batch<'_, V> {
 /// Whether the due time that `change` consumes is still pending and the task is not paused. Always true for a change
 /// that consumes no due time.
 fn is_due_time_pending(state: &TaskState, change: &Change) -> bool {
-    let (Change::Open(_, Some(tick)) | Change::OpenRanges(_, _, Some(tick))) = change else {
+    let (Change::Open(_, Some(due_times)) | Change::OpenRanges(_, _, Some(due_times))) = change else {
         return true;
     };
     if state.pause.is_some() {
         return false;
     }
 
-    if tick.advance.is_some() {
-        return state.next_due_ms == Some(tick.due_ms);
+    let is_from_schedule = due_times.schedule_advance.is_some();
+    if is_from_schedule {
+        return state.next_due_ms == Some(due_times.due_ms);
     }
 
     // A pause or an edit has turned the due time into a stored run.
-    let fire = FireKey::scheduled(tick.due_ms);
+    let fire = FireKey::scheduled(due_times.due_ms);
     state.live.iter().any(|live| live.fire == fire)
 }
 
@@ -193,95 +204,120 @@ fn time_of(op: &Op<'_>, state: &TaskState) -> u64 {
         return stamped_ms;
     }
 
+    // `op` is applied already, so the task's newest outcome, attempt or answered client request has its time.
     let outcome_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
     let attempt_ms = state.attempts.last().map_or(0, |attempt| attempt.at_ms);
     let write_ms = state.answered.last().map_or(0, |write| write.at_ms);
     outcome_ms.max(attempt_ms).max(write_ms)
 }
 
-/// Asks the leader to start the periods of past due times at once, instead of at the next due time, if `op` has resumed
-/// the task or changed its schedule.
+/// If `op` has resumed the task or changed its schedule, asks the leader to review the task's periods, and to start
+/// those of past due times at once instead of at the next due time.
 fn request_catch_up(state: &mut TaskState, op: &Op<'_>, at_ms: u64) {
     let Some(ledger) = &mut state.ledger else { return };
-    let Some(upkeep) = &mut ledger.upkeep else { return };
+    let Some(metadata) = &mut ledger.metadata else { return };
 
     let catches_up = match op {
         Op::Resume(_) => true,
-        // The edit that adds `period` waits for its first due time, as a new task does.
-        Op::ChangeSchedule(..) => upkeep.revision != state.revision,
+        // The edit that adds `period`, and so activates the ledger, waits for its first due time as a new task does.
+        Op::ChangeSchedule(..) => metadata.activated_or_retired_revision != state.revision,
         _ => false,
     };
 
     if catches_up && state.pause.is_none() {
-        upkeep.review_ms = Some(at_ms);
-        upkeep.starts_passed = true;
+        metadata.review_requested_ms = Some(at_ms);
+        metadata.catches_up_at_once = true;
         ledger.version = ledger.version.wrapping_add(1);
     }
 }
 
-/// Moves the schedule past the due times in `tick`, if any, and adds the periods that have come due to the ledger. The
-/// operation carries those in `opened`, or in a compact form that the caller has decoded into `unpacked_entries`.
-fn open_on_tick(
+/// Adds the periods that have come due to the ledger, and moves the schedule past their `due_times`, if any.
+///
+/// The periods to run are either in `due_periods`, or, if the operation carried them in compressed form, in
+/// `unpacked_entries`.
+fn open_due_periods(
     ledger: &mut PeriodLedger,
     state: &mut TaskState,
     unpacked_entries: Vec<Entry>,
-    opened: &Opened,
-    tick: Option<Tick>,
+    due_periods: &DuePeriods,
+    due_times: Option<ConsumedDueTimes>,
     at_ms: u64,
     tally: &mut Tally,
 ) {
-    if let Some(tick) = tick {
-        let has_opened = !opened.entries.is_empty() || !unpacked_entries.is_empty();
-        consume_due_times(state, tick, has_opened, at_ms, tally);
+    if let Some(due_times) = due_times {
+        let starts_any_period = !due_periods.entries.is_empty() || !unpacked_entries.is_empty();
+        consume_due_times(state, due_times, starts_any_period, at_ms, tally);
     }
 
     for entry in unpacked_entries {
         ledger.insert(entry);
     }
-    add_periods(ledger, state, opened, at_ms, tally);
+    add_periods(ledger, state, due_periods, at_ms, tally);
 }
 
-/// Moves the schedule past the due times of `tick`. `has_opened` says whether they have given any period a run.
-fn consume_due_times(state: &mut TaskState, tick: Tick, has_opened: bool, at_ms: u64, tally: &mut Tally) {
-    // Count the past due times separately, because `skip` below would count one of them again.
-    let mut dues_past = state.dues_past;
-
-    if let Some((count, next_due_ms)) = tick.advance {
-        dues_past += count;
-        state.next_due_ms = next_due_ms;
-        // The calendar may have changed since the leader computed the next due time, so have that time checked again.
-        state.calendar_ms = state.calendar_ms.min(tick.due_ms.saturating_sub(1));
-        state.forget_move();
+/// Uses up `due_times`, so that they do not come due again. Together they count as one run towards `max_runs` if they
+/// start any period, and are recorded as skipped otherwise.
+fn consume_due_times(
+    state: &mut TaskState,
+    due_times: ConsumedDueTimes,
+    starts_any_period: bool,
+    at_ms: u64,
+    tally: &mut Tally,
+) {
+    if let Some(advance) = due_times.schedule_advance {
+        advance_schedule(state, due_times.due_ms, advance);
     } else {
-        // A pause or an edit has stored this due time as a run, so the schedule is past it already.
-        state.live.retain(|live| live.fire != FireKey::scheduled(tick.due_ms));
+        // A pause or an edit has queued a run for this due time, so the schedule is past it already.
+        state
+            .live
+            .retain(|run| run.fire != FireKey::scheduled(due_times.due_ms));
     }
 
-    // A due time that opens no period is recorded as skipped, and does not count towards `max_runs`.
-    let skipped_count = u64::from(!has_opened);
-    skip(state, tick.due_ms, skipped_count, Reason::NothingDue, at_ms, tally);
-    state.dues_past = dues_past;
-    state.begun += u64::from(has_opened);
+    if starts_any_period {
+        state.begun += 1;
+    } else {
+        let skipped_count = 1;
+        skip(state, due_times.due_ms, skipped_count, Reason::NothingDue, at_ms, tally);
+
+        // `skip` has counted the due time as past for a second time.
+        state.dues_past -= skipped_count;
+    }
 }
 
-/// Adds the new and the missed periods of `opened` to the ledger. The missed ones are reported as one failure.
-fn add_periods(ledger: &mut PeriodLedger, state: &mut TaskState, opened: &Opened, at_ms: u64, tally: &mut Tally) {
-    for entry in &opened.entries {
+/// Moves the task's next due time on from `due_ms`.
+fn advance_schedule(state: &mut TaskState, due_ms: u64, advance: ScheduleAdvance) {
+    state.dues_past += advance.passed_count;
+    state.next_due_ms = advance.next_due_ms;
+
+    // The calendar may have changed since the leader computed the next due time, so have that time checked again.
+    state.calendar_ms = state.calendar_ms.min(due_ms.saturating_sub(1));
+    state.forget_move();
+}
+
+/// Adds the new and the missed periods of `due_periods` to the ledger. The missed ones are reported as one failure.
+fn add_periods(
+    ledger: &mut PeriodLedger,
+    state: &mut TaskState,
+    due_periods: &DuePeriods,
+    at_ms: u64,
+    tally: &mut Tally,
+) {
+    for entry in &due_periods.entries {
         ledger.insert(entry.clone());
     }
-    for index in &opened.missed {
+    for index in &due_periods.missed {
         ledger.set(*index, Mark::Missed);
     }
 
-    if let Some((next, end_ms)) = opened.reached {
-        ledger.next = next;
-        ledger.end_ms = end_ms;
+    if let Some(position) = due_periods.new_position {
+        ledger.next = position.next;
+        ledger.end_ms = position.end_ms;
     }
 
-    if let Some(oldest) = opened.missed.first() {
+    if let Some(oldest) = due_periods.missed.first() {
         ledger.missed_ms = at_ms;
-        let failure = unsent(ledger.first_round(*oldest), Reason::Missed, at_ms);
-        record_failure(state, failure, opened.missed.len(), tally);
+        let failure = failure_without_attempt(ledger.first_run(*oldest), Reason::Missed, at_ms);
+        record_failure(state, failure, due_periods.missed.len(), tally);
     }
 }
 
@@ -301,31 +337,36 @@ fn apply_review(
         record_failure(state, oldest, review.in_doubt.len(), tally);
     }
 
-    // Each past date that was turned into a workday gets its own alert, because the alert names the period that already
-    // covered that date.
+    // A past day off that has become a workday is missed. Each gets its own alert, which names the later period that
+    // included its hours.
     for missed in review.late_workdays.iter().filter_map(Entry::failure) {
         record_failure(state, missed, 1, tally);
     }
 
-    add_periods(ledger, state, &review.opened, at_ms, tally);
+    add_periods(ledger, state, &review.due_periods, at_ms, tally);
 
-    // Clear the request for ledger maintenance, unless the ledger was just imported. The pending request keeps an
-    // imported task from finishing before the periods that the exporting cluster may have run are marked as in doubt.
-    let upkeep = ledger.upkeep.get_or_insert_default();
-    if !ledger.is_imported {
-        upkeep.review_ms = None;
-    }
-    if review.has_ended {
-        upkeep.end = None;
-    }
-    upkeep.starts_passed = false;
-    upkeep.plain_runs_ms = Vec::new();
+    clear_review_request(ledger, review.has_ended);
 
     let mut closed = Vec::new();
     for index in &review.skipped {
         closed.extend(resolve(ledger, *index, "Skipped by a later `first`.", at_ms));
     }
     closed
+}
+
+/// Clears the request for a review, and the inputs that the review has handled.
+fn clear_review_request(ledger: &mut PeriodLedger, has_schedule_ended: bool) {
+    let metadata = ledger.metadata.get_or_insert_default();
+
+    // An imported ledger has one more step to come, and its pending request keeps the task from finishing until then.
+    if !ledger.is_imported {
+        metadata.review_requested_ms = None;
+    }
+    if has_schedule_ended {
+        metadata.unhandled_schedule_end = None;
+    }
+    metadata.catches_up_at_once = false;
+    metadata.runs_without_period_ms = Vec::new();
 }
 
 /// Records a single outcome for `count` failed periods starting with `oldest`, so that they raise only one alert.
@@ -351,8 +392,9 @@ fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, ta
         state.end_job(live.fire, live.attempts, Reason::HeartbeatLost);
     }
 
+    // Only unfinished periods have an entry. The old cluster's attempts are unknown, so the failure lists none.
     for entry in ledger.entries.values_mut() {
-        entry.stage = Stage::Failed(unsent(entry.run, Reason::Restored, at_ms));
+        entry.stage = Stage::Failed(failure_without_attempt(entry.run, Reason::Restored, at_ms));
     }
 
     if let Some(oldest) = ledger.entries.values().find_map(Entry::failure) {
@@ -371,17 +413,19 @@ fn add_requested_periods(
 ) {
     for mut entry in entries.iter().cloned() {
         if ledger.is_closed(entry.run.index) {
-            entry.run.round = new_round([generation, ledger.version.into(), stamp.at_ms]);
+            let unique_seed = [generation, ledger.version.into(), stamp.at_ms];
+            entry.run.round = new_round(unique_seed);
         }
         ledger.insert(entry);
     }
 
-    state.note_started_period(stamp, entries.first().map(|entry| entry.run));
+    // The response to the request names only one run.
+    state.remember_period_for_response(stamp, entries.first().map(|entry| entry.run));
 }
 
 impl TaskState {
     /// Remembers which period a request has started, so that its response can identify the run.
-    pub(crate) fn note_started_period(&mut self, stamp: Stamp, run: Option<PeriodRun>) {
+    pub(crate) fn remember_period_for_response(&mut self, stamp: Stamp, run: Option<PeriodRun>) {
         self.tracking.edit(|tracked| {
             let all = &mut tracked.manual_runs;
             all.extend(run.map(|run| (stamp.request, run.index)));
@@ -400,11 +444,14 @@ pub(super) fn new_round(parts: [u64; 3]) -> u32 {
 
 /// Stores whether the parent tasks (those listed in `needs`) still block a waiting period. Returns the text of an alert
 /// if the wait has just become overdue.
-fn update_parent_status(entry: &mut Entry, parents: &Parents) -> Option<String> {
-    let was_overdue = matches!(entry.stage, Stage::Waiting(Parents::Unmet { is_overdue: true, .. }));
+fn update_parent_status(entry: &mut Entry, parents: &ParentStatus) -> Option<String> {
+    let was_overdue = matches!(
+        entry.stage,
+        Stage::Waiting(ParentStatus::Unmet { is_overdue: true, .. })
+    );
     entry.stage = Stage::Waiting(parents.clone());
 
-    let Parents::Unmet {
+    let ParentStatus::Unmet {
         task,
         unmet,
         is_overdue,

@@ -26,7 +26,8 @@ pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
     let scheduled: Vec<&Outcome> = runs.filter(|run| run.fire.trigger.is_scheduled()).collect();
     let has_run_since_edit = scheduled.last().is_some_and(|run| run.revision == state.revision);
 
-    // The schedule was coarse before the edit if at least half of the consecutive runs shared a due time.
+    // The schedule was coarse before the edit if at least half of the consecutive runs came from one due time. Outcomes
+    // do not record that, so it is assumed of runs that ended close together.
     let pairs = scheduled.windows(2);
     let pairs_of_one_due = pairs
         .filter(|pair| pair[0].at_ms.abs_diff(pair[1].at_ms) < SAME_DUE_MS)
@@ -36,6 +37,7 @@ pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
         return None;
     }
 
+    // Give up if the schedule takes too many steps to search.
     let periods = steps::quickly(|| periods_per_due(task, state.next_due_ms?))??;
     (periods > 1).then_some(periods)
 }
@@ -47,7 +49,11 @@ fn periods_per_due(task: &Task, first_due_ms: u64) -> Option<usize> {
     let dues = successors(Some(first_due_ms), |due_ms| timetable.next_after(*due_ms));
     let indexes: Vec<u32> = dues.take(GAPS + 1).map(|due_ms| dates.period_at(due_ms)).collect();
 
-    let periods_between = |pair: &[u32]| (pair[0] + 1..=pair[1]).filter(|index| dates.exists(*index)).count();
+    let periods_between = |pair: &[u32]| {
+        (pair[0] + 1..=pair[1])
+            .filter(|index| dates.is_in_calendar(*index))
+            .count()
+    };
     let mut gaps: Vec<usize> = indexes.windows(2).map(periods_between).collect();
     gaps.sort_unstable();
     gaps.get(gaps.len() / 2).copied()

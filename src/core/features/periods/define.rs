@@ -4,7 +4,7 @@
 use crate::apply::fire::finish_if_done;
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxRow, LedgersKept};
-use crate::features::periods::ledger::{Parents, PeriodLedger, Stage};
+use crate::features::periods::ledger::{ParentStatus, PeriodLedger, Stage};
 use crate::features::periods::rule::PeriodRule;
 use crate::reason::Reason;
 use crate::secondary_index;
@@ -17,10 +17,10 @@ use xcron_types::limits::LEDGER_KEPT_MS;
 impl<V: View> Batch<'_, V> {
     /// Converts the task's ledger from the format of release 0.3.0, provided that every replica can read the new
     /// format.
-    pub(crate) fn upgrade_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        let (touched, _) = self.touch(key)?;
-        let ledger = touched.after.as_ref().and_then(TaskState::any_ledger);
-        if ledger.is_none_or(PeriodLedger::is_upgraded) || !self.keeps_ledgers()? {
+    pub(crate) fn upgrade_ledger_format(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        let state = self.load_state(key)?;
+        let ledger = state.as_deref().and_then(TaskState::any_ledger);
+        if ledger.is_none_or(PeriodLedger::is_upgraded) || !self.replicas_are_newer_than_0_3()? {
             return Ok(());
         }
 
@@ -28,17 +28,19 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
+
+        // Release 0.3.0 has no `retired_ledger`, so even a deleted task has its ledger here.
         let Some(mut ledger) = state.ledger.take() else {
             return Ok(());
         };
 
-        // Having `upkeep` is what makes a ledger upgraded.
-        let upkeep = ledger.upkeep.get_or_insert_default();
+        // The new format adds the metadata.
+        let metadata = ledger.metadata.get_or_insert_default();
         if let Some(task) = task {
-            upkeep.calendar = calendar_of(&task.definition);
+            metadata.calendar = calendar_of(&task.definition);
             // The end of a schedule that finished before the upgrade is left out, because it would raise a new alert.
             if !state.is_schedule_over() {
-                upkeep.end = Some(end_of(&task.definition.bounds));
+                metadata.unhandled_schedule_end = Some(end_of(&task.definition.bounds));
             }
         }
 
@@ -51,9 +53,11 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    pub(crate) fn keeps_ledgers(&mut self) -> Result<bool, V::Error> {
+    /// Whether the group's log shows that every replica is newer than release 0.3.0. [`View::keeps_ledgers`] reads the
+    /// same marker, but without this batch's changes.
+    pub(crate) fn replicas_are_newer_than_0_3(&mut self) -> Result<bool, V::Error> {
         Ok(self
-            .row::<LedgersKept>(&LedgersKept::key([], self.view.home()))?
+            .row::<LedgersKept>(&LedgersKept::key([], self.group_key()))?
             .is_some())
     }
 
@@ -64,15 +68,17 @@ impl<V: View> Batch<'_, V> {
         let Some(mut task) = self.definition(key)? else {
             return Ok(());
         };
-        let (_, restored) = self.restored_ledgers()?;
-        let may_upgrade = self.keeps_ledgers()?;
+        let restore_epoch = self.latest_restore_epoch()?;
+        let may_upgrade = self.replicas_are_newer_than_0_3()?;
 
-        let (touched, tally) = self.touch(key)?;
-        let Some(state) = &mut touched.after else { return Ok(()) };
-        let at_ms = state.answered.last().map_or(task.created_ms, |write| write.at_ms);
+        let (loaded, tally) = self.load_task(key)?;
+        let Some(state) = &mut loaded.state else { return Ok(()) };
+        let latest_write = state.answered.last();
+        let at_ms = latest_write.map_or(task.created_ms, |write| write.at_ms);
 
         let discarded = if task.definition.period.is_some() {
-            activate_ledger(state, &mut task.definition, restored.epoch, may_upgrade, at_ms)
+            // An old ledger with another unit, such as weeks instead of days, cannot be continued and is returned.
+            activate_ledger(state, &mut task.definition, restore_epoch, may_upgrade, at_ms)
         } else {
             state.retire_ledger((at_ms, Reason::Updated), tally);
             if state.retired_ledger.is_some() && state.life == Life::Pending {
@@ -89,6 +95,12 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
+    /// The number that identifies the group's latest restore from a backup, or 0 if it has had none.
+    fn latest_restore_epoch(&mut self) -> Result<u32, V::Error> {
+        let (_, restored) = self.latest_restore()?;
+        Ok(restored.epoch)
+    }
+
     /// Stores an imported ledger under `id`. Returns false if the id already has a ledger that records periods or has
     /// another unit. The leader checks this too, but the ledger can change before the import is applied.
     pub(crate) fn import_ledger(
@@ -97,22 +109,22 @@ impl<V: View> Batch<'_, V> {
         mut imported: Box<PeriodLedger>,
         at_ms: u64,
     ) -> Result<bool, V::Error> {
-        let (_, restored) = self.restored_ledgers()?;
-        imported.epoch = restored.epoch;
+        // The ledger was not in any backup from which this cluster was restored, so those restores count as handled.
+        imported.handled_restore_epoch = self.latest_restore_epoch()?;
 
-        let (touched, _) = self.touch(id.key())?;
-        let state = touched.after.get_or_insert_with(|| tombstone(id));
+        let (loaded, _) = self.load_task(id.key())?;
+        let state = loaded.state.get_or_insert_with(|| tombstone(id));
 
         match state.ledger.as_mut().or(state.retired_ledger.as_mut()) {
             Some(existing) if !existing.is_unused() || existing.unit != imported.unit => return Ok(false),
             Some(existing) => {
-                take_over_periods(existing, *imported);
+                replace_periods(existing, *imported);
                 // Ask the leader to work out which periods the import affects.
-                existing.upkeep.get_or_insert_default().review_ms = Some(at_ms);
+                existing.metadata.get_or_insert_default().review_requested_ms = Some(at_ms);
             }
             // The ledger stays retired until the id gets a task with `period`.
             None => {
-                imported.reserved_ms = state.expire_ms.unwrap_or(at_ms);
+                imported.id_reserved_until_ms = state.expire_ms.unwrap_or(at_ms);
                 state.retired_ledger = Some(imported);
             }
         }
@@ -125,8 +137,8 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Returns the task's calendar name and time zone, for [`super::ledger::Upkeep::calendar`]. `None` unless the task's
-/// periods are business days.
+/// Returns the task's calendar name and time zone, for [`super::ledger::LedgerMetadata::calendar`]. `None` unless the
+/// task's periods are business days.
 fn calendar_of(definition: &Definition) -> Option<(String, String)> {
     if definition.period.as_ref()?.unit != Unit::BusinessDay {
         return None;
@@ -141,8 +153,8 @@ fn calendar_of(definition: &Definition) -> Option<(String, String)> {
 /// that was retired by a delete or by the removal of `period`, or else the definition's initial one. Returns the
 /// previous ledger if that must be discarded because it has another unit.
 ///
-/// `restore_epoch` identifies the group's latest restore, which a new ledger need not handle. `may_upgrade` says
-/// whether every replica can store the ledger's `upkeep`.
+/// `restore_epoch` identifies the latest restore from a backup, which a new ledger need not handle. `may_upgrade` says
+/// whether every replica can store the ledger's metadata.
 fn activate_ledger(
     state: &mut TaskState,
     definition: &mut Definition,
@@ -159,10 +171,10 @@ fn activate_ledger(
     let discarded = ledger.take_if(|old| old.unit != rule.unit);
 
     // The initial ledger never replaces recorded periods.
-    if let Some(mut initial) = rule.initial.0.take() {
-        initial.epoch = restore_epoch;
+    if let Some(mut initial) = rule.initial.ledger.take() {
+        initial.handled_restore_epoch = restore_epoch;
         match &mut ledger {
-            Some(old) if old.is_upgraded() && old.is_unused() => take_over_periods(old, *initial),
+            Some(old) if old.is_upgraded() && old.is_unused() => replace_periods(old, *initial),
             Some(_) => {}
             None => ledger = Some(initial),
         }
@@ -175,25 +187,27 @@ fn activate_ledger(
     reset_parent_waits(&mut ledger, rule);
 
     if may_upgrade || ledger.is_upgraded() {
-        let upkeep = ledger.upkeep.get_or_insert_default();
-        upkeep.calendar = calendar;
+        let metadata = ledger.metadata.get_or_insert_default();
+        metadata.calendar = calendar;
 
-        // The leader clears `end` once it has reported the periods that the schedule's end cuts off.
-        let is_end_handled = was_in_use && state.is_schedule_over() && upkeep.end.is_none();
+        // When the schedule ends, the leader reports the periods that are left without a run. Do not ask for that
+        // twice.
+        let is_end_handled = was_in_use && state.is_schedule_over() && metadata.unhandled_schedule_end.is_none();
         if !is_end_handled {
-            upkeep.end = Some(end_of(&definition.bounds));
+            metadata.unhandled_schedule_end = Some(end_of(&definition.bounds));
         }
 
-        // A task that continues a retired ledger skips the periods before its own `period.first`.
+        // A task that continues a retired ledger skips the periods before its own `period.first`. For a new ledger, the
+        // range is empty.
         if !was_in_use {
             let skip_until = if was_retired { rule.first.unwrap_or(0) } else { 0 };
-            upkeep.skipped = ledger.next..skip_until;
-            upkeep.revision = state.revision;
+            metadata.skipped_periods = ledger.next..skip_until;
+            metadata.activated_or_retired_revision = state.revision;
         }
 
         // Ask the leader to work out which periods may have run while this ledger was not recording them.
         if was_retired || ledger.is_imported {
-            upkeep.review_ms = Some(at_ms);
+            metadata.review_requested_ms = Some(at_ms);
         }
     }
 
@@ -205,9 +219,9 @@ fn activate_ledger(
 fn reset_parent_waits(ledger: &mut PeriodLedger, rule: &PeriodRule) {
     for entry in ledger.entries.values_mut() {
         match &mut entry.stage {
-            Stage::Waiting(Parents::Ignored) | Stage::Live(_) | Stage::Failed(_) => {}
-            Stage::Waiting(parents) if rule.needs.is_empty() => *parents = Parents::Met,
-            Stage::Waiting(parents) => *parents = Parents::Unasked,
+            Stage::Waiting(ParentStatus::Ignored) | Stage::Live(_) | Stage::Failed(_) => {}
+            Stage::Waiting(parents) if rule.needs.is_empty() => *parents = ParentStatus::Met,
+            Stage::Waiting(parents) => *parents = ParentStatus::Unchecked,
         }
     }
 }
@@ -228,22 +242,24 @@ fn end_of(bounds: &Bounds) -> (u64, u32) {
 }
 
 /// Replaces the periods of `ledger`, which must have recorded none yet, with those of `source`. `ledger` keeps its
-/// task's settings, and any pending need to put periods in doubt after a restore or an import.
-fn take_over_periods(ledger: &mut PeriodLedger, source: PeriodLedger) {
+/// task's settings.
+fn replace_periods(ledger: &mut PeriodLedger, source: PeriodLedger) {
     let old = std::mem::replace(ledger, source);
 
-    let mut upkeep = old.upkeep.unwrap_or_default();
-    if let Some(imported) = ledger.upkeep.take() {
-        upkeep.former_holidays = imported.former_holidays;
-        for series in imported.plain_runs_ms {
-            upkeep.add_plain_runs(series);
+    let mut metadata = old.metadata.unwrap_or_default();
+    if let Some(imported) = ledger.metadata.take() {
+        metadata.former_holidays = imported.former_holidays;
+        for range_ms in imported.runs_without_period_ms {
+            metadata.add_runs_without_period(range_ms);
         }
     }
-    ledger.upkeep = Some(upkeep);
+    ledger.metadata = Some(metadata);
 
     ledger.in_order = old.in_order;
-    ledger.reserved_ms = old.reserved_ms;
-    ledger.epoch = old.epoch;
+    ledger.id_reserved_until_ms = old.id_reserved_until_ms;
     ledger.version = old.version.wrapping_add(1);
+
+    // If the leader has yet to check the ledger after a restore or an import, that check is still needed.
+    ledger.handled_restore_epoch = old.handled_restore_epoch;
     ledger.is_imported |= old.is_imported;
 }

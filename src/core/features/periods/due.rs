@@ -4,10 +4,10 @@ use crate::apply::View;
 use crate::auxiliary::AuxRow;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{PeriodLedger, Ranges, RestoredLedgers};
-use crate::features::periods::review::{apply_continuation, full_review};
-use crate::op::period::{Change, Opened, PeriodOp, Review, Tick};
+use crate::features::periods::review::{full_review, review_reactivation};
+use crate::op::period::{Change, ConsumedDueTimes, DuePeriods, PeriodOp, Review, ScheduleAdvance};
 use crate::op::{Op, Stamp};
-use crate::spent::unspent;
+use crate::spent::skip_spent_due_times;
 use crate::task::{FireKey, Task, TaskState, Trigger};
 
 pub(super) fn op(task: &Task, ledger: &PeriodLedger, stamp: Stamp, change: Change) -> Op<'static> {
@@ -32,37 +32,37 @@ impl RestoredLedgers {
     }
 }
 
-/// Returns the operation for pending ledger maintenance that needs no due time, or `None` if the ledger is up to date.
+/// Returns the operation that brings the task's ledger (its record of which periods are done) up to date, or `None` if
+/// the ledger needs no such maintenance. `restored` describes the cluster's latest restore from a backup.
 ///
-/// Maintenance marks periods as in doubt (possibly run already) after a restore or an import, records newly added
-/// business days, ends the wait for a job whose heartbeats have stopped, and makes the changes that `review.rs`
-/// computes.
+/// Maintenance is needed after a restore, an import, an edit, a resume, a calendar change or the end of the schedule,
+/// and when a job whose heartbeats have stopped reaches its deadline.
 pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     let ledger = state.ledger.as_deref()?;
     let dates = Dates::of(task)?;
 
-    let comes_from_other_cluster = ledger.is_imported || ledger.epoch < restored.epoch;
+    let comes_from_other_cluster = ledger.is_imported || ledger.handled_restore_epoch < restored.epoch;
     let change = if comes_from_other_cluster {
         change_after_restore(&dates, ledger, state, restored, now_ms)
     } else if let Some(review) = full_review(&dates, ledger, state, now_ms) {
         Change::Review(review)
     } else {
         // Without a due time, this finds only the past days off that have become workdays, as missed periods.
-        let opened = dates.opened(ledger, None, 0);
+        let due_periods = dates.due_periods(ledger, None, 0);
 
         // Even an operation that opens nothing makes the ledger stop waiting for a job that is past its deadline.
-        let is_job_wait_over = ledger.doubt.is_some_and(|(_, until_ms)| until_ms <= now_ms);
-        if opened.missed.is_empty() && !is_job_wait_over {
+        let is_job_wait_over = ledger.silent_job.is_some_and(|job| job.deadline_ms <= now_ms);
+        if due_periods.missed.is_empty() && !is_job_wait_over {
             return None;
         }
-        Change::Open(opened, None)
+        Change::record_periods(due_periods)
     };
 
-    Some(maintenance_op(task, ledger, now_ms, change))
+    Some(leader_op(task, ledger, now_ms, change))
 }
 
 /// Builds a ledger operation that the leader proposes by itself, without a client's request.
-pub(super) fn maintenance_op(task: &Task, ledger: &PeriodLedger, at_ms: u64, change: Change) -> Op<'static> {
+pub(super) fn leader_op(task: &Task, ledger: &PeriodLedger, at_ms: u64, change: Change) -> Op<'static> {
     op(task, ledger, Stamp { request: 0, at_ms }, change)
 }
 
@@ -77,32 +77,41 @@ fn change_after_restore(
     restored: RestoredLedgers,
     now_ms: u64,
 ) -> Change {
-    let mut doubt_until_ms = match restored.at_ms {
+    let doubt_until_ms = old_cluster_horizon_ms(ledger, state, restored, now_ms);
+    let due_ms = dates.latest_applicable_due_ms(ledger, doubt_until_ms);
+
+    // If the task has taken an old ledger back into use, commit the effects of that first: the periods that its new
+    // `period.first` skips must not be put in doubt. Only the list of changes is needed, so work on a copy.
+    let reactivation = review_reactivation(dates, &mut ledger.clone(), now_ms);
+    if reactivation != Review::default() {
+        return Change::Review(reactivation);
+    }
+
+    let unlimited_catch_up = usize::MAX;
+    Change::PutInDoubt(dates.due_periods(ledger, due_ms, unlimited_catch_up))
+}
+
+/// The latest due time whose period the old cluster may have run, before the ledger was restored or imported here.
+fn old_cluster_horizon_ms(ledger: &PeriodLedger, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> u64 {
+    let mut horizon_ms = match restored.at_ms {
         Some(restored_ms) if !ledger.is_imported => restored_ms,
         _ => now_ms,
     };
 
-    // If a run that a client moved to an earlier time has come due, also mark the periods up to its original due
-    // time as in doubt, because that run processes the period of the original time.
-    if state.next_due_ms.is_none_or(|next_ms| next_ms <= doubt_until_ms) {
-        doubt_until_ms = doubt_until_ms.max(state.moved_from_ms);
-    }
-    let due_ms = dates.last_owed(ledger, doubt_until_ms.max(ledger.ahead_ms));
-
-    // Apply a raised `period.first` beforehand, because the periods that it skips must not be put in doubt.
-    let continuation = apply_continuation(dates, &mut ledger.clone(), now_ms);
-    if continuation != Review::default() {
-        return Change::Review(continuation);
+    // A run that a client has brought forward processes the period of its original due time.
+    if state.next_due_ms.is_none_or(|next_ms| next_ms <= horizon_ms) {
+        horizon_ms = horizon_ms.max(state.moved_from_ms);
     }
 
-    let unlimited_catch_up = usize::MAX;
-    Change::Doubt(dates.opened(ledger, due_ms, unlimited_catch_up))
+    horizon_ms.max(ledger.started_early_due_ms)
 }
 
 /// Returns the next operation on the task's ledger (its record of which periods are done), or `None` if there is
 /// nothing to do. Pending maintenance from [`review`] comes first.
 ///
 /// A due time sends no request itself. It *opens* every period up to its own, and each of those then gets a run.
+///
+/// `restored` describes the cluster's latest restore from a backup, after which maintenance is needed.
 pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     if let Some(maintenance) = review(task, state, restored, now_ms) {
         return Some(maintenance);
@@ -114,22 +123,30 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
     let ledger = state.ledger.as_deref()?;
     let dates = Dates::of(task)?;
 
-    // A pause or an edit can turn a due time into a stored run, which goes before the schedule's next due time.
-    let stored_run = state
+    // A due time that had just come when the task was paused or edited was queued as a run. Handle that one first.
+    let queued_run = state
         .live
         .iter()
-        .find(|live| live.fire.trigger == Trigger::Schedule && live.at_ms() <= now_ms && !live.is_running());
-    let Some(stored_run) = stored_run else {
-        return open_next_due(task, &dates, ledger, state, now_ms);
+        .find(|run| run.fire.trigger == Trigger::Schedule && run.at_ms() <= now_ms && !run.is_running());
+
+    match queued_run {
+        Some(run) => {
+            let change = open_queued_due(&dates, ledger, run.fire.due_ms);
+            Some(leader_op(task, ledger, now_ms, change))
+        }
+        None => open_next_due(task, &dates, ledger, state, now_ms),
+    }
+}
+
+/// The change that opens the periods up to the due time of a queued run. The schedule is past that time already.
+fn open_queued_due(dates: &Dates<'_>, ledger: &PeriodLedger, due_ms: u64) -> Change {
+    let due_periods = dates.due_periods(ledger, dates.latest_due_ms(due_ms), dates.rule.catch_up.into());
+    let consumed = ConsumedDueTimes {
+        due_ms,
+        schedule_advance: None,
     };
 
-    let due_ms = stored_run.fire.due_ms;
-    let due_periods = dates.opened(ledger, dates.last_due(due_ms), dates.rule.catch_up.into());
-
-    // The schedule is already past a stored run's due time, so use that time up without advancing the schedule.
-    let consumed = Tick { due_ms, advance: None };
-    let change = encode_change(ledger, due_periods, consumed);
-    Some(maintenance_op(task, ledger, now_ms, change))
+    encode_change(ledger, due_periods, consumed)
 }
 
 /// Returns the operation that moves the schedule past all due times up to `now_ms`, and adds their periods to the
@@ -149,33 +166,42 @@ fn open_next_due(
 
     // If a client moved this run to an earlier time, its original due time still decides which periods to open.
     let scheduled_ms = due_ms.max(state.moved_from_ms);
-    let passed = timetable.missed(scheduled_ms, (now_ms - state.delay_ms).max(scheduled_ms));
-    let due_periods = dates.opened(ledger, dates.last_due(passed.latest_ms), dates.rule.catch_up.into());
+    let jitter_ms = state.delay_ms;
+
+    // After an outage, several due times have passed: the latest one, and `skipped` earlier ones.
+    let passed = timetable.missed(scheduled_ms, (now_ms - jitter_ms).max(scheduled_ms));
+    let due_periods = dates.due_periods(
+        ledger,
+        dates.latest_due_ms(passed.latest_ms),
+        dates.rule.catch_up.into(),
+    );
 
     let runs_begun = state.begun + u64::from(!due_periods.entries.is_empty());
     let following_ms = timetable.following(passed.latest_ms, runs_begun);
-    let next_due_ms = unspent(timetable, state, following_ms);
-    let consumed = Tick {
+    let next_due_ms = skip_spent_due_times(timetable, state, following_ms);
+    let consumed = ConsumedDueTimes {
         due_ms,
-        // `skipped` counts the passed due times before the latest one.
-        advance: Some((passed.skipped + 1, next_due_ms)),
+        schedule_advance: Some(ScheduleAdvance {
+            passed_count: passed.skipped + 1,
+            next_due_ms,
+        }),
     };
 
     // Stamp the operation with the due time rather than the current time, so that a late first run is reported as late.
     let latest_due_ms = if passed.skipped == 0 { due_ms } else { passed.latest_ms };
     let change = encode_change(ledger, due_periods, consumed);
-    Some(maintenance_op(task, ledger, latest_due_ms + state.delay_ms, change))
+    Some(leader_op(task, ledger, latest_due_ms + jitter_ms, change))
 }
 
-/// Builds the change that adds the periods in `opened` to the ledger and uses up the due times in `tick`. The periods
-/// are run-length encoded unless the ledger is still in the format of release 0.3.0.
-fn encode_change(ledger: &PeriodLedger, mut opened: Opened, tick: Tick) -> Change {
+/// Builds the change that adds the periods in `due_periods` to the ledger and uses up the due times in `due_times`. The
+/// periods are run-length encoded unless the ledger is still in the format of release 0.3.0.
+fn encode_change(ledger: &PeriodLedger, mut due_periods: DuePeriods, due_times: ConsumedDueTimes) -> Change {
     if !ledger.is_upgraded() {
-        return Change::Open(opened, Some(tick));
+        return Change::Open(due_periods, Some(due_times));
     }
 
-    let entries = std::mem::take(&mut opened.entries);
-    Change::OpenRanges(Ranges::of(&entries), opened, Some(tick))
+    let entries = std::mem::take(&mut due_periods.entries);
+    Change::OpenRanges(Ranges::of(&entries), due_periods, Some(due_times))
 }
 
 /// Returns the operation to commit before the task's period ledger is retired (because the task is deleted or loses its
@@ -186,10 +212,11 @@ fn encode_change(ledger: &PeriodLedger, mut opened: Opened, tick: Tick) -> Chang
 pub(crate) fn before_retiring(
     task: &Task,
     state: &TaskState,
-    restored: RestoredLedgers,
+    latest_restore: RestoredLedgers,
     at_ms: u64,
 ) -> Option<Op<'static>> {
-    if let Some(maintenance) = review(task, state, restored, at_ms) {
+    // Pending maintenance goes first. The leader calls this function again once that is applied.
+    if let Some(maintenance) = review(task, state, latest_restore, at_ms) {
         return Some(maintenance);
     }
 
@@ -205,13 +232,13 @@ pub(crate) fn before_retiring(
     } else {
         0
     };
-    let opened = dates.opened(ledger, dates.last_owed(ledger, at_ms), runs_max);
+    let due_periods = dates.due_periods(ledger, dates.latest_applicable_due_ms(ledger, at_ms), runs_max);
 
-    let has_passed_periods = opened.reached.is_some();
+    let has_passed_periods = due_periods.new_position.is_some();
     if !has_passed_periods {
         return None;
     }
-    Some(maintenance_op(task, ledger, at_ms, Change::Open(opened, None)))
+    Some(leader_op(task, ledger, at_ms, Change::record_periods(due_periods)))
 }
 
 /// The time at which the period of `fire` came due. The fire's own due time is later if the period had to wait. `None`

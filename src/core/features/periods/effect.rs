@@ -2,8 +2,8 @@
 
 use crate::features::periods::dates::{Dates, PERIODS_SEARCHED};
 use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage};
-use crate::features::periods::notes::named;
-use crate::features::periods::review::apply_continuation;
+use crate::features::periods::notes::join_labels;
+use crate::features::periods::review::review_reactivation;
 use crate::task::{Life, Task, TaskState, TaskView};
 use xcron_schedule::steps;
 use xcron_types::json::Timestamp;
@@ -28,32 +28,38 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
     let mut effect = LedgerEffect::default();
     let mut has_backlog = false;
 
-    // A write switches the ledger if it creates the ledger, retires it, or takes it back into use.
-    let switched_in_revision = ledger.upkeep.as_ref().map(|upkeep| upkeep.revision);
-    let is_switched = is_changed && switched_in_revision == Some(state.revision);
+    let is_activated_or_retired = is_changed
+        && ledger
+            .metadata
+            .as_ref()
+            .is_some_and(|metadata| metadata.activated_or_retired_revision == state.revision);
 
     if let Some(dates) = Dates::of(task)
         && state.life != Life::Deleted
     {
-        // Anticipate, on this copy of the ledger, the periods that the leader will skip or put in doubt.
-        apply_continuation(&dates, &mut ledger, now_ms);
+        // A task that takes an old ledger back into use may skip periods, or may have run some without recording them.
+        // Anticipate those changes on this copy of the ledger.
+        review_reactivation(&dates, &mut ledger, now_ms);
         effect.next = next_to_open(&dates, &ledger);
-        has_backlog = forecast_runs(&dates, &ledger, state, now_ms, &mut effect);
+        let forecast = forecast_runs(&dates, &ledger, state, now_ms);
+        effect.would_run = forecast.would_run;
+        effect.missed = forecast.missed;
+        has_backlog = forecast.has_backlog;
         effect.in_doubt = labels_in_doubt(&ledger);
 
-        if is_switched {
+        if is_activated_or_retired {
             effect.skipped = labels_skipped(&ledger);
-            notes.extend(continuation_note(&ledger, &effect.next));
+            notes.extend(reused_ledger_note(&ledger, &effect.next));
         }
-        notes.extend(ignored_first_note(&dates, &ledger, id));
-        notes.extend(describe_last_period(task, dates, &ledger, &mut effect));
+        notes.extend(note_if_first_is_ignored(&dates, &ledger, id));
+        notes.extend(record_and_explain_last_period(task, dates, &ledger, &mut effect));
     } else {
         // The task is deleted or has lost its `period`, so nothing will run its unfinished periods.
         let unclosed = ledger.unclosed().into_iter();
         effect.left_behind = unclosed.map(|index| ledger.unit.label(index)).collect();
         effect.next = ledger.unit.label(ledger.next);
 
-        if is_switched && state.life != Life::Deleted {
+        if is_activated_or_retired && state.life != Life::Deleted {
             notes.push(LEDGER_IS_KEPT.to_owned());
         }
     }
@@ -67,48 +73,59 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
 
 /// The label of the first period that still needs a run.
 fn next_to_open(dates: &Dates<'_>, ledger: &PeriodLedger) -> String {
-    let mut candidates = ledger.next..ledger.marked().end + PERIODS_SEARCHED;
-    let next = candidates.find(|index| dates.needs_opening(ledger, *index));
+    let mut candidates = ledger.next..ledger.recorded_indexes().end + PERIODS_SEARCHED;
+    let next = candidates.find(|index| dates.awaits_first_run(ledger, *index));
     ledger.unit.label(next.unwrap_or(ledger.next))
 }
 
-/// Lists in `effect` the past periods that will run or be missed by the next due time. Returns whether there is a
-/// backlog, meaning that more than the usual next period will run.
-fn forecast_runs(
-    dates: &Dates<'_>,
-    ledger: &PeriodLedger,
-    state: &TaskState,
-    now_ms: u64,
-    effect: &mut LedgerEffect,
-) -> bool {
+/// The past periods that the task's next due time will run or miss, by label.
+struct RunForecast {
+    would_run: Vec<String>,
+    missed: Vec<String>,
+    /// Whether more than the usual next period will run.
+    has_backlog: bool,
+}
+
+/// Predicts which past periods (days, weeks or months) will run or be missed by the task's next due time.
+fn forecast_runs(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> RunForecast {
     // The next run covers the periods up to its original due time if it was brought forward, or up to now if it is
     // late.
-    let next_due_ms = state
+    let covered_until_ms = state
         .next_due_ms
-        .and_then(|due_ms| dates.last_due(due_ms.max(state.moved_from_ms).max(now_ms)));
-    let opened = dates.opened(ledger, next_due_ms, dates.rule.catch_up.into());
-    let latest_due_period = dates.last_due(now_ms).map(|due_ms| dates.period_at(due_ms));
-    effect.missed = opened.missed.iter().map(|index| ledger.unit.label(*index)).collect();
+        .and_then(|due_ms| dates.latest_due_ms(due_ms.max(state.moved_from_ms).max(now_ms)));
+    let due_periods = dates.due_periods(ledger, covered_until_ms, dates.rule.catch_up.into());
+    let latest_due_period = dates.latest_due_ms(now_ms).map(|due_ms| dates.period_at(due_ms));
+    let mut forecast = RunForecast {
+        would_run: Vec::new(),
+        missed: due_periods
+            .missed
+            .iter()
+            .map(|index| ledger.unit.label(*index))
+            .collect(),
+        has_backlog: false,
+    };
 
     // After an import, periods that have come due are marked as in doubt instead of being run, because the
     // exporting cluster may have run them.
     if ledger.is_imported {
-        return false;
+        return forecast;
     }
 
-    let mut has_backlog = false;
+    // Normally, each due time starts exactly one period.
+    let starts_several = due_periods.entries.len() > 1;
     let waiting = ledger.entries.values().filter(|entry| is_unattempted(entry, state));
-    for entry in waiting.chain(&opened.entries) {
+    for entry in waiting.chain(&due_periods.entries) {
+        // A period can be over before it is due. For example, Monday's may be processed on Tuesday at 03:00.
         let is_already_due = latest_due_period.is_some_and(|latest| entry.run.index <= latest);
         let has_ended = entry.span_ms.1 <= now_ms;
 
         if is_already_due || has_ended {
-            effect.would_run.push(entry.run.label());
+            forecast.would_run.push(entry.run.label());
         }
-        has_backlog |= is_already_due || (has_ended && opened.entries.len() > 1);
+        forecast.has_backlog |= is_already_due || (has_ended && starts_several);
     }
 
-    has_backlog
+    forecast
 }
 
 fn is_unattempted(entry: &Entry, state: &TaskState) -> bool {
@@ -130,12 +147,12 @@ fn labels_in_doubt(ledger: &PeriodLedger) -> Vec<String> {
 
 /// The labels of the periods that a later `period.first` has skipped.
 fn labels_skipped(ledger: &PeriodLedger) -> Vec<String> {
-    let Some(upkeep) = &ledger.upkeep else {
+    let Some(metadata) = &ledger.metadata else {
         return Vec::new();
     };
 
-    upkeep
-        .skipped
+    metadata
+        .skipped_periods
         .clone()
         .filter(|index| ledger.mark(*index) == Mark::Resolved)
         .map(|index| ledger.unit.label(index))
@@ -143,8 +160,8 @@ fn labels_skipped(ledger: &PeriodLedger) -> Vec<String> {
 }
 
 /// Returns a note if the task has taken over a ledger that its id had before. `next` is the next period to open.
-fn continuation_note(ledger: &PeriodLedger, next: &str) -> Option<String> {
-    let is_new = ledger.is_unused() && ledger.reserved_ms == 0;
+fn reused_ledger_note(ledger: &PeriodLedger, next: &str) -> Option<String> {
+    let is_new = ledger.is_unused() && !ledger.is_from_earlier_task();
     if is_new || ledger.is_imported {
         return None;
     }
@@ -161,7 +178,7 @@ fn list_notes(effect: &LedgerEffect, id: &str, has_backlog: bool) -> Vec<String>
     let mut notes = Vec::new();
     let mut add_note = |heading: &str, labels: &[String]| {
         if !labels.is_empty() {
-            notes.push(format!("{heading}: {}.", named(labels)));
+            notes.push(format!("{heading}: {}.", join_labels(labels)));
         }
     };
 
@@ -183,15 +200,16 @@ fn list_notes(effect: &LedgerEffect, id: &str, has_backlog: bool) -> Vec<String>
 }
 
 /// Returns a note if `period.first` has no effect because the ledger already began with a different period.
-fn ignored_first_note(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<String> {
+fn note_if_first_is_ignored(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<String> {
     let requested_first = dates.rule.first?;
-    let is_owed = |index| !ledger.is_closed(index) && dates.is_period_of(ledger, index);
+    let is_unfinished = |index| !ledger.is_closed(index) && dates.has_or_needs_run(ledger, index);
 
-    let remedy = if (requested_first..ledger.first).any(|index| dates.exists(index)) {
+    // No note is needed if only days off or finished periods lie between the requested and the actual start.
+    let remedy = if (requested_first..ledger.first).any(|index| dates.is_in_calendar(index)) {
         format!(
             "Earlier periods count as closed: run one with 'xcron task run {id} --period LABEL --again --note TEXT'"
         )
-    } else if (ledger.first..requested_first).any(is_owed) {
+    } else if (ledger.first..requested_first).any(is_unfinished) {
         format!("Its periods are still owed: close one with 'xcron task resolve {id} --period LABEL --note TEXT'")
     } else {
         return None;
@@ -205,7 +223,7 @@ fn ignored_first_note(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Opt
 }
 
 /// If the schedule has an end, records its last period in `effect`, and returns a note on how to include one more.
-fn describe_last_period(
+fn record_and_explain_last_period(
     task: &Task,
     mut dates: Dates<'_>,
     ledger: &PeriodLedger,
@@ -219,14 +237,14 @@ fn describe_last_period(
     let last_due_ms = steps::within(SCHEDULE_STEPS_MAX, || final_due_ms(&dates, end_ms))??;
 
     let last = dates.period_at(last_due_ms);
-    let next = (last + 1..last + PERIODS_SEARCHED).find(|index| dates.exists(*index))?;
+    let next = (last + 1..last + PERIODS_SEARCHED).find(|index| dates.is_in_calendar(*index))?;
     let last_label = ledger.unit.label(last);
     let next_label = ledger.unit.label(next);
     effect.last = Some(last_label.clone());
 
     // Lift the schedule's end, to find out when the following period would be due.
     dates.timetable.as_mut()?.end_ms = u64::MAX;
-    let Some(due_ms) = dates.due_of(next) else {
+    let Some(due_ms) = dates.scheduled_due_ms(next) else {
         return Some(format!(
             "The last period that will run is {last_label}. To include {next_label}, extend the schedule."
         ));

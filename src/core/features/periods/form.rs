@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::features::periods::apply::new_round;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::holidays::{FORMER_HOLIDAYS_MAX, History, former_holidays};
-use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, unsent};
+use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, failure_without_attempt};
 use crate::features::periods::packed::PackedLedger;
 use crate::features::periods::rule::{InitialLedger, PeriodRule};
 use crate::form::range::{duration_within, integer_within};
@@ -19,9 +19,10 @@ use xcron_types::ledgers::{LedgerContent, RetiredLedger};
 use xcron_types::limits::{ALERT_CONDITION_MS_MAX, PARENTS_MAX, PERIODS_UNFINISHED_MAX};
 use xcron_types::periods::{ExportedLedger, Needs, PeriodFields, PeriodPolicy, PeriodUnit};
 
-const CATCH_UP: u16 = 31;
-const LAG_MAX: u8 = 31;
-const ALERT_AFTER_MS: u64 = 60 * 60 * 1_000;
+const DEFAULT_CATCH_UP: u16 = 31;
+const DEFAULT_OFFSET: i32 = -1;
+const PERIODS_BACK_MAX: u8 = 31;
+const DEFAULT_ALERT_AFTER_MS: u64 = 60 * 60 * 1_000;
 /// Maximum number of periods in an imported ledger: a century of days.
 const EXPORTED_MAX: usize = 36_600;
 
@@ -47,10 +48,10 @@ pub(crate) fn read(
         return Err(malformed(format!("`period` {conflict}")));
     }
 
-    // The offset is stored negated, as a lag. By default, a run processes the period before that of its due time.
-    let offset = i64::from(period.offset.unwrap_or(-1));
-    let Ok(lag @ ..=LAG_MAX) = u8::try_from(-offset) else {
-        return Err(must_be("period.offset", format!("from -{LAG_MAX} to 0")));
+    // The offset is stored negated. By default, a run processes the period before that of its due time.
+    let offset = i64::from(period.offset.unwrap_or(DEFAULT_OFFSET));
+    let Ok(periods_back @ ..=PERIODS_BACK_MAX) = u8::try_from(-offset) else {
+        return Err(must_be("period.offset", format!("from -{PERIODS_BACK_MAX} to 0")));
     };
     let first = period
         .first
@@ -72,13 +73,13 @@ pub(crate) fn read(
 
     Ok(Some(Box::new(PeriodRule {
         unit,
-        lag,
+        periods_back,
         first,
-        catch_up: catch_up.unwrap_or(CATCH_UP),
+        catch_up: catch_up.unwrap_or(DEFAULT_CATCH_UP),
         in_order: period.in_order,
         needs,
-        alert_after_ms: alert_after_ms.unwrap_or(ALERT_AFTER_MS),
-        initial: InitialLedger(ledger),
+        alert_after_ms: alert_after_ms.unwrap_or(DEFAULT_ALERT_AFTER_MS),
+        initial: InitialLedger { ledger },
     })))
 }
 
@@ -125,14 +126,14 @@ pub fn period_fields(definition: &Definition) -> PeriodFields {
         return PeriodFields::default();
     };
 
-    let (_, unit) = PeriodUnit::ALL[rule.unit as usize];
-    let mut period = PeriodPolicy::new(unit);
+    let mut period = PeriodPolicy::new(api_unit(rule.unit));
     period.first = rule.first.map(|first| rule.unit.label(first));
     period.in_order = rule.in_order;
-    if rule.lag != 1 {
-        period.offset = Some(-i32::from(rule.lag));
+    let offset = -i32::from(rule.periods_back);
+    if offset != DEFAULT_OFFSET {
+        period.offset = Some(offset);
     }
-    if rule.catch_up != CATCH_UP {
+    if rule.catch_up != DEFAULT_CATCH_UP {
         period.catch_up = Some(rule.catch_up);
     }
 
@@ -142,10 +143,16 @@ pub fn period_fields(definition: &Definition) -> PeriodFields {
 
     let mut needs = Needs::default();
     needs.tasks.clone_from(&rule.needs);
-    if rule.alert_after_ms != ALERT_AFTER_MS {
+    if rule.alert_after_ms != DEFAULT_ALERT_AFTER_MS {
         needs.alert_after = Some(Duration::from_millis(rule.alert_after_ms));
     }
     PeriodFields::new(Some(period), Some(needs))
+}
+
+/// Converts a stored unit to the API's type, which lists the units in the same order.
+fn api_unit(unit: Unit) -> PeriodUnit {
+    let (_name, unit) = PeriodUnit::ALL[unit as usize];
+    unit
 }
 
 /// Converts the task's active ledger (its record of which periods are done) to the export format. If the task names a
@@ -167,7 +174,7 @@ pub(crate) fn exported_ledger(task: &Task, state: &TaskState) -> Option<Exported
 /// The key under which the directory (the replicated cluster settings) stores the calendar to pass to [`show_retired`].
 /// `None` if the ledger uses no calendar.
 pub fn retired_calendar_key(state: &TaskState) -> Option<String> {
-    let (name, _) = state.any_ledger()?.upkeep.as_ref()?.calendar.as_ref()?;
+    let (name, _) = state.any_ledger()?.metadata.as_ref()?.calendar.as_ref()?;
     Some(format!("{}/{name}", state.extract.id.as_ref()?.namespace()))
 }
 
@@ -182,33 +189,36 @@ pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<Re
     let id = state.extract.id.as_ref()?;
 
     // The definition may be gone, so the time zone comes from the ledger.
-    let stored_calendar = ledger.upkeep.as_ref().and_then(|upkeep| upkeep.calendar.as_ref());
+    let stored_calendar = ledger.metadata.as_ref().and_then(|metadata| metadata.calendar.as_ref());
     let clock = stored_calendar.and_then(|(_, timezone)| LocalClock::new(timezone).ok());
     let history = calendar.zip(clock.as_ref()).map(|(calendar, clock)| History {
         calendar,
         clock,
+        // Without a task's creation time, all earlier versions of the calendar count.
         created_ms: 0,
     });
 
-    let (_, unit) = PeriodUnit::ALL[ledger.unit as usize];
-    let mut content = LedgerContent::new(unit, to_export(ledger, history));
+    let mut content = LedgerContent::new(api_unit(ledger.unit), to_export(ledger, history));
     content.ledger.ran_without_period = runs_without_period(ledger, state);
 
     Some(RetiredLedger::new(id, ledger.unclosed().len() as u64, content))
 }
 
 /// The first and last due time of each series of runs that the task made while it had no `period`.
+///
+/// The task must have no `period` now, so that its unfinished runs count too.
 fn runs_without_period(ledger: &PeriodLedger, state: &TaskState) -> Vec<[Timestamp; 2]> {
     let mut series = Vec::new();
-    if let Some(upkeep) = &ledger.upkeep {
-        for &(first_ms, last_ms) in &upkeep.plain_runs_ms {
+    if let Some(metadata) = &ledger.metadata {
+        for &(first_ms, last_ms) in &metadata.runs_without_period_ms {
             series.push([Timestamp::from_millis(first_ms), Timestamp::from_millis(last_ms)]);
         }
     }
 
     // Include unfinished runs that have had an attempt, because they may also have done a period's work.
     for live in &state.live {
-        if live.attempts > 0 && live.fire.trigger != Trigger::Result {
+        let is_result_notification = live.fire.trigger == Trigger::Result;
+        if live.attempts > 0 && !is_result_notification {
             let due = Timestamp::from_millis(live.fire.due_ms);
             series.push([due, due]);
         }
@@ -221,7 +231,7 @@ fn runs_without_period(ledger: &PeriodLedger, state: &TaskState) -> Vec<[Timesta
 pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedger>, Invalid> {
     let unit = Unit::ALL[given.unit as usize];
     let mut ledger = parse_export(unit, &given.ledger, now_ms)?;
-    let upkeep = ledger.upkeep.get_or_insert_default();
+    let metadata = ledger.metadata.get_or_insert_default();
 
     for [first, last] in &given.ledger.ran_without_period {
         if first > last {
@@ -230,7 +240,7 @@ pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedge
                 "pairs of an earlier and a later time",
             ));
         }
-        upkeep.add_plain_runs((first.as_millis().min(now_ms), last.as_millis().min(now_ms)));
+        metadata.add_runs_without_period((first.as_millis().min(now_ms), last.as_millis().min(now_ms)));
     }
 
     let field = "ledger.former_holidays";
@@ -243,7 +253,7 @@ pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedge
     for label in labels {
         sorted_dates.insert(parse_label(unit, field, label)?);
     }
-    upkeep.former_holidays = sorted_dates.into_iter().collect();
+    metadata.former_holidays = sorted_dates.into_iter().collect();
 
     Ok(Box::new(PackedLedger::of(&ledger)))
 }
@@ -258,7 +268,10 @@ fn to_export(ledger: &PeriodLedger, history: Option<History<'_>>) -> ExportedLed
         export.end = Some(Timestamp::from_millis(ledger.end_ms));
     }
 
-    let letters: String = ledger.marked().map(|index| state_letter(ledger, index)).collect();
+    let letters: String = ledger
+        .recorded_indexes()
+        .map(|index| state_letter(ledger, index))
+        .collect();
     export.states = letters.trim_end_matches('-').into();
     export
 }
@@ -275,7 +288,7 @@ fn state_letter(ledger: &PeriodLedger, index: u32) -> char {
     }
 }
 
-/// Validates an exported ledger, and converts it to its stored form. [`state_letter`] explains the letters.
+/// Validates an exported ledger (a task's record of which periods are done), and converts it to its stored form.
 fn parse_export(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<PeriodLedger>, Invalid> {
     let first = parse_label(unit, "ledger.first", &given.first)?;
     let mut ledger = Box::new(PeriodLedger::new(unit, first));
@@ -283,12 +296,12 @@ fn parse_export(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<P
     ledger.end_ms = given.end.map_or(0, Timestamp::as_millis);
     ledger.is_imported = true;
 
-    // If the exporting cluster may have started a run early, the periods up to that run's original due time may already
-    // be done, so an operator must decide about each. Cap that time at one year ahead.
+    // `touched` describes a run that a client has moved. If its new time has come, the exporting cluster may have done
+    // the periods up to its original due time. Cap that time at one year ahead.
     if let Some([moved_to, moved_from]) = given.touched
         && moved_to.as_millis() <= now_ms
     {
-        ledger.ahead_ms = moved_from.as_millis().min(now_ms + 366 * 86_400_000);
+        ledger.started_early_due_ms = moved_from.as_millis().min(now_ms + 366 * 86_400_000);
     }
 
     if !states_fit(&ledger, &given.states) {
@@ -299,27 +312,42 @@ fn parse_export(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<P
     }
 
     for (index, letter) in (first..).zip(given.states.chars()) {
-        match letter {
-            '-' => {}
-            's' => ledger.set(index, Mark::Opened),
-            'r' => ledger.set(index, Mark::Resolved),
-            'm' => {
-                ledger.set(index, Mark::Missed);
-                ledger.missed_ms = now_ms;
-            }
-            // An unfinished first run is round 0. An unfinished rerun gets a new round, and so a new `webhook-id`.
-            'u' => insert_in_doubt(&mut ledger, index, 0, now_ms),
-            'a' => insert_in_doubt(&mut ledger, index, new_round([0, 0, now_ms]), now_ms),
-            _ => return Err(must_be("ledger.states", "made of s, r, m, u, a and -")),
-        }
+        import_period(&mut ledger, index, letter, now_ms)?;
     }
 
     Ok(ledger)
 }
 
-/// Whether `states` has a letter for each period that the ledger has reached, and stays within the limits.
+/// Records the period `index` in the state that its `letter` in an export stands for: not started (`-`), succeeded
+/// (`s`), resolved (`r`), missed (`m`), unfinished (`u`), or run again and unfinished (`a`).
+fn import_period(ledger: &mut PeriodLedger, index: u32, letter: char, now_ms: u64) -> Result<(), Invalid> {
+    const FIRST_ROUND: u32 = 0;
+
+    match letter {
+        '-' => {}
+        // The ledger stores a success as an opened period that has no unfinished run.
+        's' => ledger.set(index, Mark::Opened),
+        'r' => ledger.set(index, Mark::Resolved),
+        'm' => {
+            ledger.set(index, Mark::Missed);
+            ledger.missed_ms = now_ms;
+        }
+        'u' => insert_in_doubt(ledger, index, FIRST_ROUND, now_ms),
+        'a' => {
+            // A rerun gets a new round number, and so a new `webhook-id`.
+            let unique_seed = [0, 0, now_ms];
+            insert_in_doubt(ledger, index, new_round(unique_seed), now_ms);
+        }
+        _ => return Err(must_be("ledger.states", "made of s, r, m, u, a and -")),
+    }
+
+    Ok(())
+}
+
+/// Whether the `states` of an export have a letter for each period that the ledger has reached, and stay within the
+/// limits.
 ///
-/// In `states`, `-` is a period that has had no run, and `u` and `a` are unfinished periods.
+/// `-` is a period that has had no run, `u` an unfinished first run, and `a` an unfinished rerun.
 fn states_fit(ledger: &PeriodLedger, states: &str) -> bool {
     let Some(reached_count) = ledger.next.checked_sub(ledger.first) else {
         return false;
@@ -328,7 +356,7 @@ fn states_fit(ledger: &PeriodLedger, states: &str) -> bool {
         return false;
     };
 
-    // Only a day off can remain unopened after the ledger has passed it.
+    // Only a day off can still be `-` after the ledger has passed it.
     if ledger.unit != Unit::BusinessDay && reached.contains('-') {
         return false;
     }
@@ -337,11 +365,14 @@ fn states_fit(ledger: &PeriodLedger, states: &str) -> bool {
     states.len() <= EXPORTED_MAX && unfinished.count() <= PERIODS_UNFINISHED_MAX
 }
 
-/// Adds a period that was unfinished at the export. It is in doubt, because the old cluster may have run it since.
+/// Adds a period that was unfinished at the export. The old cluster may have run it since, so it is stored as a failure
+/// with the reason `Restored`, which a person must check.
+///
+/// `round` is 0 for the period's first run, and otherwise identifies a deliberate rerun.
 fn insert_in_doubt(ledger: &mut PeriodLedger, index: u32, round: u32, now_ms: u64) {
     let run = PeriodRun {
         round,
-        ..ledger.first_round(index)
+        ..ledger.first_run(index)
     };
 
     ledger.insert(Entry {
@@ -352,6 +383,6 @@ fn insert_in_doubt(ledger: &mut PeriodLedger, index: u32, round: u32, now_ms: u6
         due_ms: now_ms,
         not_before_ms: 0,
         note: String::new(),
-        stage: Stage::Failed(unsent(run, Reason::Restored, now_ms)),
+        stage: Stage::Failed(failure_without_attempt(run, Reason::Restored, now_ms)),
     });
 }

@@ -26,7 +26,7 @@ pub(super) struct History<'a> {
 impl History<'_> {
     /// Whether the task must still process the date `index`, which has no period in the ledger yet. Considers both the
     /// current calendar and the version in force on that date.
-    pub(super) fn owes(&self, ledger: &PeriodLedger, index: u32) -> bool {
+    pub(super) fn must_process(&self, ledger: &PeriodLedger, index: u32) -> bool {
         let day = Day(index.into());
         let current = &self.calendar.days;
         if !current.has(day) {
@@ -43,8 +43,12 @@ impl History<'_> {
 
         // A new ledger judges past dates by the calendar as it was when the task was created. A re-created task
         // continues an older ledger, so earlier calendar versions still count.
-        let is_new_ledger = ledger.reserved_ms == 0;
-        let began_ms = if is_new_ledger { self.created_ms + 1 } else { 0 };
+        let just_after_creation_ms = self.created_ms + 1;
+        let began_ms = if ledger.is_from_earlier_task() {
+            0
+        } else {
+            just_after_creation_ms
+        };
         let day_end_ms = self.clock.instant_ms((u64::from(index) + 1) * 86_400_000);
 
         let was_business_day = self.calendar.as_of(day_end_ms.max(began_ms)).has(day);
@@ -54,11 +58,16 @@ impl History<'_> {
 }
 
 fn imported_holidays(ledger: &PeriodLedger) -> &[u32] {
-    ledger.upkeep.as_ref().map_or(&[], |upkeep| &upkeep.former_holidays)
+    ledger
+        .metadata
+        .as_ref()
+        .map_or(&[], |metadata| &metadata.former_holidays)
 }
 
 /// Lists, for an export, the dates that need no run because they were holidays at the time, although the current
 /// calendar makes them business days. Omits dates before `ledger.next`, which the task has already moved past.
+///
+/// Only a task whose periods are business days has a calendar `history`, so each period index here is a day number.
 pub(super) fn former_holidays(ledger: &PeriodLedger, history: Option<History<'_>>) -> Vec<String> {
     let mut dates: BTreeSet<u32> = imported_holidays(ledger).iter().copied().collect();
 
@@ -68,7 +77,7 @@ pub(super) fn former_holidays(ledger: &PeriodLedger, history: Option<History<'_>
         let earliest = last_change.saturating_sub(FORMER_HOLIDAYS_MAX).max(ledger.next);
         for index in earliest..=last_change {
             let is_business_day_now = history.calendar.days.has(Day(index.into()));
-            if is_business_day_now && !history.owes(ledger, index) {
+            if is_business_day_now && !history.must_process(ledger, index) {
                 dates.insert(index);
             }
         }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::reason::Reason;
-use crate::task::{Outcome, PeriodRun, StartedBy, Verdict};
+use crate::task::{Outcome, PeriodRun, RunRef, StartedBy, Verdict};
 use xcron_schedule::period::Unit;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::FAILED_KEPT;
@@ -18,13 +18,13 @@ mod entry;
 mod ranges;
 
 pub use entry::Unmet;
-pub(crate) use entry::{Entry, Parents, Stage};
+pub(crate) use entry::{Entry, ParentStatus, Stage};
 pub(crate) use ranges::{Entries, Ranges};
 
 /// Number of rows in the ring buffer that keeps the details of a task's closed periods. Enough for 400 business days
 /// and the days off between them.
 pub(crate) const DETAIL_ROWS: u32 = 640;
-const PLAIN_SERIES_MAX: usize = 64;
+const RANGES_WITHOUT_PERIOD_MAX: usize = 64;
 const LONGEST_DAY_MS: u64 = 25 * 3_600_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,50 +42,55 @@ pub struct PeriodLedger {
     pub(crate) entries: Entries,
     /// When periods were last marked as missed.
     pub(crate) missed_ms: u64,
-    /// The index of a period whose job has lost its heartbeat, and the time until which other periods must wait for
-    /// that job.
-    pub(crate) doubt: Option<(u32, u64)>,
+    pub(crate) silent_job: Option<SilentJob>,
     pub(crate) in_order: bool,
     /// Incremented on every change, so that an operation decided on an older ledger is rejected.
     pub(crate) version: u32,
     /// The [`RestoredLedgers::epoch`] of the latest restore that this ledger has handled, by marking the periods that
     /// the old cluster may have run as in doubt.
-    pub(crate) epoch: u32,
+    pub(crate) handled_restore_epoch: u32,
     /// True from an import until the leader has marked the periods that the exporting cluster may have run as in doubt.
     pub(crate) is_imported: bool,
     /// For an imported ledger, a future due time whose run the old cluster may have started early. 0 if there is none.
-    pub(crate) ahead_ms: u64,
+    pub(crate) started_early_due_ms: u64,
     /// The time until which the task's id is, or was, reserved after a delete. 0 if the ledger's task was never
     /// deleted.
-    pub(crate) reserved_ms: u64,
+    pub(crate) id_reserved_until_ms: u64,
     /// Maintenance state added after release 0.3.0. While this is `None`, the ledger is not upgraded, and is stored and
     /// changed exactly as in that release.
     #[serde(skip)]
-    pub(crate) upkeep: Option<Upkeep>,
+    pub(crate) metadata: Option<LedgerMetadata>,
+}
+
+/// A period's job that has lost its heartbeat but may still be working. Other periods wait until its deadline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SilentJob {
+    pub(crate) period_index: u32,
+    pub(crate) deadline_ms: u64,
 }
 
 /// Input for the next *review* of a period ledger (absent in the format of release 0.3.0). In a review, the leader
 /// works out the periods that an edit, a resume or the end of the schedule affects. Replicas cannot do this themselves,
 /// because it needs time zone data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Upkeep {
+pub(crate) struct LedgerMetadata {
     /// When an operation asked the leader to work out which periods a change to the task affects (a review). `None` if
     /// no request is pending.
-    pub(crate) review_ms: Option<u64>,
+    pub(crate) review_requested_ms: Option<u64>,
     /// Whether the leader's next review of the ledger should create runs for the periods whose due times have already
     /// passed, instead of leaving them to the next due time.
-    pub(crate) starts_passed: bool,
+    pub(crate) catches_up_at_once: bool,
     /// The schedule's `end_at` and `max_runs`, each 0 if unset. Becomes `None` once a review has marked the periods
     /// that the schedule's end cuts off as missed.
-    pub(crate) end: Option<(u64, u32)>,
+    pub(crate) unhandled_schedule_end: Option<(u64, u32)>,
     /// The time ranges in which the task ran while it had no `period`, each as its first and last due time, in order.
     /// If `period` returns, the periods that those runs may have processed are marked as in doubt.
-    pub(crate) plain_runs_ms: Vec<(u64, u64)>,
+    pub(crate) runs_without_period_ms: Vec<(u64, u64)>,
     /// The periods that were skipped because the task took this ledger back into use with a later `period.first`.
-    pub(crate) skipped: Range<u32>,
+    pub(crate) skipped_periods: Range<u32>,
     /// The task revision that most recently created the ledger, took it back into use, or took it out of use (retired
     /// it).
-    pub(crate) revision: u32,
+    pub(crate) activated_or_retired_revision: u32,
     /// The task's calendar name and time zone, if its periods are business days. An export needs them even after the
     /// task is deleted or has lost its `period`, when there is no definition to read them from.
     pub(crate) calendar: Option<(String, String)>,
@@ -94,13 +99,15 @@ pub(crate) struct Upkeep {
     pub(crate) former_holidays: Vec<u32>,
 }
 
-impl Upkeep {
-    /// Adds a range of due times to `plain_runs_ms`. If there are too many ranges, the oldest two are merged, which is
-    /// safe because it can only cause more periods to be flagged as possibly done (in doubt), never fewer.
-    pub(crate) fn add_plain_runs(&mut self, series: (u64, u64)) {
-        let ranges = &mut self.plain_runs_ms;
-        let position = ranges.partition_point(|other| *other < series);
-        ranges.insert(position, series);
+impl LedgerMetadata {
+    /// Records the first and last due time of runs that the task made while its definition had no `period`.
+    ///
+    /// If there are too many ranges, the oldest two are merged. That is safe, because it can only cause more periods to
+    /// be flagged as possibly done, never fewer.
+    pub(crate) fn add_runs_without_period(&mut self, range_ms: (u64, u64)) {
+        let ranges = &mut self.runs_without_period_ms;
+        let position = ranges.partition_point(|other| *other < range_ms);
+        ranges.insert(position, range_ms);
 
         // Merge ranges that are at most a day apart.
         ranges.dedup_by(|(next_start_ms, next_end_ms), (_, end_ms)| {
@@ -111,7 +118,7 @@ impl Upkeep {
             is_adjacent
         });
 
-        if ranges.len() > PLAIN_SERIES_MAX {
+        if ranges.len() > RANGES_WITHOUT_PERIOD_MAX {
             let (_, end_ms) = ranges.remove(1);
             ranges[0].1 = end_ms;
         }
@@ -151,8 +158,8 @@ impl ClosedPeriod {
 /// backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredLedgers {
-    /// Greater than the `epoch` of every ledger in the backup, which shows that those ledgers have yet to handle the
-    /// restore. 0 if the group was never restored.
+    /// Greater than the `handled_restore_epoch` of every ledger in the backup, which shows that those ledgers have yet
+    /// to handle the restore. 0 if the group was never restored.
     pub epoch: u32,
     /// When a leader first handled the restore. The old cluster may have run periods until then.
     pub(crate) at_ms: Option<u64>,
@@ -163,6 +170,7 @@ impl AuxRow for RestoredLedgers {
 }
 
 impl PeriodLedger {
+    /// An empty ledger that begins with the day, week or month whose index is `first`. A time of 0 means "not set".
     pub(crate) fn new(unit: Unit, first: u32) -> Self {
         Self {
             unit,
@@ -172,33 +180,38 @@ impl PeriodLedger {
             marks: Vec::new(),
             entries: Entries::default(),
             missed_ms: 0,
-            doubt: None,
+            silent_job: None,
             in_order: false,
             version: 0,
-            epoch: 0,
+            handled_restore_epoch: 0,
             is_imported: false,
-            ahead_ms: 0,
-            reserved_ms: 0,
-            upkeep: None,
+            started_early_due_ms: 0,
+            id_reserved_until_ms: 0,
+            metadata: None,
         }
     }
 
     /// Whether the ledger has been converted from the format of release 0.3.0.
     pub fn is_upgraded(&self) -> bool {
-        self.upkeep.is_some()
+        self.metadata.is_some()
+    }
+
+    /// Whether the ledger has outlived a deleted task, or was imported before its id had a task with `period`.
+    pub(super) fn is_from_earlier_task(&self) -> bool {
+        self.id_reserved_until_ms != 0
     }
 
     /// Whether the ledger has never recorded any period, so that replacing the ledger loses nothing.
     pub(crate) fn is_unused(&self) -> bool {
-        self.marked().is_empty() && self.entries.is_empty()
+        self.recorded_indexes().is_empty() && self.entries.is_empty()
     }
 
-    /// Copies the ledger without its `entries` and `upkeep` fields, which `packed.rs` stores separately.
+    /// Copies the ledger without its `entries` and `metadata` fields, which `packed.rs` stores separately.
     pub(super) fn head(&self) -> Self {
         Self {
             marks: self.marks.clone(),
             entries: Entries::default(),
-            upkeep: None,
+            metadata: None,
             ..*self
         }
     }
@@ -215,7 +228,7 @@ impl PeriodLedger {
     /// one position in the index of failures.
     pub(crate) fn failures(&self) -> Vec<Outcome> {
         let mut failures: Vec<_> = if self.is_upgraded() {
-            let failed = self.entries.front().filter_map(Entry::failure);
+            let failed = self.entries.without_backlog().filter_map(Entry::failure);
             let oldest_missed = self.missed_failures().take(1);
             failed.chain(oldest_missed).chain(self.overdue()).collect()
         } else {
@@ -228,7 +241,7 @@ impl PeriodLedger {
 
     pub(crate) fn missed_failures(&self) -> impl Iterator<Item = Outcome> {
         self.missed()
-            .map(|index| unsent(self.first_round(index), Reason::Missed, self.missed_ms))
+            .map(|index| failure_without_attempt(self.first_run(index), Reason::Missed, self.missed_ms))
     }
 
     /// The note that explains why the leader marked the period of `outcome` as missed or in doubt without attempting
@@ -277,7 +290,7 @@ impl PeriodLedger {
     }
 
     /// The range of period indexes that may have a stored [`Mark`].
-    pub(crate) fn marked(&self) -> Range<u32> {
+    pub(crate) fn recorded_indexes(&self) -> Range<u32> {
         self.first
             ..self
                 .next
@@ -289,19 +302,30 @@ impl PeriodLedger {
         self.entries.insert(entry.run.index, entry);
     }
 
+    /// Marks a period as succeeded, and returns the entry that it had while it was unfinished.
+    pub(super) fn mark_succeeded(&mut self, index: u32) -> Option<Entry> {
+        // An opened period without an entry counts as succeeded.
+        self.set(index, Mark::Opened);
+        self.entries.map_to_edit(index).remove(&index)
+    }
+
     pub(crate) fn is_closed(&self, index: u32) -> bool {
         matches!(self.mark(index), Mark::Opened | Mark::Resolved) && self.entries.at(index).is_none()
     }
 
     pub(crate) fn missed(&self) -> impl DoubleEndedIterator<Item = u32> {
-        let marked = if self.missed_ms == 0 { 0..0 } else { self.marked() };
+        let marked = if self.missed_ms == 0 {
+            0..0
+        } else {
+            self.recorded_indexes()
+        };
         marked.filter(|index| self.mark(*index) == Mark::Missed)
     }
 
     /// One outcome for each period that is an open failure: first the failed periods, then the missed ones.
     pub fn open(&self) -> impl Iterator<Item = Outcome> {
         self.entries
-            .front()
+            .without_backlog()
             .filter_map(Entry::failure)
             .chain(self.missed_failures())
     }
@@ -309,13 +333,15 @@ impl PeriodLedger {
     /// One outcome for each period that has waited too long for a parent task. These are listed with the open failures,
     /// so that the task does not look healthy.
     pub(crate) fn overdue(&self) -> impl Iterator<Item = Outcome> {
-        let overdue = self
-            .entries
-            .front()
-            .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Unmet { is_overdue: true, .. })));
+        let overdue = self.entries.without_backlog().filter(|entry| {
+            matches!(
+                entry.stage,
+                Stage::Waiting(ParentStatus::Unmet { is_overdue: true, .. })
+            )
+        });
         overdue.map(|entry| Outcome {
             verdict: Verdict::Skipped,
-            ..unsent(entry.run, Reason::WaitingForParent, entry.due_ms)
+            ..failure_without_attempt(entry.run, Reason::WaitingForParent, entry.due_ms)
         })
     }
 
@@ -323,7 +349,7 @@ impl PeriodLedger {
     pub(crate) fn oldest_unclosed(&self) -> Option<u32> {
         self.missed()
             .take(1)
-            .chain(self.entries.front().next().map(|entry| entry.run.index))
+            .chain(self.entries.without_backlog().next().map(|entry| entry.run.index))
             .min()
     }
 
@@ -339,26 +365,32 @@ impl PeriodLedger {
 
     /// The periods that wait for a parent task (one listed in `needs`), or whose parents have not been checked yet.
     pub(crate) fn unmet(&self) -> impl Iterator<Item = &Entry> {
-        self.entries
-            .front()
-            .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Unasked | Parents::Unmet { .. })))
+        self.entries.without_backlog().filter(|entry| {
+            matches!(
+                entry.stage,
+                Stage::Waiting(ParentStatus::Unchecked | ParentStatus::Unmet { .. })
+            )
+        })
     }
 
     pub(crate) fn is_unchecked(&self) -> bool {
         self.is_imported
-            || self.upkeep.as_ref().is_some_and(|upkeep| upkeep.review_ms.is_some())
+            || self
+                .metadata
+                .as_ref()
+                .is_some_and(|metadata| metadata.review_requested_ms.is_some())
             || self
                 .unmet()
-                .any(|entry| entry.stage == Stage::Waiting(Parents::Unasked))
+                .any(|entry| entry.stage == Stage::Waiting(ParentStatus::Unchecked))
     }
 
-    pub(crate) fn latest_round(&self, index: u32) -> PeriodRun {
+    pub(crate) fn latest_run(&self, index: u32) -> PeriodRun {
         self.entries
             .get(&index)
-            .map_or(self.first_round(index), |entry| entry.run)
+            .map_or(self.first_run(index), |entry| entry.run)
     }
 
-    pub(crate) fn first_round(&self, index: u32) -> PeriodRun {
+    pub(crate) fn first_run(&self, index: u32) -> PeriodRun {
         PeriodRun {
             unit: self.unit,
             index,
@@ -368,8 +400,16 @@ impl PeriodLedger {
     }
 }
 
+impl PeriodRun {
+    /// The identity of this run, from which its `webhook-id` is derived.
+    pub(super) fn identity(self) -> RunRef {
+        // The id of a period's run depends on no due time, run number or revision.
+        self.fire(0, 0).run(0)
+    }
+}
+
 /// Builds the failed outcome of a period for which no request was sent.
-pub(crate) fn unsent(run: PeriodRun, reason: Reason, at_ms: u64) -> Outcome {
+pub(crate) fn failure_without_attempt(run: PeriodRun, reason: Reason, at_ms: u64) -> Outcome {
     Outcome {
         fire: run.fire(at_ms, 0),
         revision: 1,

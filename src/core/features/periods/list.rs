@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::auxiliary::AuxKey;
 use crate::features::periods::dates::Dates;
-use crate::features::periods::ledger::{ClosedPeriod, Entry, Mark, Parents, PeriodLedger, Stage};
+use crate::features::periods::ledger::{ClosedPeriod, Entry, Mark, ParentStatus, PeriodLedger, Stage};
 use crate::features::periods::request::no_period;
 use crate::intent::Rejection;
 use crate::task::{FireKey, LiveFire, StartedBy, TaskState, TaskView};
@@ -14,53 +14,56 @@ use xcron_types::id::TaskKey;
 use xcron_types::json::{Timestamp, malformed};
 use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus, PeriodWait};
 
-/// Returns one page of the task's periods, newest first. `detail` reads the stored details of a closed period.
+const DEFAULT_PAGE_SIZE: usize = 50;
+
+/// Returns one page of the task's periods (days, weeks or months), newest first. `read_details` reads the times and
+/// note of a finished period from storage, given the key of their row.
 pub fn list_periods(
     TaskView { task, state }: &TaskView,
     query: &PeriodQuery,
     now_ms: u64,
-    detail: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
+    read_details: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
 ) -> Result<PeriodList, Rejection> {
     let ledger = state.ledger.as_deref().ok_or_else(no_period)?;
     let dates = Dates::of(task).ok_or_else(no_period)?;
 
-    // The ledger may lag behind the schedule. Also list the periods that are due but have no run yet, the past days off
-    // that have become workdays, and the periods that the schedule's end has cut off.
-    let passed = dates.passed(ledger, state, now_ms);
-    let mut unmarked_missed: Vec<u32> = dates.overlooked(ledger).collect();
-    unmarked_missed.extend(dates.cut_off(ledger, state, now_ms));
+    // The ledger may lag behind the schedule, so also list the periods that it does not record yet.
+    let due_without_run = dates.due_without_run(ledger, state, now_ms);
+    let mut missed_but_unrecorded: Vec<u32> = dates.workdays_added_too_late(ledger).collect();
+    missed_but_unrecorded.extend(dates.periods_cut_off_by_end(ledger, state, now_ms));
 
     let listing = Listing {
         key: task.id.key(),
         state,
         ledger,
         dates: Some(&dates),
-        passed,
-        unmarked_missed,
+        due_without_run,
+        missed_but_unrecorded,
         now_ms,
-        detail,
+        read_details,
     };
     listing.page(query)
 }
 
-/// Like [`list_periods`], for a task that is deleted or has lost its `period`.
+/// Returns one page of the periods that a task has left behind when it was deleted or lost its `period`, newest first.
+/// `read_details` reads the times and note of a finished period from storage, given the key of their row.
 pub fn list_retired(
     (key, state): (TaskKey, &TaskState),
     query: &PeriodQuery,
-    detail: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
+    read_details: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
 ) -> Result<PeriodList, Rejection> {
     let ledger = state.any_ledger().ok_or(Rejection::NotFound)?;
 
-    // Without a schedule, no period comes due, so the ledger alone says everything.
+    // Without a schedule, no period comes due, so neither dates nor the current time matter.
     let listing = Listing {
         key,
         state,
         ledger,
         dates: None,
-        passed: 0..0,
-        unmarked_missed: Vec::new(),
+        due_without_run: 0..0,
+        missed_but_unrecorded: Vec::new(),
         now_ms: 0,
-        detail,
+        read_details,
     };
     listing.page(query)
 }
@@ -73,19 +76,23 @@ struct Listing<'a> {
     /// `None` for a task that is deleted or has lost its `period`.
     dates: Option<&'a Dates<'a>>,
     /// The periods whose due times have passed without opening them.
-    passed: Range<u32>,
+    due_without_run: Range<u32>,
     /// The periods that count as missed although the ledger does not mark them yet, in ascending order.
-    unmarked_missed: Vec<u32>,
+    missed_but_unrecorded: Vec<u32>,
     now_ms: u64,
     /// Reads the stored details of a closed period.
-    detail: &'a dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
+    read_details: &'a dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
 }
 
 impl Listing<'_> {
     /// The page of periods that `query` asks for, newest first.
     fn page(&self, query: &PeriodQuery) -> Result<PeriodList, Rejection> {
         let unit = self.ledger.unit;
-        let page_size = query.page_size.map_or(50, |size| size.0.try_into().unwrap_or(0));
+
+        // A size that does not fit a `usize` gives an empty page.
+        let page_size = query
+            .page_size
+            .map_or(DEFAULT_PAGE_SIZE, |size| size.0.try_into().unwrap_or(0));
         let newest = match &query.page_token {
             Some(token) => parse_page_token(unit, token)?,
             None => u32::MAX,
@@ -93,7 +100,7 @@ impl Listing<'_> {
 
         let mut list = PeriodList::default();
         list.first = unit.label(self.ledger.first);
-        list.open = (self.ledger.open().count() + self.unmarked_missed.len()) as u64;
+        list.open = (self.ledger.open().count() + self.missed_but_unrecorded.len()) as u64;
 
         for index in self.indexes().rev().filter(|index| *index <= newest) {
             let Some(state) = self.state_of(index) else { continue };
@@ -117,8 +124,12 @@ impl Listing<'_> {
         let ledger = self.ledger;
         let before_first = ledger.entries.range(..ledger.first).map(|(index, _)| *index);
 
-        let missed_end = self.unmarked_missed.last().map_or(0, |last| last + 1);
-        let end = ledger.marked().end.max(self.passed.end).max(missed_end);
+        let missed_end = self.missed_but_unrecorded.last().map_or(0, |last| last + 1);
+        let end = ledger
+            .recorded_indexes()
+            .end
+            .max(self.due_without_run.end)
+            .max(missed_end);
         before_first.chain(ledger.first..end)
     }
 
@@ -129,19 +140,22 @@ impl Listing<'_> {
         }
 
         match self.ledger.mark(index) {
-            // A period that was given a run keeps its entry until it is done.
+            // The period has had a run, and is no longer among the unfinished entries above.
             Mark::Opened => Some(PeriodState::Succeeded),
             Mark::Resolved => Some(PeriodState::Resolved),
             Mark::Missed => Some(PeriodState::Missed),
-            Mark::Unopened => {
-                if self.passed.contains(&index) && self.dates?.owes(self.ledger, index) {
-                    Some(PeriodState::Waiting)
-                } else if self.unmarked_missed.binary_search(&index).is_ok() {
-                    Some(PeriodState::Missed)
-                } else {
-                    None
-                }
-            }
+            Mark::Unopened => self.state_of_unrecorded(index),
+        }
+    }
+
+    /// The state of a period that the ledger does not record yet. `None` if it is a day off, or is not due.
+    fn state_of_unrecorded(&self, index: u32) -> Option<PeriodState> {
+        if self.due_without_run.contains(&index) && self.dates?.must_process(self.ledger, index) {
+            Some(PeriodState::Waiting)
+        } else if self.missed_but_unrecorded.binary_search(&index).is_ok() {
+            Some(PeriodState::Missed)
+        } else {
+            None
         }
     }
 
@@ -162,23 +176,22 @@ impl Listing<'_> {
         let mut status = PeriodStatus::new(self.ledger.unit.label(index), period_state);
         if let Some(details) = self.details(index) {
             let (start_ms, end_ms) = details.span_ms;
-            status.start = known_time(start_ms);
-            status.end = known_time(end_ms);
-            status.ended_at = known_time(details.at_ms);
-            // The id of a period's run depends on no due time, run number or revision.
-            status.fire_id = Some(details.run.fire(0, 0).id(self.key, 0).to_string());
+            status.start = timestamp_unless_zero(start_ms);
+            status.end = timestamp_unless_zero(end_ms);
+            status.ended_at = timestamp_unless_zero(details.at_ms);
+            status.fire_id = Some(details.run.identity().id(self.key).to_string());
             status.note = details.note;
         }
 
+        // A period has an entry from the creation of its run until it is done.
         let Some(entry) = self.ledger.entries.get(&index) else {
-            // A waiting period without an entry has yet to be opened.
             if period_state == PeriodState::Waiting {
                 let cause = if self.state.pause.is_some() {
                     "pause"
                 } else {
                     "due_time"
                 };
-                status.waits_for = Some(period_wait(cause, None));
+                status.waits_for = Some(wait_for(cause));
             }
             return status;
         };
@@ -191,7 +204,7 @@ impl Listing<'_> {
         }
 
         if let Some(retrying) = self.state.retrying().find(|live| live.fire == entry.fire()) {
-            status.retry_at = known_time(retrying.at_ms());
+            status.retry_at = timestamp_unless_zero(retrying.at_ms());
             status.in_doubt |= retrying.is_in_doubt();
         }
 
@@ -211,7 +224,7 @@ impl Listing<'_> {
         }
 
         // The rows of closed periods form a ring buffer, so this one may hold another period.
-        let stored = (self.detail)(&ClosedPeriod::row(self.key, index));
+        let stored = (self.read_details)(&ClosedPeriod::row(self.key, index));
         stored.filter(|closed| closed.run.index == index)
     }
 }
@@ -249,7 +262,8 @@ pub fn started_by(state: &TaskState, request: u128) -> Option<FireKey> {
 
 /// The reason why the period of `entry` has not started. `None` if it is running or has failed.
 fn wait_reason(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: u64) -> Option<PeriodWait> {
-    let has_started = |live: &LiveFire| live.attempts > 0 || (live.at_ms() <= now_ms && !state.must_stay(live));
+    let is_blocked = |run: &LiveFire| state.must_stay(run);
+    let has_started = |run: &LiveFire| run.attempts > 0 || (run.at_ms() <= now_ms && !is_blocked(run));
     let live = state.live.iter().find(|live| live.fire == entry.fire());
     if entry.failure().is_some() || live.is_some_and(has_started) {
         return None;
@@ -257,26 +271,29 @@ fn wait_reason(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: 
 
     // The task is deleted or has lost its `period`, so the period waits for a new definition.
     if state.retired_ledger.is_some() {
-        return Some(period_wait("definition", None));
+        return Some(wait_for("definition"));
     }
 
-    if let Stage::Waiting(Parents::Unmet { task, unmet, .. }) = &entry.stage {
-        let mut wait = period_wait("parent", unmet.period.clone());
+    if let Stage::Waiting(ParentStatus::Unmet { task, unmet, .. }) = &entry.stage {
+        let mut wait = wait_for_period("parent", unmet.period.clone());
         wait.task = Some(task.clone());
         return Some(wait);
     }
-    if entry.stage == Stage::Waiting(Parents::Unasked) {
-        return Some(period_wait("parent", None));
+    if entry.stage == Stage::Waiting(ParentStatus::Unchecked) {
+        return Some(wait_for("parent"));
     }
 
     if ledger.in_order
         && let Some(oldest) = ledger.oldest_unclosed()
         && oldest < entry.run.index
     {
-        return Some(period_wait("earlier_period", Some(ledger.unit.label(oldest))));
+        return Some(wait_for_period("earlier_period", Some(ledger.unit.label(oldest))));
     }
-    if let Some((index, _)) = ledger.doubt {
-        return Some(period_wait("job_in_doubt", Some(ledger.unit.label(index))));
+    if let Some(job) = ledger.silent_job {
+        return Some(wait_for_period(
+            "job_in_doubt",
+            Some(ledger.unit.label(job.period_index)),
+        ));
     }
 
     // "end" means that the period itself is not over yet, and "turn" that only other runs are ahead of it.
@@ -287,17 +304,21 @@ fn wait_reason(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: 
     } else {
         "turn"
     };
-    Some(period_wait(cause, None))
+    Some(wait_for(cause))
 }
 
-fn period_wait(cause: &str, awaited_period: Option<String>) -> PeriodWait {
+fn wait_for_period(cause: &str, awaited_period: Option<String>) -> PeriodWait {
     let mut wait = PeriodWait::default();
     wait.cause = cause.into();
     wait.period = awaited_period;
     wait
 }
 
+fn wait_for(cause: &str) -> PeriodWait {
+    wait_for_period(cause, None)
+}
+
 /// Converts a time of the ledger, in which 0 means unknown.
-fn known_time(at_ms: u64) -> Option<Timestamp> {
+fn timestamp_unless_zero(at_ms: u64) -> Option<Timestamp> {
     (at_ms != 0).then(|| Timestamp::from_millis(at_ms))
 }

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use crate::features::periods::dates::Dates;
-use crate::features::periods::due::maintenance_op;
-use crate::features::periods::ledger::{Entry, Mark, Parents, Stage, Unmet};
+use crate::features::periods::due::leader_op;
+use crate::features::periods::ledger::{Entry, Mark, ParentStatus, Stage, Unmet};
 use crate::op::Op;
 use crate::op::period::Change;
 use crate::task::{Task, TaskState};
-use xcron_schedule::{Day, steps};
+use xcron_schedule::Day;
 use xcron_types::id::{Namespace, TaskId, TaskKey};
 use xcron_types::limits::ANCESTORS_MAX;
 
@@ -31,8 +31,10 @@ pub struct Question {
 pub type ParentAnswers = BTreeMap<Question, Option<Unmet>>;
 
 impl Question {
-    /// Finds the parent task's oldest period within the dates `from..to` that has neither succeeded nor been resolved.
-    /// `None` means that there is none, so the child task may start.
+    /// Answers a child task's question whether its `parent` has finished the dates `from..to`. Returns the parent's
+    /// oldest period in that range that has neither succeeded nor been resolved, or `None` if the child may start.
+    ///
+    /// The period's due time, from which the child's wait is timed, is 0 if it is unknown.
     pub fn answer(&self, parent: Option<(&Task, &TaskState)>) -> Option<Unmet> {
         // A parent that is missing or has no `period` blocks its children.
         let Some((task, state)) = parent else {
@@ -47,11 +49,11 @@ impl Question {
         let schedule_end = dates.first_period_after_end(ledger, state).unwrap_or(u32::MAX);
         let blocking = (first..=last).find(|index| match ledger.mark(*index) {
             // A period without a run blocks the child only if the parent still has to run it.
-            Mark::Unopened => *index < schedule_end && dates.owes(ledger, *index),
+            Mark::Unopened => *index < schedule_end && dates.must_process(ledger, *index),
             _ => !ledger.is_closed(*index),
         })?;
 
-        let scheduled_ms = steps::quickly(|| dates.due_of(blocking)).flatten();
+        let scheduled_ms = dates.due_ms_within_search_budget(blocking);
         let due_ms = match ledger.entries.get(&blocking) {
             Some(entry) => {
                 // A due time from before the parent existed does not make the parent late.
@@ -100,7 +102,7 @@ pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u6
         let end = ledger.unit.first_day(entry.run.index + 1);
         let status = match judged.find_blocker(&parents, entry.from, end, answers) {
             Some((parent, unmet)) => judged.record_wait(entry, parent, unmet, rule.alert_after_ms, now_ms),
-            None => Parents::Met,
+            None => ParentStatus::Met,
         };
 
         let is_stored = matches!(&entry.stage, Stage::Waiting(stored) if *stored == status);
@@ -111,7 +113,7 @@ pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u6
 
     // A parent that has not responded yet may still block a period, so store nothing until all have.
     if !updates.is_empty() && judged.unanswered.is_empty() {
-        judged.op = Some(maintenance_op(task, ledger, now_ms, Change::Parents(updates)));
+        judged.op = Some(leader_op(task, ledger, now_ms, Change::Parents(updates)));
     }
     judged
 }
@@ -151,31 +153,39 @@ impl Judged {
         blocker
     }
 
-    /// Returns the status of a period that `parent` blocks, and records when that wait will become overdue.
-    fn record_wait(&mut self, entry: &Entry, parent: &str, unmet: &Unmet, alert_after_ms: u64, now_ms: u64) -> Parents {
+    /// Returns the status of the child task's period `entry`, which waits for `parent_period` of the task `parent`.
+    /// Also records when that wait will become overdue.
+    fn record_wait(
+        &mut self,
+        entry: &Entry,
+        parent: &str,
+        parent_period: &Unmet,
+        alert_after_ms: u64,
+        now_ms: u64,
+    ) -> ParentStatus {
         // An edit can give the parent's period a later due time, which must not make an overdue child look healthy.
         if let Stage::Waiting(stored) = &entry.stage
-            && let Parents::Unmet {
+            && let ParentStatus::Unmet {
                 task,
                 unmet: awaited,
                 is_overdue: true,
             } = stored
             && task == parent
-            && awaited.period == unmet.period
+            && awaited.period == parent_period.period
         {
             return stored.clone();
         }
 
-        let waiting_since_ms = unmet.due_ms.max(entry.due_ms).max(entry.not_before_ms);
+        let waiting_since_ms = parent_period.due_ms.max(entry.due_ms).max(entry.not_before_ms);
         let alert_ms = waiting_since_ms + alert_after_ms;
         let is_overdue = alert_ms <= now_ms;
         if !is_overdue && self.alert_ms.is_none_or(|earliest_ms| alert_ms < earliest_ms) {
             self.alert_ms = Some(alert_ms);
         }
 
-        Parents::Unmet {
+        ParentStatus::Unmet {
             task: parent.to_owned(),
-            unmet: unmet.clone(),
+            unmet: parent_period.clone(),
             is_overdue,
         }
     }

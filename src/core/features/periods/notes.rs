@@ -16,7 +16,7 @@ const RECENT_DAYS: i64 = 14;
 const DATES_NAMED: usize = 12;
 
 /// Joins labels with commas for a message. A long list is shortened to its first labels, its last label and the total.
-pub(crate) fn named(labels: &[String]) -> String {
+pub(crate) fn join_labels(labels: &[String]) -> String {
     match labels {
         [.., last] if labels.len() > DATES_NAMED => format!(
             "{}, ... {last} ({} in all)",
@@ -33,7 +33,7 @@ fn is_template_without_period(task: &Definition) -> bool {
 
 /// Whether the task is recurring, has no `period`, and formats a date from `{{due}}`. Moving a run of such a task
 /// changes the date that it processes.
-pub(crate) fn renders_date(task: &Definition) -> bool {
+pub(crate) fn sends_formatted_due_date(task: &Definition) -> bool {
     is_template_without_period(task) && uses_due_date(&task.callback, |_| true)
 }
 
@@ -44,7 +44,7 @@ pub fn clock_of(task: &Definition) -> Option<LocalClock> {
 /// Warns if the task's calendar can make it repeat or drop a date that it formats from `{{due}}`.
 pub(crate) fn of_definition(task: &Definition, language: Language) -> Option<String> {
     let calendar = task.bounds.calendar.as_ref()?;
-    if !renders_date(task) {
+    if !sends_formatted_due_date(task) {
         return None;
     }
 
@@ -74,7 +74,7 @@ pub fn of_backfill(task: &Definition) -> Option<String> {
             "A backfill does not move `last_success`, so the window of a scheduled run may include these times too. {ADVICE}"
         ));
     }
-    renders_date(task)
+    sends_formatted_due_date(task)
         .then(|| format!("A backfill sends each date under a new webhook-id, even if it is done. {ADVICE}"))
 }
 
@@ -87,7 +87,9 @@ pub fn of_calendar(
     new: &BusinessDays,
     now_ms: u64,
 ) -> Vec<String> {
-    let today = clock_of(&task.definition).map(|clock| clock.day(now_ms));
+    let local_clock = clock_of(&task.definition);
+    let today = local_clock.map(|clock| clock.day(now_ms));
+    let has_been_due = state.dues_past > 0;
     let is_changed = |day: Day| old.has(day) != new.has(day);
     let mut dates_by_effect = BTreeMap::<String, Vec<String>>::new();
 
@@ -104,10 +106,11 @@ pub fn of_calendar(
             }
         }
     } else if let Some(today) = today
-        && renders_date(&task.definition)
-        && state.dues_past > 0
+        && sends_formatted_due_date(&task.definition)
+        && has_been_due
     {
-        // A task without `period` has no record of its dates, so warn of every recent one that changes.
+        // The task takes its date from a `{{due}}` placeholder and keeps no record of those dates, so warn of every
+        // recent one that changes.
         let recent = (today.0 - RECENT_DAYS..=today.0).map(Day);
         for day in recent.filter(|day| is_changed(*day)) {
             let effect = format!(
@@ -119,7 +122,7 @@ pub fn of_calendar(
 
     dates_by_effect
         .iter()
-        .map(|(effect, dates)| format!("Task {}, {}: {effect}", task.id.id(), named(dates)))
+        .map(|(effect, dates)| format!("Task {}, {}: {effect}", task.id.id(), join_labels(dates)))
         .collect()
 }
 
@@ -136,6 +139,8 @@ fn effect_on_period(ledger: &PeriodLedger, index: u32, new: &BusinessDays) -> Op
         };
     }
 
+    // Calendars often lose their past holidays when a new year is imported. A past day off therefore needs a run only
+    // if it is explicitly listed in `workdays`.
     if mark == Mark::Unopened && !new.workdays.contains(&day) {
         let effect =
             "this was a day off when it passed, so it is not owed. To run it anyway, use 'xcron task run --period'.";

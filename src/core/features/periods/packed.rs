@@ -3,13 +3,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::features::periods::ledger::{Entries, PeriodLedger, Ranges, Upkeep};
+use crate::features::periods::ledger::{Entries, LedgerMetadata, PeriodLedger, Ranges};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackedLedger {
     head: PeriodLedger,
     entries: Ranges,
-    upkeep: Upkeep,
+    metadata: LedgerMetadata,
 }
 
 impl PackedLedger {
@@ -17,14 +17,14 @@ impl PackedLedger {
         Self {
             head: ledger.head(),
             entries: ledger.entries.pack(),
-            upkeep: ledger.upkeep.clone().unwrap_or_default(),
+            metadata: ledger.metadata.clone().unwrap_or_default(),
         }
     }
 
     pub(crate) fn unpack(&self) -> Box<PeriodLedger> {
         let mut ledger = Box::new(self.head.clone());
         ledger.entries = Entries::unpack(self.entries.clone());
-        ledger.upkeep = Some(self.upkeep.clone());
+        ledger.metadata = Some(self.metadata.clone());
         ledger
     }
 }

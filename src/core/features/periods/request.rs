@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use crate::features::periods::dates::Dates;
 use crate::features::periods::due::op;
-use crate::features::periods::ledger::{Entry, Mark, Parents, PeriodLedger, Stage};
+use crate::features::periods::ledger::{Entry, Mark, ParentStatus, PeriodLedger, Stage};
 use crate::intent::{Intent, Rejection};
 use crate::op::ledger::Action;
 use crate::op::period::Change;
@@ -66,8 +66,8 @@ pub(crate) fn decide(
         }
         Intent::Resolve(id, note) => context.resolve(context.failed_period(key, id, retrying)?, note)?,
         Intent::ResolvePeriod(label, note) => context.resolve(context.parse_label(label)?, note)?,
-        // A plain request to run the task names no period, and gets the oldest failed or missed one that is not in
-        // doubt.
+        // Only `Intent::Run` remains, which names no period. Run the oldest failed or missed one, except those whose
+        // work may have been done anyway.
         _ => Change::Start(vec![context.entry_for_request(&RunPeriod::default())?]),
     };
 
@@ -141,7 +141,7 @@ impl<'a> RequestContext<'a> {
 
         // A period that has been opened remains valid if the calendar later makes it a day off.
         let was_opened = index >= self.ledger.first && self.ledger.mark(index) != Mark::Unopened;
-        if !was_opened && !self.dates.exists(index) {
+        if !was_opened && !self.dates.is_in_calendar(index) {
             return Err(invalid(format!("{label} is not a business day of the task's calendar")));
         }
 
@@ -192,9 +192,11 @@ impl<'a> RequestContext<'a> {
             ..
         } = self;
         index < ledger.next
-            || dates.passed(ledger, state, *now_ms).contains(&index)
-            || !dates.owes(ledger, index)
-            || dates.cut_off(ledger, state, *now_ms).any(|cut_off| cut_off == index)
+            || dates.due_without_run(ledger, state, *now_ms).contains(&index)
+            || !dates.must_process(ledger, index)
+            || dates
+                .periods_cut_off_by_end(ledger, state, *now_ms)
+                .any(|cut_off| cut_off == index)
     }
 
     /// The failed and missed periods that a request may run without naming them. Excludes periods in doubt, whose work
@@ -202,7 +204,7 @@ impl<'a> RequestContext<'a> {
     fn runnable_failures(&self) -> BTreeSet<u32> {
         let open = self.ledger.open().filter(|failed| !failed.is_in_doubt());
         open.filter_map(|failed| Some(failed.fire.trigger.period()?.index))
-            .chain(self.dates.overlooked(self.ledger))
+            .chain(self.dates.workdays_added_too_late(self.ledger))
             .collect()
     }
 
@@ -217,7 +219,7 @@ impl<'a> RequestContext<'a> {
     /// Builds the entry for a new run of period `index`. An unfinished period keeps its round (the number that tells a
     /// deliberate rerun from the first run), start time and end time.
     fn entry(&self, index: u32, by: StartedBy) -> Entry {
-        let fresh = self.dates.entry(self.ledger, index, self.now_ms);
+        let fresh = self.dates.new_entry(self.ledger, index, self.now_ms);
 
         let mut entry = match self.ledger.entries.get(&index) {
             None => fresh,
@@ -277,7 +279,7 @@ impl<'a> RequestContext<'a> {
             entry.not_before_ms = 0;
         }
         if ignores_needs {
-            entry.stage = Stage::Waiting(Parents::Ignored);
+            entry.stage = Stage::Waiting(ParentStatus::Ignored);
         }
         if let Some(note) = &request.note {
             entry.note.clone_from(note);

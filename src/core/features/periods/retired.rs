@@ -12,7 +12,7 @@
 //! deploy restores it on Wednesday, the periods of the two runs in between are marked as in doubt, because those runs
 //! may have done their work.
 
-use crate::apply::fire::cancel;
+use crate::apply::failures::cancel_runs;
 use crate::apply::{Batch, Tally, View};
 use crate::features::periods::advance::{close, resolve};
 use crate::features::periods::ledger::{Entry, Stage};
@@ -20,7 +20,7 @@ use crate::op::job::JobTicket;
 use crate::op::ledger::Action;
 use crate::op::{AttemptResult, Op, Stamp};
 use crate::reason::Reason;
-use crate::task::{FireKey, Life, LiveFire, TaskState, Trigger, Verdict};
+use crate::task::{FireKey, Life, LiveFire, Outcome, TaskState, Trigger, Verdict};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::LEDGER_KEPT_MS;
 
@@ -47,18 +47,11 @@ impl TaskState {
             return;
         };
 
-        // Only the leader knows which attempts it has sent without recording them, so set no limit on those.
-        let unrecorded_to_ms = u64::MAX;
-        let in_doubt: Vec<FireKey> = self
-            .live
-            .iter()
-            .filter(|live| live.is_in_doubt() || self.may_be_in_flight(live, at_ms, unrecorded_to_ms))
-            .map(|live| live.fire)
-            .collect();
+        let in_doubt = self.runs_possibly_at_receiver(at_ms);
 
         let first_cancelled = self.outcomes.len();
-        let keeps_run = |live: &LiveFire| live.fire.trigger.period().is_none();
-        cancel(self, keeps_run, None, (at_ms, reason), tally);
+        let is_period_run = |run: &LiveFire| run.fire.trigger.period().is_some();
+        cancel_runs(self, is_period_run, (at_ms, reason), tally);
 
         // Each cancelled run leaves its period failed, so that the period is not forgotten.
         for outcome in &mut self.outcomes[first_cancelled..] {
@@ -71,13 +64,26 @@ impl TaskState {
         }
 
         // Note the revision that retired the ledger, and drop the pending work that needs a schedule.
-        let upkeep = ledger.upkeep.get_or_insert_default();
-        upkeep.revision = self.revision;
-        upkeep.starts_passed = false;
-        upkeep.end = None;
+        let metadata = ledger.metadata.get_or_insert_default();
+        metadata.activated_or_retired_revision = self.revision;
+        metadata.catches_up_at_once = false;
+        metadata.unhandled_schedule_end = None;
 
+        // The task's list of failures was only derived from the ledger, which keeps them.
         self.failed = Vec::new();
         self.retired_ledger = Some(ledger);
+    }
+
+    /// The unfinished runs that a receiver may be working on at `at_ms`, or may have completed.
+    fn runs_possibly_at_receiver(&self, at_ms: u64) -> Vec<FireKey> {
+        // Only the leader knows up to which due time it has sent attempts without recording them, so assume any.
+        let unrecorded_to_ms = u64::MAX;
+
+        self.live
+            .iter()
+            .filter(|run| run.is_in_doubt() || self.may_be_in_flight(run, at_ms, unrecorded_to_ms))
+            .map(|run| run.fire)
+            .collect()
     }
 
     /// The retired ledger's entry for the period of `fire`. `None` if the period is closed, or `fire` belongs to
@@ -98,7 +104,7 @@ impl<V: View> Batch<'_, V> {
     ///
     /// Records late successes, and the due times of runs made without `period`. If `period` returns, those times show
     /// which periods may be done already.
-    pub(crate) fn follow_retired(
+    pub(crate) fn update_retired_ledger(
         &mut self,
         key: TaskKey,
         op: &Op<'_>,
@@ -112,22 +118,21 @@ impl<V: View> Batch<'_, V> {
         };
 
         for outcome in state.outcomes.iter().skip(first_new_outcome) {
-            // A cancelled run may have had its first request in flight.
-            let may_have_run = outcome.attempts > 0 || (outcome.verdict == Verdict::Cancelled && outcome.is_undone());
-            let is_without_period = !matches!(outcome.fire.trigger, Trigger::Period(_) | Trigger::Result);
-
-            if may_have_run && is_without_period {
-                let due_ms = outcome.fire.due_ms;
-                ledger.upkeep.get_or_insert_default().add_plain_runs((due_ms, due_ms));
+            if may_have_run_without_period(outcome) {
+                let range_ms = (outcome.fire.due_ms, outcome.fire.due_ms);
+                ledger
+                    .metadata
+                    .get_or_insert_default()
+                    .add_runs_without_period(range_ms);
             }
         }
 
         // A request that was in flight when the ledger was retired can still close its period.
-        if let Op::Attempted(settle, _) = op
-            && settle.result == AttemptResult::Delivered
+        if let Op::Attempted(attempt, _) = op
+            && attempt.result == AttemptResult::Delivered
         {
             let has_succeeded = true;
-            self.record_retired(key, settle.of.fire, has_succeeded, settle.at_ms)?;
+            self.record_retired(key, attempt.of.fire, has_succeeded, attempt.at_ms)?;
         }
         Ok(())
     }
@@ -184,7 +189,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         }
 
-        let run = ledger.latest_round(index);
+        let run = ledger.latest_run(index);
         let closed = match note {
             Some(note) => resolve(ledger, index, note, at_ms),
             None => close(ledger, run, at_ms),
@@ -195,7 +200,7 @@ impl<V: View> Batch<'_, V> {
             state.expire_ms = state.expire_ms.max(Some(at_ms + LEDGER_KEPT_MS));
         }
 
-        self.keep_closed(key, closed)?;
+        self.store_closed_periods(key, closed)?;
         Ok(true)
     }
 
@@ -210,11 +215,19 @@ impl<V: View> Batch<'_, V> {
         };
 
         if state.life == Life::Deleted {
-            state.expire_ms = Some(ledger.reserved_ms);
+            state.expire_ms = Some(ledger.id_reserved_until_ms);
             self.expire(key, at_ms)?;
         }
 
         self.drop_ledger(key, &ledger)?;
         Ok(true)
     }
+}
+
+/// Whether the task's callback may have been sent for this outcome, without belonging to a period.
+fn may_have_run_without_period(outcome: &Outcome) -> bool {
+    // A run that was due when it was cancelled may have had its first request in flight.
+    let may_have_run = outcome.attempts > 0 || (outcome.verdict == Verdict::Cancelled && outcome.is_undone());
+
+    may_have_run && !matches!(outcome.fire.trigger, Trigger::Period(_) | Trigger::Result)
 }

@@ -1,43 +1,46 @@
 //! Computes a *review*: the ledger changes that need time zone data, which replicas therefore leave to the leader.
-//! Pending requests are in [`super::ledger::Upkeep`].
+//! Pending requests are in [`super::ledger::LedgerMetadata`].
 
 use crate::features::periods::dates::Dates;
-use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, unsent};
-use crate::op::period::Review;
+use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, failure_without_attempt};
+use crate::op::period::{DuePeriods, Review};
 use crate::reason::Reason;
 use crate::task::{Outcome, TaskState};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
 /// Computes which periods are skipped or put in doubt when a task that was deleted or had lost its `period` takes its
 /// old period ledger back into use. Also applies these changes to `ledger`, so pass a copy.
-pub(super) fn apply_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
+pub(super) fn review_reactivation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
     let mut review = Review::default();
-    let upkeep = match &ledger.upkeep {
-        Some(upkeep) if upkeep.review_ms.is_some() => upkeep.clone(),
+
+    // Taking a ledger back into use requests a review, so without a request there is nothing to do.
+    let metadata = match &ledger.metadata {
+        Some(metadata) if metadata.review_requested_ms.is_some() => metadata.clone(),
         _ => return review,
     };
 
     // The periods before the new definition's `period.first` count as resolved.
-    for index in upkeep.skipped {
-        if dates.needs_opening(ledger, index) {
+    for index in metadata.skipped_periods {
+        if dates.awaits_first_run(ledger, index) {
             ledger.set(index, Mark::Resolved);
             review.skipped.push(index);
         }
     }
 
     // Runs that the task made without `period` may have done the work of the periods of their due times.
-    for (first_ms, last_ms) in upkeep.plain_runs_ms {
-        for index in dates.reached_by(first_ms, last_ms) {
+    for (first_ms, last_ms) in metadata.runs_without_period_ms {
+        for index in dates.periods_processed_between(first_ms, last_ms) {
             // Two series of runs can reach the same period.
             let is_listed = review.in_doubt.last().is_some_and(|last| last.run.index >= index);
-            if is_listed || ledger.is_closed(index) || !dates.is_period_of(ledger, index) {
+            if is_listed || ledger.is_closed(index) || !dates.has_or_needs_run(ledger, index) {
                 continue;
             }
 
             let note = "The task ran without `period` when this was due, so check whether the work is done.";
             match mark_failed(dates, ledger, index, Reason::Unknown, note.to_owned(), now_ms) {
                 Some(entry) => review.in_doubt.push(entry),
-                None => review.opened.missed.push(index),
+                // The ledger has no room for another failed period, so this one was marked as missed.
+                None => review.due_periods.missed.push(index),
             }
         }
     }
@@ -48,35 +51,47 @@ pub(super) fn apply_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, n
 /// Computes all changes to a task's period ledger that are pending after an edit, a resume, a calendar change or the
 /// end of the schedule. Returns `None` if there are none, or if the ledger is still in the format of release 0.3.0.
 pub(super) fn full_review(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Option<Review> {
-    let upkeep = ledger.upkeep.as_ref()?;
-    let late_workdays: Vec<u32> = dates.overlooked(ledger).collect();
+    let metadata = ledger.metadata.as_ref()?;
+    let late_workdays: Vec<u32> = dates.workdays_added_too_late(ledger).collect();
     let has_ended = state.ledger_end_ms().is_some_and(|end_ms| end_ms <= now_ms);
-    if upkeep.review_ms.is_none() && !has_ended && late_workdays.is_empty() {
+    if metadata.review_requested_ms.is_none() && !has_ended && late_workdays.is_empty() {
         return None;
     }
 
     // Each step changes a copy of the ledger, so that later steps see its result.
     let mut ledger = ledger.clone();
-    let mut review = apply_continuation(dates, &mut ledger, now_ms);
+    let mut review = review_reactivation(dates, &mut ledger, now_ms);
     review.has_ended = has_ended;
+
+    // These are past days off that the calendar has turned into workdays after the task had moved on.
     for index in late_workdays {
         add_late_workday(&mut review, dates, &mut ledger, index, now_ms);
     }
 
-    // After a resume or a schedule change, the periods of past due times start at once.
-    let due_ms = if upkeep.starts_passed {
-        catch_up_due_ms(dates, &ledger, state, now_ms)
-    } else {
-        None
-    };
-    let mut opened = dates.opened(&ledger, due_ms, dates.rule.catch_up.into());
-    opened.missed.append(&mut review.opened.missed);
+    // The steps above start no periods, but may have missed some. Those follow the ones that the catch-up misses.
+    let mut missed_so_far = review.due_periods.missed;
+    review.due_periods = periods_to_catch_up(dates, &ledger, state, now_ms);
+    review.due_periods.missed.append(&mut missed_so_far);
+
     if has_ended {
-        opened.missed.extend(dates.cut_off(&ledger, state, now_ms));
+        review
+            .due_periods
+            .missed
+            .extend(dates.periods_cut_off_by_end(&ledger, state, now_ms));
     }
 
-    review.opened = opened;
     Some(review)
+}
+
+/// The periods that a review starts or misses. After a resume or a schedule change, those of past due times start at
+/// once.
+fn periods_to_catch_up(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> DuePeriods {
+    let due_ms = match &ledger.metadata {
+        Some(metadata) if metadata.catches_up_at_once => catch_up_due_ms(dates, ledger, state, now_ms),
+        _ => None,
+    };
+
+    dates.due_periods(ledger, due_ms, dates.rule.catch_up.into())
 }
 
 /// Records a past day off that has become a workday as missed, with a note that names the period which covered its
@@ -91,7 +106,7 @@ fn add_late_workday(review: &mut Review, dates: &Dates<'_>, ledger: &mut PeriodL
     let note = format!("Period {label} has already covered the hours of this date.");
     match mark_failed(dates, ledger, index, Reason::Missed, note, now_ms) {
         Some(entry) => review.late_workdays.push(entry),
-        None => review.opened.missed.push(index),
+        None => review.due_periods.missed.push(index),
     }
 }
 
@@ -107,7 +122,7 @@ fn catch_up_due_ms(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, 
         0 => now_ms,
         original_ms => now_ms.min(original_ms - 1),
     };
-    dates.last_owed(ledger, until_ms)
+    dates.latest_applicable_due_ms(ledger, until_ms)
 }
 
 /// Marks a period as failed without an attempt, and returns its entry. If the ledger has no room for the entry, marks
@@ -126,11 +141,13 @@ fn mark_failed(
         return None;
     }
 
-    let mut entry = existing.unwrap_or_else(|| dates.entry(ledger, index, now_ms));
+    let mut entry = existing.unwrap_or_else(|| dates.new_entry(ledger, index, now_ms));
     entry.note = note;
+
+    // With an unknown result, the work may be done. The flag keeps the period from being retried unchecked.
     entry.stage = Stage::Failed(Outcome {
         has_reported_doubt: reason == Reason::Unknown,
-        ..unsent(entry.run, reason, now_ms)
+        ..failure_without_attempt(entry.run, reason, now_ms)
     });
 
     ledger.insert(entry.clone());

@@ -11,7 +11,7 @@ pub struct PeriodRule {
     pub unit: Unit,
     /// The negated `period.offset`: how many periods a run looks back. With 1, the daily run on 3 March processes 2
     /// March.
-    pub(crate) lag: u8,
+    pub(crate) periods_back: u8,
     pub(crate) first: Option<u32>,
     pub(crate) catch_up: u16,
     pub(crate) in_order: bool,
@@ -24,7 +24,9 @@ pub struct PeriodRule {
 /// The ledger that a task starts with if it has none yet. An import or the leader supplies it, so comparisons of
 /// definitions ignore it.
 #[derive(Clone, Debug, Default, Eq, Serialize, Deserialize)]
-pub(crate) struct InitialLedger(pub(crate) Option<Box<PeriodLedger>>);
+pub(crate) struct InitialLedger {
+    pub(crate) ledger: Option<Box<PeriodLedger>>,
+}
 
 impl PartialEq for InitialLedger {
     fn eq(&self, _: &Self) -> bool {
@@ -34,6 +36,6 @@ impl PartialEq for InitialLedger {
 
 impl PeriodRule {
     pub fn is_imported(&self) -> bool {
-        self.initial.0.as_ref().is_some_and(|ledger| ledger.is_imported)
+        self.initial.ledger.as_ref().is_some_and(|ledger| ledger.is_imported)
     }
 }

@@ -2,10 +2,10 @@
 
 use crate::features::periods::dates::Dates;
 use crate::features::periods::due::op;
-use crate::features::periods::ledger::{ClosedPeriod, Mark, Parents, PeriodLedger, RestoredLedgers, Stage, Unmet};
+use crate::features::periods::ledger::{ClosedPeriod, Mark, ParentStatus, PeriodLedger, RestoredLedgers, Stage, Unmet};
 use crate::form::read;
 use crate::op::Stamp;
-use crate::op::period::{Change, Tick};
+use crate::op::period::{Change, ConsumedDueTimes, ScheduleAdvance};
 use crate::task::testing::task;
 use xcron_schedule::period::Unit;
 
@@ -26,10 +26,10 @@ fn stored_bytes_and_ids_are_frozen() {
     let json = br#"{"schedule":{"cron":"0 1 * * *"},"period":{"unit":"day"},"needs":{"tasks":["p"]},"callback":{"url":"http://x/"}}"#;
     let task = task("t", read::whole(json, "default", DUE_MS).expect("valid"));
     let mut ledger = PeriodLedger::new(Unit::Day, Unit::Day.parse("2027-03-01").expect("a date"));
-    let opened = Dates::of(&task)
+    let due_periods = Dates::of(&task)
         .expect("it has `period`")
-        .opened(&ledger, Some(DUE_MS), 1);
-    let mut entry = opened.entries[0].clone();
+        .due_periods(&ledger, Some(DUE_MS), 1);
+    let mut entry = due_periods.entries[0].clone();
     let closed = ClosedPeriod {
         run: entry.run,
         span_ms: entry.span_ms,
@@ -37,18 +37,21 @@ fn stored_bytes_and_ids_are_frozen() {
         note: "n".to_owned(),
     };
     let id = entry.fire().id(task.id.key(), 5).to_string();
-    entry.stage = Stage::Waiting(Parents::Unmet {
+    entry.stage = Stage::Waiting(ParentStatus::Unmet {
         task: "p".to_owned(),
         unmet: Unmet::default(),
         is_overdue: true,
     });
     ledger.insert(entry);
-    ledger.set(opened.missed[0], Mark::Missed);
+    ledger.set(due_periods.missed[0], Mark::Missed);
     let change = Change::Open(
-        opened,
-        Some(Tick {
+        due_periods,
+        Some(ConsumedDueTimes {
             due_ms: 2,
-            advance: Some((1, Some(3))),
+            schedule_advance: Some(ScheduleAdvance {
+                passed_count: 1,
+                next_due_ms: Some(3),
+            }),
         }),
     );
     let op = op(&task, &ledger, Stamp { request: 0, at_ms: 4 }, change);

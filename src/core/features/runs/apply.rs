@@ -42,7 +42,7 @@ impl<V: View> Batch<'_, V> {
         if outcome.fire.trigger == Trigger::Result {
             return Ok(());
         }
-        let Some(state) = self.touched.get(&key).and_then(|touched| touched.after.as_ref()) else {
+        let Some(state) = self.loaded_tasks.get(&key).and_then(|loaded| loaded.state.as_ref()) else {
             return Ok(());
         };
 
@@ -66,7 +66,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     fn counts_key(&self, namespace: &str, hour: u64) -> AuxKey {
-        HourCounts::key(HourCounts::order(namespace, hour), self.view.home())
+        HourCounts::key(HourCounts::order(namespace, hour), self.group_key())
     }
 
     fn read_counts(&mut self, namespace: &str, hour: u64) -> Result<HourCounts, V::Error> {
@@ -92,7 +92,7 @@ impl<V: View> Batch<'_, V> {
     fn add_run(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
         let last_attempt = self.detail(key, outcome.fire, outcome.attempts)?;
         let task = self.definition(key)?;
-        let Some(state) = &self.touched[&key].after else {
+        let Some(state) = &self.loaded_tasks[&key].state else {
             return Ok(());
         };
         let Some(mut summary) = RunSummary::new(state, outcome.fire, task.as_ref(), &excerpt(last_attempt)) else {
@@ -117,9 +117,10 @@ impl<V: View> Batch<'_, V> {
         self.put_row(row_key, &row)
     }
 
-    /// Removes the runs that the leader has chosen from a list, unless another removal was applied since it chose them.
+    /// Trims the list of finished runs of one namespace and verdict, by removing the old runs that the leader has
+    /// chosen. Replies `Changed` if another removal was applied since the leader chose them.
     fn remove_runs(&mut self, removal: &RemoveRuns) -> Result<Reply, V::Error> {
-        let usage = self.row::<RunUsage>(&RunUsage::key_of(&removal.namespace, self.view.home()))?;
+        let usage = self.row::<RunUsage>(&RunUsage::key_of(&removal.namespace, self.group_key()))?;
         let list = usage.map(|usage| usage.lists[removal.verdict as usize]);
         let Some(mut list) = list.filter(|list| list.removals == removal.removals) else {
             return Ok(Reply::Changed);
@@ -133,10 +134,13 @@ impl<V: View> Batch<'_, V> {
 
             list.runs = list.runs.saturating_sub(1);
             list.bytes = list.bytes.saturating_sub(row.bytes(key));
+
+            // Tell readers that the list is incomplete before this time.
             list.truncated_ms = list.truncated_ms.max(row.outcome.at_ms.saturating_add(1));
         }
 
-        // The leader's scan may have missed recently added runs, so the lower bound must not pass them.
+        // Later scans stop at `oldest_ms`. The leader may have missed recently added runs, so that bound must not pass
+        // them.
         let unseen_ms = list.oldest_added_ms.take().unwrap_or(u64::MAX);
         list.oldest_ms = list.oldest_ms.max(removal.before_ms.min(unseen_ms));
         list.removals += 1;
@@ -167,7 +171,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     fn edit_usage(&mut self, namespace: &str, edit: impl FnOnce(&mut RunUsage)) -> Result<(), V::Error> {
-        let key = RunUsage::key_of(namespace, self.view.home());
+        let key = RunUsage::key_of(namespace, self.group_key());
         let mut usage = self.row(&key)?.unwrap_or_default();
         edit(&mut usage);
         if usage.is_empty() {

@@ -37,14 +37,18 @@ impl TaskState {
 }
 
 impl<V: View> Batch<'_, V> {
-    /// Records an attempt together with its response.
-    pub(crate) fn attempted(&mut self, settle: &Settle, captured: Option<&Captured>) -> Result<Reply, V::Error> {
-        let reply = self.settle(settle)?;
+    /// Applies the dispatcher's `report` of an attempt, and stores the `captured` response with it.
+    pub(crate) fn record_attempt_and_response(
+        &mut self,
+        report: &Settle,
+        captured: Option<&Captured>,
+    ) -> Result<Reply, V::Error> {
+        let reply = self.settle(report)?;
         if reply == Reply::Stale {
             return Ok(reply);
         }
 
-        let key = settle.of.key;
+        let key = report.of.key;
         let Some(state) = self.state_mut(key) else {
             return Ok(reply);
         };
@@ -53,25 +57,25 @@ impl<V: View> Batch<'_, V> {
         }
 
         let attempt = AttemptKey {
-            fire: settle.of.fire,
-            number: settle.attempt,
+            fire: report.of.fire,
+            number: report.attempt,
         };
         let is_same_attempt = |record: &AttemptRecord| record.fire == attempt.fire && record.number == attempt.number;
 
-        // Check the task's last attempt record instead of `reply`, because `settle` also records the attempt of a run
-        // that was cancelled while its request was in flight.
+        // The response is worth storing if the report has taken effect (`Done`) or has added an attempt record. A run
+        // that was cancelled in flight gets only the record, and a repeated report that ends a job has only the effect.
         let last_record = state.attempts.last();
-        let is_recorded = last_record.is_some_and(|record| is_same_attempt(record) && record.at_ms == settle.at_ms);
+        let is_recorded = last_record.is_some_and(|record| is_same_attempt(record) && record.at_ms == report.at_ms);
 
         // One due time can run twice if the task got a new schedule that also contains it. The earlier run's details
         // must then be replaced.
         let is_second_run = is_recorded && state.attempts.iter().rev().skip(1).any(is_same_attempt);
         if is_second_run && state.details.contains(&attempt) {
-            let started_ms = settle.at_ms.saturating_sub(settle.took_ms.unwrap_or(0));
+            let started_ms = report.at_ms.saturating_sub(report.took_ms.unwrap_or(0));
             self.edit_detail(key, attempt, |detail| {
                 detail.captured = captured.cloned();
-                detail.report.take_if(|report| report.at_ms < started_ms);
-                detail.late_report.take_if(|report| report.at_ms < started_ms);
+                detail.report.take_if(|old| old.at_ms < started_ms);
+                detail.late_report.take_if(|old| old.at_ms < started_ms);
             })?;
         } else if captured.is_some() && (is_recorded || reply == Reply::Done) {
             self.edit_detail(key, attempt, |detail| detail.captured = captured.cloned())?;
@@ -108,8 +112,11 @@ impl<V: View> Batch<'_, V> {
 
     /// Removes the stored responses and reports of the task's older attempts, except those that show the cause of an
     /// open failure.
+    ///
+    /// The task must have at least one stored detail.
     fn evict_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        let keeps_causes = self.row::<CausesKept>(&CausesKept::row(self.view.home()))?.is_some();
+        // This marker row is written once every replica is newer than release 0.4.0.
+        let keeps_causes = self.row::<CausesKept>(&CausesKept::row(self.group_key()))?.is_some();
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
@@ -153,7 +160,7 @@ impl<V: View> Batch<'_, V> {
     /// Removes the stored responses and reports of `attempts`.
     pub(crate) fn drop_output(&mut self, attempts: &[(TaskKey, AttemptKey)]) -> Result<Reply, V::Error> {
         for &(key, attempt) in attempts {
-            self.touch(key)?;
+            self.load_task(key)?;
             if let Some(state) = self.state_mut(key) {
                 state.details.retain(|kept| *kept != attempt);
             }
@@ -174,22 +181,27 @@ impl<V: View> Batch<'_, V> {
         if let Some(detail) = detail {
             let encoded = detail.encode();
             bytes = encoded.len() as u64;
+
+            // Unlike `put_row`, this takes bytes that are encoded already.
             self.restore_row(attempt.row(key), encoded.into())?;
         } else {
             self.remove_row(attempt.row(key))?;
         }
 
-        if self.is_tracking()? {
+        // Release 0.2.0 does not count output, and all replicas must write the same rows.
+        let all_replicas_count_output = self.is_tracking()?;
+        if all_replicas_count_output {
             self.record_output_size(key, attempt, bytes)?;
         }
         Ok(())
     }
 
-    /// Records that an attempt's detail now takes `bytes`, and updates the total of its namespace.
+    /// Records that an attempt's stored output (its response and job reports) now takes `bytes`, and updates the total
+    /// of its namespace. A task whose state has no id counts towards the default namespace.
     fn record_output_size(&mut self, key: TaskKey, attempt: AttemptKey, bytes: u64) -> Result<(), V::Error> {
         // If this batch has removed the task, only its earlier state has the id.
-        let id = self.touched.get(&key).and_then(|touched| {
-            let mut states = touched.after.iter().chain(&touched.before);
+        let id = self.loaded_tasks.get(&key).and_then(|loaded| {
+            let mut states = loaded.state.iter().chain(&loaded.stored_state);
             states.find_map(|state| state.extract.id.clone())
         });
         let namespace = id.as_ref().map_or(DEFAULT, TaskId::namespace);
@@ -202,7 +214,7 @@ impl<V: View> Batch<'_, V> {
             self.put_row(size_row, &KeptOutput { attempt, bytes })?;
         }
 
-        let total_row = OutputUsage::row(namespace, self.view.home());
+        let total_row = OutputUsage::row(namespace, self.group_key());
         let OutputUsage(old_total) = self.row(&total_row)?.unwrap_or_default();
         let total = (old_total + bytes).saturating_sub(old_bytes);
         if total == 0 {

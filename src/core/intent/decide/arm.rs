@@ -6,23 +6,64 @@ use crate::intent::decide::{Decided, Decider, Decision, check, without_hidden, w
 use crate::intent::{Arming, Condition, Rejection, Written};
 use crate::op::{Create, LifecycleOp, Op, Rearm, Seen, Start};
 use crate::stored;
-use crate::target::target_in;
+use crate::target::{Target, target_in};
 use crate::task::lifecycle::Restarts;
 use crate::task::{Definition, Life, Schedule, Task, TaskState, Trigger};
 use xcron_types::json::malformed;
 use xcron_types::limits::TOUCH_BEFORE_MS;
 
+/// Whether a restart finds the task still counting down.
+#[derive(Clone, Copy)]
+enum Countdown<'s> {
+    New,
+    Running(&'s TaskState),
+}
+
+/// The effect of restarting a countdown on the task's runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RestartEffect {
+    /// The next run moves to the new due time.
+    MoveRun,
+    /// The runs that are due still happen, and another follows at the new due time.
+    AddRun,
+    /// The next run and all unfinished ones are cancelled, and a new one takes their place.
+    StartOver,
+}
+
+impl RestartEffect {
+    fn of(state: &TaskState, is_counting_down: bool, keeps_due_runs: bool) -> Self {
+        let has_unfinished_run = state.live.iter().any(|run| run.fire.trigger == Trigger::Schedule);
+        let must_cancel_run = has_unfinished_run && !keeps_due_runs;
+
+        if is_counting_down && !must_cancel_run {
+            Self::MoveRun
+        } else if keeps_due_runs {
+            Self::AddRun
+        } else {
+            Self::StartOver
+        }
+    }
+}
+
+impl Task {
+    /// Identifies the callback's scheme, host and port within the task's namespace.
+    pub(super) fn callback_target(&self) -> Target {
+        target_in(self.id.other_namespace(), &self.definition.callback.url)
+    }
+}
+
 impl<V: View> Decider<'_, V> {
     /// Decides a `PUT` that creates a task. `deleted` is the revision of the id's deleted task, or `None` if the id is
     /// unused.
-    pub(super) fn start(&self, definition: &Definition, arming: Arming, deleted: Option<u32>) -> Decided<V> {
+    pub(super) fn start(&self, definition: &Definition, options: Arming, deleted: Option<u32>) -> Decided<V> {
+        // Masked secrets (`***`) are rejected, because there is no old definition to take their values from.
         let definition = without_hidden(definition, None)?.into_owned();
         let created_ms = self.created_ms()?;
 
         // With `restart`, the task is a countdown that later requests can postpone, and this request begins that
         // series.
-        let series = if arming.restarts {
-            Some(self.series(&definition, arming, None)?)
+        let series = if options.restarts {
+            Some(self.restart_series(&definition, options, Countdown::New)?)
         } else {
             None
         };
@@ -42,9 +83,10 @@ impl<V: View> Decider<'_, V> {
                 key: self.key,
                 task: stored::encode_task(&task).into(),
                 due_ms,
-                target: target_in(task.id.other_namespace(), &task.definition.callback.url),
+                target: task.callback_target(),
                 stamp: Some(self.stamp()),
             },
+            // The task's jitter.
             delay_ms: self.delay_ms(&task.definition),
             revives: deleted,
             series,
@@ -57,19 +99,19 @@ impl<V: View> Decider<'_, V> {
         Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Start(start)), response))
     }
 
-    /// Decides a `PUT` on an existing task, restarting its countdown (the delay in `schedule.after`) if `arming` asks
+    /// Decides a `PUT` on an existing task, restarting its countdown (the delay in `schedule.after`) if `options` asks
     /// for that.
-    pub(super) fn arm(
+    pub(super) fn put_or_restart(
         &self,
         definition: &Definition,
         condition: Condition,
-        arming: Arming,
+        options: Arming,
         state: &TaskState,
     ) -> Decided<V> {
-        if arming.restarts {
+        if options.restarts {
             check(condition, state.revision)?;
-            self.check_initial_state(state)?;
-            return self.restart(definition, arming, state);
+            self.reject_initial_state_on_existing(state)?;
+            return self.restart(definition, options, state);
         }
 
         // Log even a write that changes nothing, so that its retry cannot re-create the task after a delete.
@@ -78,6 +120,7 @@ impl<V: View> Decider<'_, V> {
                 let confirm = LifecycleOp::Confirm {
                     key: self.key,
                     revision: state.revision,
+                    // The request's idempotency key and time.
                     stamp: self.stamp(),
                 };
                 Decision::Propose(Op::Lifecycle(confirm), written)
@@ -86,12 +129,19 @@ impl<V: View> Decider<'_, V> {
         })
     }
 
+    /// Whether a run that starts at `start_ms` could be sent before this decision is committed.
+    pub(super) fn is_imminent(&self, start_ms: u64) -> bool {
+        start_ms <= self.at.now_ms + TOUCH_BEFORE_MS
+    }
+
     /// Decides the restart of a countdown: its new due time, and whether the runs that are already due still happen.
     ///
     /// A countdown is a one-shot task with `schedule.after`. Each restart postpones it, as in debouncing, but
     /// `max_wait` limits the total delay.
-    fn restart(&self, definition: &Definition, arming: Arming, state: &TaskState) -> Decided<V> {
+    fn restart(&self, definition: &Definition, options: Arming, state: &TaskState) -> Decided<V> {
         let old = self.task(state)?;
+
+        // Masked secrets (`***`) keep their old values.
         let definition = &without_hidden(definition, Some(&old.definition))?;
 
         // Check for recorded restarts as well as for an `after` schedule, because an import turns a countdown's
@@ -100,29 +150,32 @@ impl<V: View> Decider<'_, V> {
             || state.lifecycle.series_since_ms(state.next_due_ms).is_some();
 
         // Treat a run that is about to be due as due: it would be sent before this restart is committed.
-        let is_due = |start_ms| start_ms <= self.at.now_ms + TOUCH_BEFORE_MS && state.pause.is_none();
+        let is_due = |start_ms| self.is_imminent(start_ms) && state.pause.is_none();
         let is_counting_down = was_countdown && state.next_start_ms().is_some_and(|start_ms| !is_due(start_ms));
-        let mut series = self.series(definition, arming, is_counting_down.then_some(state))?;
+        let countdown = if is_counting_down {
+            Countdown::Running(state)
+        } else {
+            Countdown::New
+        };
+        let mut series = self.restart_series(definition, options, countdown)?;
 
         // With `max_wait`, keep the runs that are due. Otherwise continuous restarts would cancel every run that
         // `max_wait` forces.
-        let keeps_runs = was_countdown && arming.max_wait_ms.is_some() && state.life == Life::Pending;
-        let kept_due_ms = if keeps_runs && !is_counting_down {
-            state.next_due_ms
-        } else {
-            None
+        let keeps_due_runs = was_countdown && options.max_wait_ms.is_some() && state.life == Life::Pending;
+        let effect = RestartEffect::of(state, is_counting_down, keeps_due_runs);
+        let kept_due_ms = match effect {
+            RestartEffect::AddRun => state.next_due_ms,
+            RestartEffect::MoveRun | RestartEffect::StartOver => None,
         };
-        let has_open_run = state.live.iter().any(|live| live.fire.trigger == Trigger::Schedule);
-        let moves_due_time = is_counting_down && (keeps_runs || !has_open_run);
 
         // Make the new due time later than any already used, because two runs with one due time would have the same id.
-        let keeps_progress = moves_due_time || keeps_runs;
+        let keeps_progress = effect != RestartEffect::StartOver;
         if keeps_progress && let Some(last_used_ms) = state.latest_due_ms().max(kept_due_ms) {
             series.due_ms = series.due_ms.max(last_used_ms + 1);
         }
 
         // An unchanged definition needs no new revision.
-        if moves_due_time && old.definition.is_same(definition) {
+        if effect == RestartEffect::MoveRun && old.definition.is_same(definition) {
             let postpone = LifecycleOp::Postpone {
                 key: self.key,
                 revision: state.revision,
@@ -146,13 +199,12 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// Computes a countdown's due time after this restart. Restarts with no run in between form a series, and the due
-    /// time is at most `max_wait` after the series' first restart. `waiting` is the task's state if its countdown is
-    /// still running, in which case this restart continues the series.
-    fn series(
+    /// time is at most `max_wait` after the series' first restart.
+    fn restart_series(
         &self,
         definition: &Definition,
-        arming: Arming,
-        waiting: Option<&TaskState>,
+        options: Arming,
+        countdown: Countdown<'_>,
     ) -> Result<Restarts, Rejection> {
         let Schedule::After { after_ms } = definition.schedule else {
             let invalid = malformed("`schedule.after` is required with `restart`, which counts it from now");
@@ -160,14 +212,18 @@ impl<V: View> Decider<'_, V> {
         };
 
         let now_ms = self.at.now_ms;
-        let old_due_ms = waiting.and_then(|state| state.next_due_ms);
-        let since_ms = waiting.and_then(|state| state.lifecycle.series_since_ms(old_due_ms));
+        let (old_due_ms, since_ms) = match countdown {
+            // A series continues only while the task still has the due time that its last restart set.
+            Countdown::Running(state) => (state.next_due_ms, state.lifecycle.series_since_ms(state.next_due_ms)),
+            Countdown::New => (None, None),
+        };
         let since_ms = since_ms.unwrap_or(now_ms);
-        let max_wait_end_ms = since_ms.saturating_add(arming.max_wait_ms.unwrap_or(u64::MAX));
+        let max_wait_end_ms = since_ms.saturating_add(options.max_wait_ms.unwrap_or(u64::MAX));
 
         // If `max_wait` has already elapsed, the task is due now, or keeps its earlier due time.
-        let last_ms = max_wait_end_ms.max(now_ms.min(old_due_ms.unwrap_or(now_ms)));
-        let due_ms = now_ms.saturating_add(after_ms).min(last_ms);
+        let soonest_ms = now_ms.min(old_due_ms.unwrap_or(now_ms));
+        let latest_allowed_ms = max_wait_end_ms.max(soonest_ms);
+        let due_ms = now_ms.saturating_add(after_ms).min(latest_allowed_ms);
         Ok(Restarts { since_ms, due_ms })
     }
 }

@@ -35,8 +35,10 @@ impl Sends {
     }
 }
 
-/// Whether a callback was sent for the latest due time that has come, or for a run that a client has started since. If
-/// there are no such runs, the verdict is about the next due time.
+/// Tells a client that deletes a task whether its callback was sent already. The answer is about the latest due time
+/// that has come, and the runs that a client has started since. If there are none, it is about the next due time.
+///
+/// `sends` says which runs the leader may have sent without having recorded them yet.
 pub(super) fn fired<V: View>(
     view: &V,
     key: TaskKey,
@@ -47,6 +49,8 @@ pub(super) fn fired<V: View>(
     if state.is_running() {
         return Ok(Fired::Yes);
     }
+
+    // `Trigger::Result` is the notification of a run's result, which xcron starts by itself.
     let is_started_by_client = |live: &LiveFire| !matches!(live.fire.trigger, Trigger::Schedule | Trigger::Result);
     if state.live.iter().any(is_started_by_client) {
         return Ok(Fired::Maybe);
@@ -106,7 +110,10 @@ impl SendHistory<'_> {
         dues.map(|fire| fire.due_ms).chain(next).max().unwrap_or(0)
     }
 
-    /// The strongest evidence of a send among the runs from the latest due time on.
+    /// Whether the task's callback was sent, judging by the history read so far. The strongest evidence wins.
+    ///
+    /// A client that deletes a task asks about its current run, so runs before the latest due time do not count.
+    /// Neither do notifications of a run's result (`Trigger::Result`).
     fn verdict(&self) -> Fired {
         let latest_ms = self.latest_due_ms();
         let is_relevant = |fire: FireKey| fire.due_ms >= latest_ms && fire.trigger != Trigger::Result;
@@ -114,10 +121,10 @@ impl SendHistory<'_> {
         let ended = self.outcomes.iter().filter(|outcome| is_relevant(outcome.fire));
 
         let verdicts = live
-            .map(|live| self.of_live(live))
-            .chain(ended.map(|outcome| self.of_ended(outcome)))
-            .chain(self.state.next_due_ms.map(|due_ms| self.of_unattempted(due_ms)))
-            .chain([self.of_moved(latest_ms)]);
+            .map(|live| self.unfinished_run_was_sent(live))
+            .chain(ended.map(|outcome| self.ended_run_was_sent(outcome)))
+            .chain(self.state.next_due_ms.map(|due_ms| self.was_sent_unrecorded(due_ms)))
+            .chain([self.was_sent_before_move(latest_ms)]);
 
         let strongest = verdicts.max_by_key(|verdict| match verdict {
             Fired::No => 0,
@@ -127,7 +134,8 @@ impl SendHistory<'_> {
         strongest.unwrap_or(Fired::Maybe)
     }
 
-    fn of_unattempted(&self, due_ms: u64) -> Fired {
+    /// Whether a run with no recorded send may have been sent all the same, because the record is not committed yet.
+    fn was_sent_unrecorded(&self, due_ms: u64) -> Fired {
         if due_ms <= self.sends.unrecorded_to_ms {
             Fired::Maybe
         } else {
@@ -136,7 +144,7 @@ impl SendHistory<'_> {
     }
 
     /// Whether a run was sent at its original due time before a client moved it. Such a send leaves no outcome.
-    fn of_moved(&self, latest_ms: u64) -> Fired {
+    fn was_sent_before_move(&self, latest_ms: u64) -> Fired {
         let state = self.state;
         let written_ms = state.answered.last().map_or(u64::MAX, |write| write.at_ms);
         match state.moved_from_ms {
@@ -144,42 +152,45 @@ impl SendHistory<'_> {
             // An attempt was reported that matched no pending run, so it may have been for the original due time.
             _ if state.repeated > 0 => Fired::Maybe,
             due_ms if due_ms < latest_ms || due_ms > written_ms.saturating_add(NEAR_MS) => Fired::No,
-            due_ms => self.of_unattempted(due_ms),
+            due_ms => self.was_sent_unrecorded(due_ms),
         }
     }
 
-    fn of_live(&self, live: &LiveFire) -> Fired {
+    fn unfinished_run_was_sent(&self, live: &LiveFire) -> Fired {
         // An at-most-once attempt is logged (claimed) before it is sent. If this leader logged it, `sends` already
         // shows whether the attempt began.
         let is_own = matches!(live.phase, Phase::Claimed { generation, .. } if generation == self.sends.generation);
         let is_unsent = !live.is_sent() || is_own;
-        self.of_attempts(live.fire, is_unsent.then_some(live.attempts))
+        self.any_attempt_was_sent(live.fire, live.attempts, is_unsent)
     }
 
-    fn of_ended(&self, outcome: &Outcome) -> Fired {
+    fn ended_run_was_sent(&self, outcome: &Outcome) -> Fired {
         if outcome.verdict == Verdict::Delivered || outcome.http_status().is_some() {
             return Fired::Yes;
         }
         if !has_come(outcome) && outcome.fire.due_ms > outcome.at_ms.saturating_add(NEAR_MS) {
             return Fired::No;
         }
-        self.of_attempts(outcome.fire, (!outcome.is_sent).then_some(outcome.attempts))
+        self.any_attempt_was_sent(outcome.fire, outcome.attempts, !outcome.is_sent)
     }
 
-    /// Whether `fire` was sent, judging by its attempt records. `attempts` is the run's number of attempts if the last
-    /// one is known to have sent nothing, otherwise `None`.
-    fn of_attempts(&self, fire: FireKey, attempts: Option<u16>) -> Fired {
+    /// Whether the run `fire` was sent, judging by the records of its attempts. `is_last_unsent` means that the last
+    /// attempt is known to have sent nothing.
+    fn any_attempt_was_sent(&self, fire: FireKey, attempt_count: u16, is_last_unsent: bool) -> Fired {
         let records = || self.attempts.iter().filter(move |record| record.fire == fire);
 
         // A job or a response proves that the receiver got the request.
-        if self.state.was_job(fire) || records().any(|record| !matches!(record.reason, Reason::None(_))) {
+        let got_response = |record: &AttemptRecord| !matches!(record.reason, Reason::None(_));
+        if self.state.was_job(fire) || records().any(got_response) {
             return Fired::Yes;
         }
 
         let is_recorded = |number| records().any(|record| record.number == number);
-        let has_every_record = attempts.is_some_and(|attempts| (1..=attempts).all(is_recorded));
-        if has_every_record && records().all(|record| !record.is_sent) {
-            self.of_unattempted(fire.due_ms)
+        let are_all_unsent =
+            is_last_unsent && (1..=attempt_count).all(is_recorded) && records().all(|record| !record.is_sent);
+        if are_all_unsent {
+            // A further attempt may be under way.
+            self.was_sent_unrecorded(fire.due_ms)
         } else {
             Fired::Maybe
         }

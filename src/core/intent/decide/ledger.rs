@@ -3,7 +3,7 @@
 
 use crate::apply::View;
 use crate::features::periods::ledger::{Mark, PeriodLedger};
-use crate::features::periods::notes::named;
+use crate::features::periods::notes::join_labels;
 use crate::features::periods::packed::PackedLedger;
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, written};
 use crate::intent::{Intent, Rejection};
@@ -14,7 +14,10 @@ use xcron_types::json::malformed;
 impl<V: View> Decider<'_, V> {
     /// Decides a request to import or purge a period ledger, or to mark a period as resolved after its task was deleted
     /// or has lost its `period`. `None` for any other request.
-    pub(super) fn on_whole_ledger(&self, state: Option<&TaskState>) -> Result<Option<Decision>, Undecided<V::Error>> {
+    pub(super) fn decide_ledger_request(
+        &self,
+        state: Option<&TaskState>,
+    ) -> Result<Option<Decision>, Undecided<V::Error>> {
         let is_in_use = state.is_some_and(|state| state.ledger.is_some() && state.life != Life::Deleted);
         let retired = if is_in_use {
             None
@@ -23,7 +26,7 @@ impl<V: View> Decider<'_, V> {
         };
 
         let conflict = |message: &str| Err(Rejection::PeriodConflict(message.to_owned()).into());
-        let action = match (self.request.intent.bare(), retired) {
+        let action = match (self.intent_without_options(), retired) {
             (Intent::ImportLedger(ledger), _) => return self.import_ledger(&ledger.unpack(), state).map(Some),
             (Intent::PurgeLedger, Some(_)) => Action::Purge,
             (Intent::PurgeLedger, None) if is_in_use => {
@@ -37,7 +40,8 @@ impl<V: View> Decider<'_, V> {
         };
 
         let op = action.on(self.key, self.stamp());
-        Ok(state.map(|state| Decision::Propose(op, written(state.revision))))
+        let response = state.map(|state| written(state.revision));
+        Ok(response.map(|response| Decision::Propose(op, response)))
     }
 
     /// The period ledger from an export, if the task definition in the request includes one.
@@ -46,7 +50,7 @@ impl<V: View> Decider<'_, V> {
             .intent
             .period()?
             .initial
-            .0
+            .ledger
             .as_deref()
             .filter(|ledger| ledger.is_imported)
     }
@@ -65,7 +69,7 @@ impl<V: View> Decider<'_, V> {
             Some(stored) if stored.unit != imported.unit => conflict("their units differ".to_owned()),
             Some(stored) if !stored.is_unused() => match &conflicts(stored, imported)[..] {
                 [] => Ok(Decision::Already(written)),
-                labels => conflict(format!("they disagree about {}", named(labels))),
+                labels => conflict(format!("they disagree about {}", join_labels(labels))),
             },
             _ => {
                 let action = Action::Import(self.request.id.clone(), Box::new(PackedLedger::of(imported)));
@@ -81,16 +85,17 @@ impl<V: View> Decider<'_, V> {
 /// Periods are numbered consecutively. A ledger covers those from `first` on, and its due times have reached those
 /// before `next`.
 fn conflicts(stored: &PeriodLedger, imported: &PeriodLedger) -> Vec<String> {
-    let end_index = imported.marked().end.max(stored.first);
+    // Check every period that `imported` records, and any gap between those and the start of `stored`.
+    let end_index = imported.recorded_indexes().end.max(stored.first);
 
     let mut labels = Vec::new();
     for index in imported.first..end_index {
         let disagrees = if imported.mark(index) == Mark::Unopened {
-            // The export has yet to run this period, but `stored` begins after it.
+            // `imported` has yet to run this period, but `stored` begins after it.
             (imported.next..stored.first).contains(&index)
         } else if imported.is_closed(index) {
             // The period is done, but `stored` would run it although nobody has asked for a rerun.
-            !stored.is_closed(index) && stored.latest_round(index).round == 0
+            !stored.is_closed(index) && stored.latest_run(index).round == 0
         } else {
             // The period is unfinished, but `stored` does not know of it.
             index < stored.first || stored.mark(index) == Mark::Unopened

@@ -12,22 +12,25 @@ use crate::stored;
 use crate::task::{Life, Task, TaskState};
 use xcron_schedule::Day;
 use xcron_types::json::must_be;
-use xcron_types::limits::{PERIOD_FIRST_DAYS_MAX, TOUCH_BEFORE_MS};
+use xcron_types::limits::PERIOD_FIRST_DAYS_MAX;
 
 impl<V: View> Decider<'_, V> {
     /// Decides a request about the periods of a task, such as a run, a retry or a resolve.
-    pub(super) fn on_ledger(&self, state: &TaskState) -> Decided<V> {
+    pub(super) fn decide_period_request(&self, state: &TaskState) -> Decided<V> {
         let task = self.task(state)?;
-        let restored = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
+        let latest_restore = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
         let response = written(state.revision);
 
-        // An outdated ledger is reviewed first, and the request is then decided again.
-        if let Some(review) = due::review(&task, state, restored, self.at.now_ms) {
-            return Ok(Decision::Propose(review, response));
+        // After a restore, an edit or a calendar change, the record of the task's periods must be updated first.
+        // Applying that update replies `Changed`, so the leader discards `response` and decides the request again.
+        if let Some(maintenance) = due::review(&task, state, latest_restore, self.at.now_ms) {
+            return Ok(Decision::Propose(maintenance, response));
         }
 
+        // Runs that were due up to this time may have been sent without being recorded yet.
+        let in_flight_until_ms = self.unrecorded_to_ms();
         let intent = &self.request.intent;
-        match request::decide(intent, &task, state, self.stamp(), self.unrecorded_to_ms())? {
+        match request::decide(intent, &task, state, self.stamp(), in_flight_until_ms)? {
             Some(op) => Ok(Decision::Propose(op, response)),
             None => Ok(Decision::Already(response)),
         }
@@ -39,8 +42,12 @@ impl<V: View> Decider<'_, V> {
     /// If `op` stores a definition with `period`, checks it against that ledger, and embeds an initial ledger if
     /// needed. If `op` deletes the task or removes its `period`, `op` may be replaced by a last update of the ledger,
     /// after which the request is decided again.
-    pub(super) fn fit_ledger(&self, op: &mut Op<'_>, stored: Option<&TaskState>) -> Result<(), Undecided<V::Error>> {
-        let intent = self.request.intent.bare();
+    pub(super) fn reconcile_with_ledger(
+        &self,
+        op: &mut Op<'_>,
+        stored: Option<&TaskState>,
+    ) -> Result<(), Undecided<V::Error>> {
+        let intent = self.intent_without_options();
         let ledger = stored.and_then(TaskState::any_ledger);
         let may_set_period = intent.period().is_some() || matches!(intent, Intent::Patch(..));
         if ledger.is_none() && !may_set_period {
@@ -69,13 +76,11 @@ impl<V: View> Decider<'_, V> {
             self.check_unit_change(ledger, had_period)?;
         }
         if let Some(imported) = self.imported_ledger() {
-            // The definition itself carries the imported ledger. So the decision is discarded, and only a conflict with
-            // the stored ledger matters.
-            self.import_ledger(imported, stored)?;
-            return Ok(());
+            // The definition carries a ledger from an export, so it needs no initial one.
+            return self.check_import_conflict(imported, stored);
         }
 
-        rule.initial.0 = self.ledger_to_embed(&task, &rule, stored)?;
+        rule.initial.ledger = self.initial_ledger_if_needed(&task, &rule, stored)?;
         task.definition.period = Some(rule);
         if let Some(bytes) = op.task_mut() {
             *bytes = stored::encode_task(&task).into();
@@ -83,9 +88,18 @@ impl<V: View> Decider<'_, V> {
         Ok(())
     }
 
+    /// Fails if a ledger from an export contradicts the one that the task's id has here.
+    fn check_import_conflict(
+        &self,
+        imported: &PeriodLedger,
+        stored: Option<&TaskState>,
+    ) -> Result<(), Undecided<V::Error>> {
+        self.import_ledger(imported, stored).map(drop)
+    }
+
     /// The empty ledger (record of finished periods) that tells a task with the new period `rule` where to start.
     /// `None` if the ledger in the `stored` state simply continues. Fails if an existing task cannot get `period` now.
-    fn ledger_to_embed(
+    fn initial_ledger_if_needed(
         &self,
         task: &Task,
         rule: &PeriodRule,
@@ -104,7 +118,8 @@ impl<V: View> Decider<'_, V> {
             self.check_adding(state, knows_first)?;
         }
 
-        // `first` is checked only where it takes effect, so that time passing never invalidates a definition.
+        // Building the ledger validates `period.first`, the first period to run. Do so only if that setting takes
+        // effect, so that a stored definition does not become invalid as it ages.
         let state_with_period = existing.filter(|state| state.ledger.is_some());
         if self.first_takes_effect(rule, reusable_ledger, state_with_period)? {
             self.initial_ledger(task.clone())
@@ -140,23 +155,27 @@ impl<V: View> Decider<'_, V> {
             None => None,
         };
         let Some(ledger) = ledger else { return Ok(true) };
+        let is_left_from_earlier = state_with_period.is_none();
 
         Ok(match rule.first {
             // A ledger that records nothing yet follows every change of `first`, including its removal.
             Some(first) if ledger.is_unused() => first != ledger.first,
             None => ledger.is_unused() && old_first.is_some(),
-            // A retired ledger that is taken into use again can only skip ahead.
-            Some(first) => state_with_period.is_none() && first > ledger.next,
+            // A ledger that is left from a deleted task or a removed `period` can only skip ahead.
+            Some(first) => is_left_from_earlier && first > ledger.next,
         })
     }
 
     /// Checks a delete, or an edit that removes `period`. Either retires the task's ledger: this record of its periods
-    /// is kept, but starts no more runs. If the ledger must be brought up to date first, replaces `op` with that
-    /// update.
+    /// is kept, but starts no more runs.
+    ///
+    /// If the ledger must be brought up to date first, replaces `op` with that update. The leader decides the client's
+    /// request again once the update is applied.
     fn prepare_retiring(&self, op: &mut Op<'_>, state: &TaskState) -> Result<(), Undecided<V::Error>> {
-        let is_edit = op.task().is_some();
+        let new_definition = op.task();
+        let is_edit = new_definition.is_some();
         let is_delete = matches!(
-            self.request.intent.bare(),
+            self.intent_without_options(),
             Intent::Delete(_) | Intent::DeleteIfUnsent(_)
         );
         if !is_edit && !is_delete {
@@ -173,8 +192,9 @@ impl<V: View> Decider<'_, V> {
             return Err(conflict("the job of a period is running: wait for it, or cancel its run").into());
         }
 
-        let restored = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
-        if keeps_ledgers && let Some(update) = due::before_retiring(&self.task(state)?, state, restored, self.at.now_ms)
+        let latest_restore = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
+        if keeps_ledgers
+            && let Some(update) = due::before_retiring(&self.task(state)?, state, latest_restore, self.at.now_ms)
         {
             *op = update;
         }
@@ -197,17 +217,17 @@ impl<V: View> Decider<'_, V> {
         }
 
         // A run that is about to start could be sent before this edit is committed.
-        let is_about_to_start = old
-            .next_start_ms()
-            .is_some_and(|start_ms| start_ms <= self.at.now_ms + TOUCH_BEFORE_MS);
+        let is_about_to_start = old.next_start_ms().is_some_and(|start_ms| self.is_imminent(start_ms));
         if is_about_to_start && old.pause.is_none() {
             return Err(Rejection::Firing);
         }
         Ok(())
     }
 
-    /// Builds an empty ledger that starts at `period.first`, or by default at the period of the next due time. Rejects
-    /// a `first` too far in the past or future.
+    /// Builds an empty ledger that starts at `period.first`, or by default at the period of the first due time after
+    /// the request arrived. Rejects a `first` too far in the past or future.
+    ///
+    /// `None` if the task has no `period`, or its schedule cannot be evaluated.
     fn initial_ledger(&self, mut task: Task) -> Result<Option<Box<PeriodLedger>>, Undecided<V::Error>> {
         task.definition = self.with_calendar(&task.definition)?.into_owned();
         let next_period = Dates::of(&task).map(|dates| dates.first_after(self.received_ms));

@@ -9,7 +9,7 @@ use crate::intent::decide::{Decided, Decider, Decision, Undecided, written};
 use crate::intent::{Intent, Rejection};
 use crate::op::tracking::{NextDue, ScheduleChange};
 use crate::op::{Op, Seen};
-use crate::spent::unspent;
+use crate::spent::skip_spent_due_times;
 use crate::task::{Bounds, Definition, FireKey, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::{Timetable, local_time};
 use xcron_types::failures::OpenRuns;
@@ -35,7 +35,8 @@ impl<V: View> Decider<'_, V> {
             return Ok(false);
         }
 
-        // The dialect only says how the cron expression is written.
+        // The schedule's options, such as its start and end, must match. The cron dialect is exempt, because it only
+        // says how the expression is written.
         let new_bounds = Bounds {
             dialect: bounds.dialect,
             ..new.bounds.clone()
@@ -51,14 +52,15 @@ impl<V: View> Decider<'_, V> {
             return Ok(true);
         }
 
-        // A new schedule restarts the count towards `max_runs`, so such a task is also compared by its next due times.
+        // A mere rewording must not restart the count towards `max_runs`, as a new schedule does. A task with that
+        // limit is therefore also compared by its next due times.
         let next_dues = |table| dues_after(table, self.at.now_ms).take(DUES_COMPARED);
         Ok(bounds.runs_max != 0 && next_dues(&new_table).eq(next_dues(&old_table)))
     }
 
-    /// Whether this edit must go through [`Self::change_schedule`], which decides which unfinished runs to keep. A
+    /// Whether this edit must go through [`Self::change_schedule`], which keeps or cancels each unfinished run. A
     /// one-shot task that gets a different due time starts afresh instead.
-    pub(super) fn keeps_runs(
+    pub(super) fn needs_decision_on_runs(
         &self,
         old: &Task,
         due_ms: u64,
@@ -73,47 +75,31 @@ impl<V: View> Decider<'_, V> {
             !is_same_schedule && is_due_time_open
         };
 
+        // Release 0.2.0 cannot apply that operation. A group starts tracking once all its replicas are newer.
         Ok(affects_runs && self.is_tracking()?)
     }
 
     /// Decides an edit of the schedule: which runs are cancelled, what is due next, and which warnings to return.
-    /// `first_ms` is the new schedule's first due time.
+    /// `new_first_ms` is the new schedule's first due time.
     pub(super) fn change_schedule(
         &self,
         old: Task,
         definition: &Definition,
-        first_ms: u64,
+        new_first_ms: u64,
         is_same_schedule: bool,
         state: &TaskState,
     ) -> Decided<V> {
-        // Work on a copy of the state in which the due times that passed during a pause are skipped.
-        let mut after_pause = state.clone();
-        let mut next_ms = state.next_due_ms;
-        let mut moved_from_ms = state.moved_from_ms;
-        let mut held_ms = None;
-        if let Some(passed) = self.passed(&old, state)? {
-            // If a run was brought forward and then skipped by the pause, its original due time must not run either.
-            if moved_from_ms > self.at.now_ms {
-                after_pause
-                    .tracking
-                    .edit(|tracked| tracked.spent_ms.push(moved_from_ms));
-            }
-
-            // A due time that came before the pause began becomes a pending run.
-            held_ms = next_ms.filter(|due_ms| *due_ms < passed.from_ms);
-            next_ms = passed.next_due_ms;
-            moved_from_ms = 0;
-        }
+        let after_pause = self.skip_paused_due_times(&old, state)?;
 
         let was_periodic = old.definition.schedule.is_periodic();
         let edit = ScheduleEdit {
-            old: old.timetable().ok().flatten(),
-            new: self.timetable(definition, &old)?,
-            first_ms,
-            state: &after_pause,
-            next_ms,
-            moved_from_ms,
-            choice: if was_periodic { self.open_runs() } else { None },
+            old_timetable: old.timetable().ok().flatten(),
+            new_timetable: self.timetable(definition, &old)?,
+            new_first_ms,
+            state: &after_pause.state,
+            old_next_ms: after_pause.next_due_ms,
+            moved_from_ms: after_pause.moved_from_ms,
+            keep_or_cancel: if was_periodic { self.open_runs() } else { None },
             has_jobs: old.definition.callback.completion().is_some(),
             has_fixed_delay: definition.schedule.is_fixed_delay() || old.definition.schedule.is_fixed_delay(),
             timezone: definition.timezone().or(old.definition.timezone()),
@@ -124,21 +110,21 @@ impl<V: View> Decider<'_, V> {
         let (next, due_ms) = edit.next_due(runs_begun).ok_or(Rejection::Finished)?;
 
         // If the old next due time has already come, the edit turns it into a run, which it may also cancel.
-        let opened_ms = match next {
-            NextDue::Opened { .. } => next_ms,
+        let queued_ms = match next {
+            NextDue::QueueRun { .. } => after_pause.next_due_ms,
             _ => None,
         };
-        let cancelled = edit.cancelled_runs(held_ms.into_iter().chain(opened_ms));
+        let cancelled = edit.cancelled_runs(after_pause.due_before_pause_ms.into_iter().chain(queued_ms));
 
         let notes = [
-            edit.note_cancelled(&cancelled),
-            edit.note_twice(due_ms, opened_ms)
+            edit.warn_of_cancelled_runs(&cancelled),
+            edit.warn_of_second_run(due_ms, queued_ms)
                 .map(|note| with_advice(note, definition)),
-            edit.note_dropped(next, due_ms)
+            edit.warn_of_dropped_run(next, due_ms)
                 .map(|note| with_advice(note, definition)),
         ];
         let change = ScheduleChange {
-            delay_ms: self.delay_ms(definition),
+            jitter_ms: self.delay_ms(definition),
             next,
             cancelled,
             resets_runs: !is_same_schedule,
@@ -146,11 +132,36 @@ impl<V: View> Decider<'_, V> {
         };
 
         let replace = self.replacement(old, definition, (due_ms, Some(Seen::of(state))), state)?;
-        let written = written(replace.revision);
+        let response = written(replace.revision);
         let op = Op::ChangeSchedule(replace, Box::new(change));
-        Ok(Decision::Propose(op, written))
+        Ok(Decision::Propose(op, response))
     }
 
+    /// Computes where the task stands once the due times that have passed during a pause are skipped.
+    fn skip_paused_due_times(&self, task: &Task, state: &TaskState) -> Result<AfterPause, Undecided<V::Error>> {
+        let mut after_pause = AfterPause {
+            state: state.clone(),
+            next_due_ms: state.next_due_ms,
+            moved_from_ms: state.moved_from_ms,
+            due_before_pause_ms: None,
+        };
+        let Some(skipped) = self.passed(task, state)? else {
+            return Ok(after_pause);
+        };
+
+        // If a run was brought forward and then skipped by the pause, its original due time must not run either.
+        let original_ms = std::mem::take(&mut after_pause.moved_from_ms);
+        if original_ms > self.at.now_ms {
+            let tracking = &mut after_pause.state.tracking;
+            tracking.edit(|tracked| tracked.spent_due_times.push(original_ms));
+        }
+
+        after_pause.due_before_pause_ms = state.next_due_ms.filter(|due_ms| *due_ms < skipped.from_ms);
+        after_pause.next_due_ms = skipped.next_due_ms;
+        Ok(after_pause)
+    }
+
+    /// The client's choice whether this edit keeps or cancels the task's unfinished runs, if it has made one.
     fn open_runs(&self) -> Option<OpenRuns> {
         if let Intent::WithOpenRuns(_, choice) = self.request.intent {
             Some(choice)
@@ -159,23 +170,39 @@ impl<V: View> Decider<'_, V> {
         }
     }
 
+    /// The client's request, without its choice about unfinished runs.
+    pub(super) fn intent_without_options(&self) -> &Intent {
+        self.request.intent.bare()
+    }
+
     fn timetable(&self, definition: &Definition, old: &Task) -> Result<Option<Timetable>, Undecided<V::Error>> {
         let timetable = self.with_calendar(definition)?.timetable(self.seed(), old.created_ms);
         Ok(timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?)
     }
 }
 
+/// A task's position in its schedule, after skipping the due times that have passed during a pause.
+struct AfterPause {
+    /// A copy of the task's state, in which only the spent due times are updated.
+    state: TaskState,
+    next_due_ms: Option<u64>,
+    /// The next run's original due time if a client has moved it, or 0.
+    moved_from_ms: u64,
+    /// A due time that came before the pause began, and so still gets its run.
+    due_before_pause_ms: Option<u64>,
+}
+
 /// The inputs for deciding how a schedule change affects a task's runs. Times are in milliseconds since the Unix epoch.
 struct ScheduleEdit<'e> {
-    /// The timetable before the edit. Like `new`, it is `None` for a one-shot task.
-    old: Option<Timetable>,
-    new: Option<Timetable>,
-    first_ms: u64,
+    /// The timetable before the edit. Like `new_timetable`, it is `None` for a one-shot task.
+    old_timetable: Option<Timetable>,
+    new_timetable: Option<Timetable>,
+    new_first_ms: u64,
     state: &'e TaskState,
     /// The task's next due time, after skipping those that passed during a pause. `moved_from_ms` is adjusted likewise.
-    next_ms: Option<u64>,
+    old_next_ms: Option<u64>,
     moved_from_ms: u64,
-    choice: Option<OpenRuns>,
+    keep_or_cancel: Option<OpenRuns>,
     has_jobs: bool,
     /// Whether either schedule is a fixed delay. The two then have no due times to compare, so open runs continue.
     has_fixed_delay: bool,
@@ -187,17 +214,17 @@ impl ScheduleEdit<'_> {
     /// Whether a run at `due_ms` survives the edit: the new schedule contains that time, or a client rather than the
     /// old schedule chose it.
     fn keeps_due_time(&self, due_ms: u64) -> bool {
-        if due_ms == self.first_ms {
+        if due_ms == self.new_first_ms {
             return true;
         }
-        let Some(new) = &self.new else { return false };
+        let Some(new) = &self.new_timetable else { return false };
 
-        new.has(due_ms) || !self.old.as_ref().is_some_and(|old| old.has(due_ms))
+        new.has(due_ms) || !self.old_timetable.as_ref().is_some_and(|old| old.has(due_ms))
     }
 
-    /// The unfinished runs that the edit cancels. `opened_ms` are the due times that the edit itself turns into runs.
-    fn cancelled_runs(&self, opened_ms: impl Iterator<Item = u64>) -> Vec<FireKey> {
-        let opened = opened_ms.map(|due_ms| LiveFire {
+    /// The unfinished runs that the edit cancels. `queued_ms` are the due times that the edit itself turns into runs.
+    fn cancelled_runs(&self, queued_ms: impl Iterator<Item = u64>) -> Vec<FireKey> {
+        let opened = queued_ms.map(|due_ms| LiveFire {
             fire: FireKey::scheduled(due_ms),
             run: 0,
             attempts: 0,
@@ -218,12 +245,12 @@ impl ScheduleEdit<'_> {
         }
 
         // The client's explicit choice overrides the rules below.
-        if let Some(choice) = self.choice {
+        if let Some(choice) = self.keep_or_cancel {
             return choice == OpenRuns::Keep;
         }
 
-        let may_be_in_flight = self.has_jobs && live.at_ms() <= self.now_ms && !self.state.must_stay(live);
-        if live.is_running() || may_be_in_flight || self.has_fixed_delay {
+        // A long job may finish. With a fixed delay, there are no due times by which to judge the run.
+        if live.is_running() || self.may_be_starting_job(live) || self.has_fixed_delay {
             return true;
         }
 
@@ -233,74 +260,99 @@ impl ScheduleEdit<'_> {
         !is_from_schedule || self.keeps_due_time(live.fire.due_ms)
     }
 
-    /// Returns how to treat the old next due time, and the next due time after the edit. `None` if the new schedule has
-    /// no unused due time left.
+    /// Whether a receiver may have accepted this run as a long job, although that is not recorded yet.
+    fn may_be_starting_job(&self, run: &LiveFire) -> bool {
+        self.has_jobs && run.at_ms() <= self.now_ms && !self.state.must_stay(run)
+    }
+
+    /// Decides what a schedule edit does with the old next due time, and returns that with the next due time after the
+    /// edit. `None` if the new schedule has none left.
     ///
-    /// A due time is used, or spent, if a client has skipped it or run it early. `runs_begun` is the number of runs
-    /// that already count towards `max_runs`.
+    /// Due times that a client has skipped or run early are *spent*, and never come due again. `runs_begun` is the
+    /// number of runs that already count towards `max_runs`.
     fn next_due(&self, runs_begun: u64) -> Option<(NextDue, u64)> {
-        let Some(next_ms) = self.next_ms else {
-            return Some((NextDue::Forgotten, self.first_unspent()?));
+        let Some(old_next_ms) = self.old_next_ms else {
+            return Some((NextDue::DropSilently, self.first_unspent()?));
         };
         if self.has_fixed_delay && self.state.first_in_line().is_some() {
             // With a fixed delay, each run schedules the next. This due time waits behind an unfinished run, so nothing
             // was sent for it, and making it a run would start a second sequence of runs.
-            return Some((NextDue::Forgotten, self.first_unspent()?));
+            return Some((NextDue::DropSilently, self.first_unspent()?));
         }
 
-        // A run that a client has moved is judged by the due time that it had on the old schedule.
-        let has_come = next_ms <= self.now_ms;
-        let is_moved = self.moved_from_ms != 0;
-        let original_ms = if is_moved { self.moved_from_ms } else { next_ms };
-        let used_until_ms = next_ms.max(self.moved_from_ms);
-        let survives = !self.has_fixed_delay
-            && self.keeps_due_time(original_ms)
-            && (self.new.is_some() || next_ms == self.first_ms);
-
-        // The new schedule must not bring back a run that the client cancels with this edit.
-        let is_cancelled = has_come && self.choice == Some(OpenRuns::Cancel);
-        let new_first_ms = if is_cancelled && self.first_ms <= used_until_ms {
-            let spent_ms = if survives { self.moved_from_ms } else { 0 };
-            self.unspent_after(self.now_ms.max(spent_ms), runs_begun)
+        let is_due = old_next_ms <= self.now_ms;
+        let is_moved_by_client = self.moved_from_ms != 0;
+        let is_cancelled_by_client = is_due && self.keep_or_cancel == Some(OpenRuns::Cancel);
+        let fits_new_schedule = self.fits_new_schedule(old_next_ms);
+        let first_due_ms = if is_cancelled_by_client {
+            self.first_due_after_cancelling(old_next_ms, fits_new_schedule, runs_begun)
         } else {
             self.first_unspent()
         };
 
-        let stays_next = new_first_ms == Some(next_ms) || (survives && (has_come || is_moved));
-        if stays_next && !is_cancelled {
-            let following_ms = self.unspent_after(used_until_ms, runs_begun + 1);
-            return Some((NextDue::Shared { following_ms }, next_ms));
+        // A run that is due or was moved stays next if it fits, even if the new schedule would begin with another time.
+        let stays_next = first_due_ms == Some(old_next_ms) || (fits_new_schedule && (is_due || is_moved_by_client));
+        if stays_next && !is_cancelled_by_client {
+            let following_ms = self.unspent_after(self.covered_until_ms(old_next_ms), runs_begun + 1);
+            return Some((NextDue::Keep { following_ms }, old_next_ms));
         }
 
-        let next = if has_come {
-            self.open_due_time(next_ms, new_first_ms)
-        } else if survives {
+        let treatment = if is_due {
+            self.queue_due_run(old_next_ms, first_due_ms)
+        } else if fits_new_schedule {
             // The new schedule reaches this due time later, so nothing is lost.
-            NextDue::Forgotten
+            NextDue::DropSilently
         } else {
-            NextDue::Cancelled
+            NextDue::Cancel
         };
-        Some((next, new_first_ms?))
+        Some((treatment, first_due_ms?))
+    }
+
+    /// Whether the new schedule also has the old one's next run.
+    fn fits_new_schedule(&self, old_next_ms: u64) -> bool {
+        // A run that a client has moved is judged by the due time that it had on the old schedule.
+        let is_moved = self.moved_from_ms != 0;
+        let original_ms = if is_moved { self.moved_from_ms } else { old_next_ms };
+        let is_one_shot_at_other_time = self.new_timetable.is_none() && old_next_ms != self.new_first_ms;
+
+        !self.has_fixed_delay && self.keeps_due_time(original_ms) && !is_one_shot_at_other_time
+    }
+
+    /// The time after which the schedule continues once the run at `due_ms` is done. For a run that a client has
+    /// brought forward, that is its original due time.
+    fn covered_until_ms(&self, due_ms: u64) -> u64 {
+        due_ms.max(self.moved_from_ms)
+    }
+
+    /// The new schedule's first due time that does not bring back the run that the client cancels with this edit.
+    fn first_due_after_cancelling(&self, cancelled_ms: u64, fits_new_schedule: bool, runs_begun: u64) -> Option<u64> {
+        if self.new_first_ms > self.covered_until_ms(cancelled_ms) {
+            return self.first_unspent();
+        }
+
+        // If the run was brought forward from a time that the new schedule has too, skip that time as well.
+        let original_ms = if fits_new_schedule { self.moved_from_ms } else { 0 };
+        self.unspent_after(self.now_ms.max(original_ms), runs_begun)
     }
 
     /// The new schedule's first due time that a client has neither skipped nor run early.
     fn first_unspent(&self) -> Option<u64> {
-        match &self.new {
-            Some(new) => unspent(new, self.state, Some(self.first_ms)),
-            None => Some(self.first_ms),
+        match &self.new_timetable {
+            Some(new) => skip_spent_due_times(new, self.state, Some(self.new_first_ms)),
+            None => Some(self.new_first_ms),
         }
     }
 
     /// Like [`Self::first_unspent`], but after `after_ms`, when `begun` runs count towards `max_runs`.
     fn unspent_after(&self, after_ms: u64, begun: u64) -> Option<u64> {
-        let new = self.new.as_ref()?;
-        unspent(new, self.state, new.following(after_ms, begun))
+        let new = self.new_timetable.as_ref()?;
+        skip_spent_due_times(new, self.state, new.following(after_ms, begun))
     }
 
     /// Turns a due time that has come into a run, and counts the old schedule's due times that have passed since.
-    fn open_due_time(&self, due_ms: u64, new_first_ms: Option<u64>) -> NextDue {
-        let Some(old) = &self.old else {
-            return NextDue::Opened {
+    fn queue_due_run(&self, due_ms: u64, new_first_ms: Option<u64>) -> NextDue {
+        let Some(old) = &self.old_timetable else {
+            return NextDue::QueueRun {
                 missed_from_ms: 0,
                 missed: 0,
             };
@@ -310,7 +362,7 @@ impl ScheduleEdit<'_> {
         let until_ms = self.now_ms.min(new_first_ms.unwrap_or(u64::MAX) - 1);
         let missed = old.missed(due_ms, until_ms).skipped;
         let missed_from_ms = old.next_after(due_ms).unwrap_or(0);
-        NextDue::Opened { missed_from_ms, missed }
+        NextDue::QueueRun { missed_from_ms, missed }
     }
 
     fn time(&self, at_ms: u64) -> String {
@@ -322,7 +374,7 @@ impl ScheduleEdit<'_> {
     }
 
     fn was_daily_or_rarer(&self) -> bool {
-        let Some(old) = &self.old else { return false };
+        let Some(old) = &self.old_timetable else { return false };
         if self.has_fixed_delay {
             return false;
         }
@@ -332,7 +384,7 @@ impl ScheduleEdit<'_> {
         gap_ms.is_none_or(|gap_ms| gap_ms >= DAY_MS_MIN)
     }
 
-    fn note_cancelled(&self, cancelled: &[FireKey]) -> Option<String> {
+    fn warn_of_cancelled_runs(&self, cancelled: &[FireKey]) -> Option<String> {
         let runs = match cancelled.len() {
             0 => return None,
             1 => "the open run".to_owned(),
@@ -350,22 +402,22 @@ impl ScheduleEdit<'_> {
 
     /// Warns if a task that ran at most daily gets a second run on the date of its next due time, `due_ms`.
     ///
-    /// For example, moving a daily task from 09:00 to 17:00 at noon runs it twice that day. `opened_ms` is an old due
+    /// For example, moving a daily task from 09:00 to 17:00 at noon runs it twice that day. `queued_ms` is an old due
     /// time that this edit turns into a run.
-    fn note_twice(&self, due_ms: u64, opened_ms: Option<u64>) -> Option<String> {
+    fn warn_of_second_run(&self, due_ms: u64, queued_ms: Option<u64>) -> Option<String> {
         // Also get the last due time from the old schedule, because newer outcomes may have evicted its outcome.
-        let last_scheduled_ms = match &self.old {
+        let last_scheduled_ms = match &self.old_timetable {
             Some(old) if self.state.dues_past > 0 => old.previous(self.now_ms + 1),
             _ => None,
         };
-        let previous_ms = self.state.latest_due_ms().max(opened_ms).max(last_scheduled_ms);
-        let following_ms = match &self.new {
-            Some(new) if due_ms != TaskState::NO_DUE => new.next_after(due_ms.max(self.moved_from_ms)),
+        let previous_ms = self.state.latest_due_ms().max(queued_ms).max(last_scheduled_ms);
+        let following_ms = match &self.new_timetable {
+            Some(new) if due_ms != TaskState::NO_DUE => new.next_after(self.covered_until_ms(due_ms)),
             _ => None,
         };
 
-        let spent_ms = self.state.tracking.spent_ms.iter().copied();
-        let mut nearby_dues_ms = previous_ms.into_iter().chain(spent_ms).chain(following_ms);
+        let skipped_or_run_early = self.state.tracking.spent_due_times.iter().copied();
+        let mut nearby_dues_ms = previous_ms.into_iter().chain(skipped_or_run_early).chain(following_ms);
         let other_ms =
             nearby_dues_ms.find(|&other_ms| other_ms != due_ms && self.date(other_ms) == self.date(due_ms))?;
         if !self.was_daily_or_rarer() {
@@ -380,11 +432,11 @@ impl ScheduleEdit<'_> {
     }
 
     /// Warns if the edit cancels a run that a client has moved, or the only run of a date.
-    fn note_dropped(&self, next: NextDue, due_ms: u64) -> Option<String> {
-        if next != NextDue::Cancelled {
+    fn warn_of_dropped_run(&self, old_due_treatment: NextDue, new_next_ms: u64) -> Option<String> {
+        if old_due_treatment != NextDue::Cancel {
             return None;
         }
-        let dropped_ms = self.next_ms?;
+        let dropped_ms = self.old_next_ms?;
 
         if self.moved_from_ms != 0 {
             let time = self.time(dropped_ms);
@@ -392,7 +444,7 @@ impl ScheduleEdit<'_> {
         }
 
         let date = self.date(dropped_ms);
-        if !self.was_daily_or_rarer() || self.has_run_on(&date, dropped_ms) || self.date(due_ms) == date {
+        if !self.was_daily_or_rarer() || self.has_run_on(&date, dropped_ms) || self.date(new_next_ms) == date {
             return None;
         }
         Some(format!(
@@ -403,7 +455,7 @@ impl ScheduleEdit<'_> {
 
     /// Whether the new schedule has a future run on `date`, which is the local date of `at_ms`.
     fn has_run_on(&self, date: &str, at_ms: u64) -> bool {
-        let Some(new) = &self.new else { return false };
+        let Some(new) = &self.new_timetable else { return false };
         let from_ms = self.now_ms.max(at_ms.saturating_sub(DAY_HOURS_MAX * HOUR_MS));
 
         // Sampling one due time per hour finds every date that has a run, however frequent the new schedule is.
@@ -417,7 +469,7 @@ impl ScheduleEdit<'_> {
 
 /// Adds the advice to use `period` to a note about dates, if the task's callback names a date.
 fn with_advice(note: String, definition: &Definition) -> String {
-    if notes::renders_date(definition) {
+    if notes::sends_formatted_due_date(definition) {
         format!("{note} {}", notes::ADVICE)
     } else {
         note

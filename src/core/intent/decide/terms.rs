@@ -16,6 +16,8 @@ use crate::task::{Definition, InitialState, TaskState};
 impl<V: View> Decider<'_, V> {
     /// If the write depends on a next due time that predates a calendar change, returns the operation that must update
     /// that time first.
+    ///
+    /// Applying that operation replies `Changed`, so the leader discards the response and decides the write again.
     pub(super) fn catch_up(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
         let ignores_due_time = matches!(
             self.request.intent,
@@ -29,7 +31,7 @@ impl<V: View> Decider<'_, V> {
         if ignores_due_time {
             return Ok(None);
         }
-        let Some(id) = state.extract.calendar else {
+        let Some(calendar_id) = state.extract.calendar else {
             return Ok(None);
         };
 
@@ -42,16 +44,19 @@ impl<V: View> Decider<'_, V> {
         };
 
         // Remember which version of the calendar this decision has read, so that apply can detect a later change.
-        let seen = SeenCalendar { id, since_ms };
+        let seen = SeenCalendar {
+            id: calendar_id,
+            since_ms,
+        };
         self.calendar.set(Some(seen));
 
         let expire_ms = self.finished_expire_ms(&task, state);
-        let Some(moved) = catch_up(self.key, &timetable, state, expire_ms) else {
+        let Some(update) = catch_up(self.key, &timetable, state, expire_ms) else {
             return Ok(None);
         };
         let op = Op::Calendar(Box::new(CalendarOp::Move {
             seen,
-            moves: vec![moved],
+            moves: vec![update],
         }));
         Ok(Some(Decision::Propose(op, written(state.revision))))
     }
@@ -66,15 +71,18 @@ impl<V: View> Decider<'_, V> {
             return Ok(Cow::Borrowed(definition));
         };
         let id = CalendarId::of(self.request.id.namespace(), &used.name);
-        let is_in_use = self.calendar.get().is_some_and(|seen| seen.id == id);
+
+        // A decision on an existing task begins by reading that task's calendar. So a deleted calendar that was read
+        // before is one that the task already uses.
+        let was_read_before = self.calendar.get().is_some_and(|seen| seen.id == id);
 
         let calendar = match CalendarCopy::read(self.view, id).map_err(Undecided::View)? {
-            Some(copy) if !copy.is_deleted || is_in_use => copy.calendar,
+            Some(copy) if !copy.is_deleted || was_read_before => copy.calendar,
             _ => return Err(Rejection::UnknownCalendar(used.name.clone()).into()),
         };
 
         // Remember the first version that this decision has read, so that apply can detect a change since then.
-        if !is_in_use {
+        if !was_read_before {
             let since_ms = calendar.since_ms;
             self.calendar.set(Some(SeenCalendar { id, since_ms }));
         }
@@ -109,7 +117,7 @@ impl<V: View> Decider<'_, V> {
 
     /// Rejects an initial state such as `paused` in a `PUT` on an existing, unpaused task. Ignoring it would let the
     /// client believe that the task was paused.
-    pub(super) fn check_initial_state(&self, state: &TaskState) -> Result<(), Rejection> {
+    pub(super) fn reject_initial_state_on_existing(&self, state: &TaskState) -> Result<(), Rejection> {
         if self.initial_state().is_some() && state.pause.is_none() {
             let message = "`paused` applies only to a new task, and this one exists: call POST /v1/tasks/{id}/pause";
             return Err(Rejection::Invalid(malformed(message)));
@@ -119,31 +127,40 @@ impl<V: View> Decider<'_, V> {
 
     /// Wraps the decided operation with the calendar version on which its due time depends, and with the initial state of
     /// a new task. Most operations need neither.
-    pub(super) fn with_terms(&self, decision: Decision) -> Decision {
-        let Decision::Propose(op, written) = decision else {
+    pub(super) fn with_calendar_check_and_initial_state(&self, decision: Decision) -> Decision {
+        let Decision::Propose(op, response) = decision else {
             return decision;
         };
 
-        let sets_due = match &op {
-            Op::Resume(_) | Op::SkipNext(_) | Op::Touch(_) => true,
-            Op::Tracking(op) => matches!(**op, TrackingOp::Postpone { .. }),
-            Op::Amend(_) => false,
-            op => op.task().is_some(),
+        let calendar = if sets_next_due_time(&op) {
+            self.calendar.get()
+        } else {
+            None
         };
-        let calendar = if sets_due { self.calendar.get() } else { None };
-        let outset = match self.initial_state() {
-            Some(initial) if written.is_new => Some((initial.clone(), self.received_ms)),
+        let initial_state = match self.initial_state() {
+            Some(initial) if response.is_new => Some((initial.clone(), self.received_ms)),
             _ => None,
         };
-        if calendar.is_none() && outset.is_none() {
-            return Decision::Propose(op, written);
+        if calendar.is_none() && initial_state.is_none() {
+            return Decision::Propose(op, response);
         }
 
         let terms = Terms {
             key: self.key,
             calendar,
-            outset,
+            outset: initial_state,
         };
-        Decision::Propose(Op::With(Box::new(terms), Box::new(op)), written)
+        Decision::Propose(Op::With(Box::new(terms), Box::new(op)), response)
+    }
+}
+
+/// Whether `op` sets the task's next due time.
+fn sets_next_due_time(op: &Op<'_>) -> bool {
+    match op {
+        Op::Resume(_) | Op::SkipNext(_) | Op::Touch(_) => true,
+        Op::Tracking(op) => matches!(**op, TrackingOp::Postpone { .. }),
+        // This edits a task whose schedule is over. Any other new definition comes with a due time.
+        Op::Amend(_) => false,
+        op => op.task().is_some(),
     }
 }

@@ -7,9 +7,9 @@ use crate::intent::decide::{Decided, Decider, Decision, without_hidden, written}
 use crate::intent::{Rejection, Written};
 use crate::op::{Continuation, LifecycleOp, Op, Undelete};
 use crate::reason::Reason;
-use crate::spent::unspent;
+use crate::spent::skip_spent_due_times;
 use crate::stored;
-use crate::target::{Target, target_in};
+use crate::target::Target;
 use crate::task::lifecycle::CheckedDelete;
 use crate::task::{
     Definition, FireKey, InitialState, MisfirePolicy, Outcome, PauseState, Schedule, Task, TaskState, Trigger, Verdict,
@@ -29,15 +29,16 @@ impl<V: View> Decider<'_, V> {
         tombstone: Option<&TaskState>,
     ) -> Decided<V> {
         // `checked` identifies the delete to undo. Refuse if the task's id has been written since.
-        if !checked.holds_for(tombstone) {
+        if !checked.is_still_latest_write(tombstone) {
             let revision = tombstone.map_or(0, |state| state.revision);
             return Err(Rejection::Outdated { revision }.into());
         }
 
         let now_ms = self.at.now_ms;
-        let exported = definition.outset.as_deref().cloned().unwrap_or_default();
+        let exported: InitialState = definition.outset.as_deref().cloned().unwrap_or_default();
         let mut task = Task {
             id: self.request.id.clone(),
+            // Masked secrets (`***`) are rejected, because the delete has discarded their values.
             definition: without_hidden(definition, None)?.into_owned(),
             created_ms: exported.created_ms.unwrap_or(now_ms).min(now_ms),
             revision: checked.revision.saturating_add(1),
@@ -46,7 +47,7 @@ impl<V: View> Decider<'_, V> {
         let has_ledger = tombstone.is_some_and(|state| state.any_ledger().is_some());
         if has_ledger && let Some(rule) = &mut task.definition.period {
             // Ignore the exported period ledger, because the deleted task's tombstone has a newer one.
-            rule.initial.0 = None;
+            rule.initial.ledger = None;
         }
 
         // Plan where the schedule continues, starting from the state at the time of the delete.
@@ -58,8 +59,8 @@ impl<V: View> Decider<'_, V> {
             Some(tombstone) => tombstone.clone(),
             None => assumed_tombstone(&task, timetable.as_ref(), &exported, checked, now_ms),
         };
-        state.delay_ms = self.delay_ms(&task.definition);
-        let delay_ms = state.delay_ms;
+        let jitter_ms = self.delay_ms(&task.definition);
+        state.delay_ms = jitter_ms;
         let planner = ContinuationPlanner {
             state,
             timetable: timetable.as_ref(),
@@ -67,26 +68,32 @@ impl<V: View> Decider<'_, V> {
             now_ms,
         };
 
-        let retention_ms = task.definition.retention_ms.unwrap_or(self.at.retention_ms);
         let mut op = Op::Lifecycle(LifecycleOp::Undelete(Box::new(Undelete {
             key: self.key,
             task: stored::encode_task(&task).into(),
-            target: target_in(task.id.other_namespace(), &task.definition.callback.url),
-            delay_ms,
+            target: task.callback_target(),
+            delay_ms: jitter_ms,
             checked,
             continuation: planner.plan(&task.definition, exported),
             stamp: self.stamp(),
-            expire_ms: now_ms.saturating_add(retention_ms.max(FAILED_MS_MAX)),
+            expire_ms: self.undeleted_expire_ms(&task.definition),
         })));
         if !has_ledger {
-            self.fit_ledger(&mut op, tombstone)?;
+            self.reconcile_with_ledger(&mut op, tombstone)?;
         }
 
         let response = Written {
             is_new: true,
             ..written(task.revision)
         };
-        Ok(self.with_terms(Decision::Propose(op, response)))
+        Ok(self.with_calendar_check_and_initial_state(Decision::Propose(op, response)))
+    }
+
+    /// When an undeleted task expires if it has no run left. The undelete may record failures, so the task stays at
+    /// least as long as those are kept.
+    fn undeleted_expire_ms(&self, definition: &Definition) -> u64 {
+        let retention_ms = definition.retention_ms.unwrap_or(self.at.retention_ms);
+        self.at.now_ms.saturating_add(retention_ms.max(FAILED_MS_MAX))
     }
 }
 
@@ -99,7 +106,7 @@ fn assumed_tombstone(
     task: &Task,
     timetable: Option<&Timetable>,
     exported: &InitialState,
-    checked: CheckedDelete,
+    request: CheckedDelete,
     now_ms: u64,
 ) -> TaskState {
     // An export has no next due time for a one-shot task whose only run had begun. That run was due by now.
@@ -108,10 +115,10 @@ fn assumed_tombstone(
         Schedule::After { after_ms } => Some(task.created_ms.saturating_add(after_ms).min(now_ms)),
         _ => None,
     };
-    let next_due_ms = checked.exported_due_ms.or(begun_one_shot_ms);
+    let next_due_ms = request.exported_due_ms.or(begun_one_shot_ms);
 
     let mut state = TaskState::new(TaskState::NO_DUE, Target::default());
-    state.revision = checked.revision;
+    state.revision = request.revision;
     state.begun = exported.runs.into();
 
     // `is_touched` means that a client has moved the next run. That must be so if the run is in the future, but not at
@@ -120,7 +127,7 @@ fn assumed_tombstone(
     state.is_touched = is_in_future && timetable.is_some_and(|table| table.next_after(now_ms) != next_due_ms);
 
     // Like a real delete, end the next run and count its due time as past. The undelete reads the due time back from
-    // this outcome.
+    // this outcome, and treats the run as possibly sent if it was due before the outcome's time.
     if let Some(due_ms) = next_due_ms {
         let attempts = 0;
         let cancelled = failure(&state, FireKey::scheduled(due_ms), attempts, (now_ms, Reason::Deleted));
@@ -141,7 +148,11 @@ struct ContinuationPlanner<'t> {
 }
 
 impl ContinuationPlanner<'_> {
-    /// Decides the task's next due time and pause, and which of its runs are in doubt (possibly sent) or were missed.
+    /// Plans how a task continues when its delete is undone: its next due time and pause, and which of its runs are in
+    /// doubt (possibly sent) or were missed.
+    ///
+    /// `self.state` begins as the tombstone, the state that the delete left behind. `exported` is the task's progress
+    /// in the backup from which `definition` comes.
     fn plan(mut self, definition: &Definition, exported: InitialState) -> Continuation {
         // Put back what the delete cleared.
         let cleared = cleared_state(&self.state);
@@ -149,13 +160,9 @@ impl ContinuationPlanner<'_> {
         self.state.tracking = cleared.tracking;
         self.resume_runs(cleared.runs, definition);
 
-        if self.state.lifecycle.cleared().is_none() {
-            // The tombstone has no saved pause, so use the export's. The pause must begin before the next due time, or
-            // that run would not be skipped.
-            let at_ms = match self.state.next_due_ms {
-                Some(due_ms) => self.now_ms.min(due_ms.saturating_sub(1)),
-                None => self.now_ms,
-            };
+        if self.state.lifecycle.saved_for_undelete().is_none() {
+            // The delete has saved no pause, so use the backup's.
+            let at_ms = self.assumed_pause_start_ms();
             self.state.pause = exported
                 .pause
                 .map(|(until_ms, note)| PauseState { at_ms, until_ms, note });
@@ -165,9 +172,10 @@ impl ContinuationPlanner<'_> {
             self.apply_misfire_policy(definition.misfire.policy);
         }
 
+        let is_moved_by_client = self.state.is_touched;
         Continuation {
             next_due_ms: self.state.next_due_ms,
-            moved_from_ms: self.state.is_touched.then_some(self.state.moved_from_ms),
+            moved_from_ms: is_moved_by_client.then_some(self.state.moved_from_ms),
             dues_past: self.state.dues_past,
             begun: self.state.begun,
             last_success_ms: exported.last_success_ms,
@@ -176,21 +184,31 @@ impl ContinuationPlanner<'_> {
         }
     }
 
-    /// Restores the next due time from the runs that the delete has `cancelled`: it is that of the last scheduled one.
-    /// The other runs were unfinished at the delete, and are recorded as in doubt (possibly sent).
+    /// The start for a pause whose real one is unknown. Must precede the next due time, or that run would not be
+    /// skipped.
+    fn assumed_pause_start_ms(&self) -> u64 {
+        match self.state.next_due_ms {
+            Some(due_ms) => self.now_ms.min(due_ms.saturating_sub(1)),
+            None => self.now_ms,
+        }
+    }
+
+    /// Undoes the effect of a delete on the runs that it has `cancelled`. The last scheduled one gives the task its
+    /// next due time back. The others were unfinished at the delete, and are recorded as in doubt (possibly sent).
     fn resume_runs(&mut self, mut cancelled: Vec<Outcome>, definition: &Definition) {
         let is_scheduled = |run: &Outcome| run.fire.trigger == Trigger::Schedule;
         let next_index = cancelled.iter().rposition(is_scheduled);
         let next_run = next_index.map(|index| cancelled.remove(index));
 
-        // With a fixed delay, a due time behind an open run cannot have been sent.
-        let was_behind_open_run = definition.schedule.is_fixed_delay() && cancelled.iter().any(is_scheduled);
+        // With a fixed delay, the next run cannot have been sent while an earlier one was unfinished.
+        let was_waiting_for_earlier_run = definition.schedule.is_fixed_delay() && cancelled.iter().any(is_scheduled);
 
         // With `period`, the ledger already records which runs are possibly done.
         let has_period = definition.period.is_some();
         if !has_period {
             for run in cancelled {
-                self.put_in_doubt(run, 1);
+                let run_count = 1;
+                self.put_in_doubt(run, run_count);
             }
         }
 
@@ -198,10 +216,12 @@ impl ContinuationPlanner<'_> {
         let Some(next_run) = next_run else { return };
         self.state.next_due_ms = Some(next_run.fire.due_ms);
         self.state.dues_past = self.state.dues_past.saturating_sub(1);
-        if !has_period && !was_behind_open_run && self.may_have_run(&next_run) {
+        if !has_period && !was_waiting_for_earlier_run && self.may_have_run(&next_run) {
             self.advance_past_doubtful_runs(next_run);
         } else {
-            self.follow_calendar(next_run.at_ms);
+            // The run stays next, but its date may have become a holiday in the meantime.
+            let deleted_ms = next_run.at_ms;
+            self.apply_calendar_changes_since(deleted_ms);
         }
     }
 
@@ -243,7 +263,7 @@ impl ContinuationPlanner<'_> {
     }
 
     /// Applies the changes that the task's calendar has had since the delete.
-    fn follow_calendar(&mut self, deleted_ms: u64) {
+    fn apply_calendar_changes_since(&mut self, deleted_ms: u64) {
         let calendar_ms = self
             .timetable
             .and_then(|table| Some(table.business()?.calendar.since_ms));
@@ -264,14 +284,15 @@ impl ContinuationPlanner<'_> {
         }
 
         // The latest missed due time still runs, unless the policy is `skip` and that time is long past.
-        let (later_dues, latest_ms) = self.dues_after(due_ms, self.now_ms);
-        let skips_latest =
-            policy == MisfirePolicy::Skip && latest_ms + self.state.delay_ms + MISFIRE_MS_MIN < self.now_ms;
-        let count = later_dues + u64::from(skips_latest);
+        let (count_without_latest, latest_ms) = self.dues_after(due_ms, self.now_ms);
+        let jitter_ms = self.state.delay_ms;
+        let skips_latest = policy == MisfirePolicy::Skip && latest_ms + jitter_ms + MISFIRE_MS_MIN < self.now_ms;
+        let count = count_without_latest + u64::from(skips_latest);
         if count == 0 {
             return;
         }
 
+        // The policy `all` wants every run, so the missed ones become a failure that a person sees and can backfill.
         let (verdict, reason) = match policy {
             MisfirePolicy::All => (Verdict::Failed, Reason::Missed),
             _ => (Verdict::Skipped, Reason::Misfire),
@@ -303,7 +324,7 @@ impl ContinuationPlanner<'_> {
 
     fn following(&self, after_ms: u64) -> Option<u64> {
         let table = self.timetable?;
-        unspent(table, &self.state, table.following(after_ms, self.state.begun))
+        skip_spent_due_times(table, &self.state, table.following(after_ms, self.state.begun))
     }
 
     fn advance(&mut self, passed: u64, next_due_ms: Option<u64>) {

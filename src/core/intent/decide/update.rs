@@ -31,7 +31,7 @@ impl<V: View> Decider<'_, V> {
         if !is_same {
             check(condition, state.revision)?;
         }
-        self.check_initial_state(state)?;
+        self.reject_initial_state_on_existing(state)?;
         if is_same {
             return Ok(Decision::Already(written(state.revision)));
         }
@@ -65,7 +65,7 @@ impl<V: View> Decider<'_, V> {
             state.next_due_ms.is_none() && (is_redriven || !state.failed.is_empty() || state.ledger.is_some());
         match self.due_after_update(definition, &old, state, is_named) {
             Err(Undecided::Rejected(Rejection::Finished)) if may_amend => Ok(self.amend(&revised(old, definition))),
-            Ok((due_ms, seen)) if self.keeps_runs(&old, due_ms, seen.is_some(), state)? => {
+            Ok((due_ms, seen)) if self.needs_decision_on_runs(&old, due_ms, seen.is_some(), state)? => {
                 self.change_schedule(old, definition, due_ms, seen.is_some(), state)
             }
             due => self.replace(old, definition, due?, state),

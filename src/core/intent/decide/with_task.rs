@@ -10,7 +10,7 @@ use crate::op::ledger::Action;
 use crate::op::tracking::TrackingOp;
 use crate::op::{Backfill, Op, Pause, Redrive, Resume, Run, SkipNext, Touch};
 use crate::reason::Reason;
-use crate::spent::unspent;
+use crate::spent::skip_spent_due_times;
 use crate::task::{FireKey, Life, LiveFire, Outcome, TaskState, Trigger};
 use crate::template::uses_last_success;
 use xcron_types::failures::ResolvedBy;
@@ -25,16 +25,16 @@ impl<V: View> Decider<'_, V> {
         match self.request.intent.bare() {
             Intent::Create(definition) => self.create_again(definition, state),
             Intent::Put(definition, condition) => self.put(definition, *condition, state),
-            Intent::Arm(definition, condition, arming) => self.arm(definition, *condition, *arming, state),
+            Intent::Arm(definition, condition, arming) => self.put_or_restart(definition, *condition, *arming, state),
             Intent::Patch(patch, condition) => self.patch(patch, *condition, state),
             Intent::Delete(condition) => self.delete(*condition, state),
             Intent::Pause { until_ms, note } => self.pause(*until_ms, note, state),
             Intent::Resume => self.resume(state),
-            Intent::RunPeriod(_) | Intent::ResolvePeriod(..) => self.on_ledger(state),
+            Intent::RunPeriod(_) | Intent::ResolvePeriod(..) => self.decide_period_request(state),
             Intent::Run | Intent::Redrive(_) | Intent::Resolve(..) | Intent::Backfill { .. }
                 if state.ledger.is_some() =>
             {
-                self.on_ledger(state)
+                self.decide_period_request(state)
             }
             Intent::ImportLedger(_) | Intent::PurgeLedger | Intent::Undelete(..) => {
                 unreachable!("`decide_with` handles these first")
@@ -139,7 +139,7 @@ impl<V: View> Decider<'_, V> {
             .then(|| self.task(state))
             .transpose()?;
         let clock = task
-            .filter(|task| notes::renders_date(&task.definition))
+            .filter(|task| notes::sends_formatted_due_date(&task.definition))
             .and_then(|task| notes::clock_of(&task.definition));
         let is_new = clock.is_some_and(|clock| clock.day(expected_ms) != clock.day(due_ms));
         Ok(Decision::Propose(
@@ -322,7 +322,7 @@ impl<V: View> Decider<'_, V> {
             passed,
             expected_ms,
             next_due_ms: timetable.and_then(|timetable| {
-                unspent(
+                skip_spent_due_times(
                     &timetable,
                     state,
                     timetable.following(expected_ms.max(state.moved_from_ms), state.begun),

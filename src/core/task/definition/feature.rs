@@ -44,6 +44,8 @@ impl Definition {
 }
 
 impl Schedule {
+    /// The newest feature that this schedule and its options (`bounds`) use. A node's release must have that feature to
+    /// read them.
     pub(crate) fn feature(&self, bounds: &Bounds) -> Feature {
         let Bounds {
             exclude,
@@ -62,20 +64,27 @@ impl Schedule {
             }
             Self::Manual => Feature::Schedules,
         };
-        let mut lines = self.lines().chain(exclude.iter().filter_map(Exclusion::line));
-        let has_newer_syntax = *dialect != Dialect::Linux || !lines.all(|(expression, _)| is_classic(expression));
+
+        // `Feature::Schedules` covers the additions to the classic Linux cron syntax of the first release.
+        let mut cron_expressions = self.lines().chain(exclude.iter().filter_map(Exclusion::line));
+        let has_newer_syntax =
+            *dialect != Dialect::Linux || !cron_expressions.all(|(expression, _)| is_classic(expression));
+
+        // A time zone for the whole schedule is newer too, as is `CRON_TZ=` overriding a zone that an exclusion uses.
+        let has_newer_timezone = timezone.is_some() || self.overrides_exclusion(bounds);
 
         Feature::newest([
             kind,
             Feature::FixedDelay.used_if(self.is_fixed_delay()),
             Feature::Schedules.used_if(has_newer_syntax),
-            Feature::Schedules.used_if(timezone.is_some() || self.overrides_exclusion(bounds)),
+            Feature::Schedules.used_if(has_newer_timezone),
             Feature::Calendars.used_if(calendar.is_some()),
         ])
     }
 }
 
 impl Callback {
+    /// The newest feature that this callback uses. A node's release must have that feature to read it.
     pub(crate) fn feature(&self) -> Feature {
         let Self {
             secret_headers,
@@ -93,13 +102,16 @@ impl Callback {
         } = self;
 
         // Release 0.1.0 would treat `***` in a URL as the literal value rather than as the stored secret.
-        let has_marks = !secret_headers.is_empty() || self.urls().any(|(_, url)| secret::has_hidden(url));
-        let handling = handling.as_deref().map_or(Feature::Base, Handling::feature);
-        handling.max(Feature::SecretMarks.used_if(has_marks))
+        let has_secrets = !secret_headers.is_empty() || self.urls().any(|(_, url)| secret::has_hidden(url));
+
+        // `handling` has the optional settings, such as response capture, long jobs and placeholders.
+        let options_feature = handling.as_deref().map_or(Feature::Base, Handling::feature);
+        options_feature.max(Feature::SecretMarks.used_if(has_secrets))
     }
 }
 
 impl Handling {
+    /// The newest feature that these callback options use. A node's release must have that feature to read them.
     fn feature(&self) -> Feature {
         let Self {
             capture,

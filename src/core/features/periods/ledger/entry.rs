@@ -24,15 +24,15 @@ pub(crate) struct Entry {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    Waiting(Parents),
+    Waiting(ParentStatus),
     Live(FireKey),
     Failed(Outcome),
 }
 
 /// Whether the parent tasks in `needs` allow a waiting period to start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Parents {
-    Unasked,
+pub(crate) enum ParentStatus {
+    Unchecked,
     Met,
     /// A client passed `ignore_needs`, so the period does not wait for its parent tasks.
     Ignored,

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
-use crate::features::periods::ledger::entry::{Entry, Parents, Stage};
+use crate::features::periods::ledger::entry::{Entry, ParentStatus, Stage};
 
 /// Run-length encoded ledger entries. Each range has its first entry, and the steps to the following entries with a
 /// repeat count for each step.
@@ -60,6 +60,34 @@ impl Ranges {
             .collect()
     }
 
+    /// Removes and returns the steps of the last range that can stay encoded, because their periods only wait their
+    /// turn.
+    ///
+    /// A range is one whole entry, followed by steps that each derive the next entry, with a repeat count. For example,
+    /// 730 waiting days are one entry and one step repeated 729 times, of which 728 are split off.
+    fn split_off_backlog(&mut self) -> Vec<(Step, u16)> {
+        let Some((first, steps)) = self.0.last_mut() else {
+            return Vec::new();
+        };
+
+        let are_ready_to_start = first.stage == Stage::Waiting(ParentStatus::Met);
+        if !are_ready_to_start || !steps.iter().all(|(step, _)| step.keeps_time_order()) {
+            return Vec::new();
+        }
+
+        // The backlog is derived from the last decoded entry, which therefore must not change. Decode a second entry
+        // for that purpose, so that the first one is free to start.
+        let Some((step, repeats)) = steps.first_mut() else {
+            return Vec::new();
+        };
+        *repeats -= 1;
+        let steps_to_decode = vec![(*step, 1)];
+
+        let mut backlog = std::mem::replace(steps, steps_to_decode);
+        backlog.retain(|(_, repeats)| *repeats > 0);
+        backlog
+    }
+
     pub(crate) fn unpack(&self) -> Vec<Entry> {
         let mut entries = Vec::new();
         for (first, steps) in &self.0 {
@@ -88,7 +116,16 @@ impl Step {
         (step.after(previous) == *entry).then_some(step)
     }
 
-    /// Computes the entry that follows `previous` by this step.
+    /// Whether the next period is certain to end no earlier than the previous one. A step is at least one day plus
+    /// `extra_ms` long.
+    fn keeps_time_order(self) -> bool {
+        self.extra_ms >= -DAY_MS
+    }
+
+    /// Reconstructs a delta-encoded ledger entry from the one before it.
+    ///
+    /// A step has the increase of the period's index, and the period's length as one day per index plus `extra_ms`. For
+    /// example, the next week is `periods: 1` with six extra days.
     fn after(self, previous: &Entry) -> Entry {
         let (_, start_ms) = previous.span_ms;
         let length_ms = i64::from(self.periods) * DAY_MS + self.extra_ms;
@@ -98,13 +135,14 @@ impl Step {
         entry.run.index += self.periods;
         entry.from = previous.run.unit.first_day(previous.run.index + 1);
         entry.span_ms = (start_ms, end_ms);
-        if previous.not_before_ms != 0 {
+        let waits_for_period_end = previous.not_before_ms != 0;
+        if waits_for_period_end {
             entry.not_before_ms = end_ms;
         }
 
         // When a child task and its parent (a task in its `needs`) catch up together, each period of the child waits
-        // for the parent's period with the same label. Advancing the label keeps these entries in one range.
-        if let Stage::Waiting(Parents::Unmet { unmet, .. }) = &mut entry.stage
+        // for the parent's period with the same label. Advancing the label lets one step describe them all.
+        if let Stage::Waiting(ParentStatus::Unmet { unmet, .. }) = &mut entry.stage
             && unmet.period == Some(previous.run.label())
         {
             unmet.period = Some(entry.run.label());
@@ -133,23 +171,9 @@ pub(crate) struct Entries {
 }
 
 impl Entries {
-    /// Decodes `ranges`. The last range stays packed as the backlog if its periods only wait for each other.
+    /// Decodes `ranges`, except for a backlog of waiting periods at their end.
     pub(crate) fn unpack(mut ranges: Ranges) -> Self {
-        let mut backlog = Vec::new();
-
-        if let Some((first, steps)) = ranges.0.last_mut()
-            && first.stage == Stage::Waiting(Parents::Met)
-            && steps.iter().all(|(step, _)| step.extra_ms >= -DAY_MS)
-            && let Some((step, repeats)) = steps.first_mut()
-        {
-            // Also decode the range's second entry, so that its first period can start without decoding the rest of the
-            // backlog.
-            *repeats -= 1;
-            let steps_to_decode = vec![(*step, 1)];
-
-            backlog = std::mem::replace(steps, steps_to_decode);
-            backlog.retain(|(_, repeats)| *repeats > 0);
-        }
+        let backlog = ranges.split_off_backlog();
 
         Self {
             front: ranges.into_map(),
@@ -170,7 +194,7 @@ impl Entries {
 
     /// The unpacked entries, in order. Omits the packed backlog, whose periods merely wait behind the last entry
     /// returned.
-    pub(crate) fn front(&self) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn without_backlog(&self) -> impl Iterator<Item = &Entry> {
         self.front.values()
     }
 
@@ -187,9 +211,13 @@ impl Entries {
         }
     }
 
+    pub(crate) fn at_mut(&mut self, index: u32) -> Option<&mut Entry> {
+        self.map_to_edit(index).get_mut(&index)
+    }
+
     /// Returns a map in which the caller may change or remove the entry `index`, but no other entry. Unpacks the
     /// backlog only if necessary.
-    pub(crate) fn around(&mut self, index: u32) -> &mut EntryMap {
+    pub(crate) fn map_to_edit(&mut self, index: u32) -> &mut EntryMap {
         if self.is_in_front(index) {
             self.all.take();
             &mut self.front

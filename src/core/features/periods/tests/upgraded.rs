@@ -8,7 +8,7 @@ use super::{DUE_MS, hex};
 use crate::apply::View;
 use crate::apply::testing::MemoryGroup;
 use crate::features::periods::due::open_due;
-use crate::features::periods::ledger::{Parents, PeriodLedger, Ranges, RestoredLedgers, Stage, Unmet};
+use crate::features::periods::ledger::{ParentStatus, PeriodLedger, Ranges, RestoredLedgers, Stage, Unmet};
 use crate::features::periods::packed::PackedLedger;
 use crate::form::read;
 use crate::intent::{Condition, Decision, Intent, Moment, Request, decide};
@@ -137,7 +137,7 @@ proptest! {
         let mut whole = (*packed.entries).clone();
         for (place, is_stored) in removed {
             let index = packed.first + place;
-            prop_assert_eq!(packed.entries.around(index).remove(&index), whole.remove(&index));
+            prop_assert_eq!(packed.entries.map_to_edit(index).remove(&index), whole.remove(&index));
             prop_assert_eq!(packed.entries.pack(), Ranges::of(whole.values()));
             prop_assert_eq!(&*packed.entries, &whole);
             if is_stored {
@@ -158,7 +158,8 @@ proptest! {
                 3 => entry.note.push('n'),
                 4..8 => {
                     let unmet = Unmet { period: Some(entry.run.label()), due_ms: 1 };
-                    entry.stage = Stage::Waiting(Parents::Unmet { task: "p".to_owned(), unmet, is_overdue: false });
+                    let status = ParentStatus::Unmet { task: "p".to_owned(), unmet, is_overdue: false };
+                    entry.stage = Stage::Waiting(status);
                 }
                 _ => {}
             }
