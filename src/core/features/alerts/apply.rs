@@ -114,7 +114,7 @@ impl<V: View> Batch<'_, V> {
     /// Whether alerts may treat an SDK's transactional timers specially. Replicas must raise identical events, and
     /// only the releases that keep ledgers recognise these timers.
     fn all_replicas_know_sdk_timers(&mut self) -> Result<bool, V::Error> {
-        self.keeps_ledgers()
+        self.replicas_are_newer_than_0_3()
     }
 
     /// Whether the receiver has responded 410 Gone, and every replica alerts on that at once. Replicas must raise
@@ -360,7 +360,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Reads the task's state into this batch, which [`Self::evaluate_alert_rules`] requires.
     fn load_task_for_alerts(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        self.touch(key)?;
+        self.load_task(key)?;
         Ok(())
     }
 
@@ -374,7 +374,7 @@ impl<V: View> Batch<'_, V> {
         rules: &RuleSet,
         find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
     ) -> Result<Option<TaskFindings<F>>, V::Error> {
-        let current_state = self.touched.get(&key).and_then(|task| task.after.as_ref());
+        let current_state = self.loaded_tasks.get(&key).and_then(|task| task.state.as_ref());
         let Some(state) = current_state else {
             return Ok(None);
         };
