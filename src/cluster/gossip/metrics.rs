@@ -9,7 +9,7 @@ declare! {
         dropped: Counters = "gossip_dropped", "reason";
         /// Gossip datagrams that were sent or accepted.
         messages: Counters = "gossip_messages", "direction";
-        /// Their bytes.
+        /// Bytes of the gossip datagrams that were sent or accepted.
         bytes: Counters = "gossip_bytes", "direction";
     }
 }

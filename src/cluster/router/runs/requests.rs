@@ -52,12 +52,11 @@ impl Router {
         self.require(Feature::Runs)?;
 
         // The groups that may have more runs for this page, each with the position at which it continues.
-        let mut cursors: BTreeMap<GroupId, Vec<u8>> = match &selection.task {
-            Some(task) => BTreeMap::from([(self.group_of(task), from)]),
-            None => {
-                let group_ids = self.groups().count().iter();
-                group_ids.map(|group| (group, from.clone())).collect()
-            }
+        let mut cursors: BTreeMap<GroupId, Vec<u8>> = if let Some(task) = &selection.task {
+            BTreeMap::from([(self.group_of(task), from)])
+        } else {
+            let group_ids = self.groups().count().iter();
+            group_ids.map(|group| (group, from.clone())).collect()
         };
         let mut list = RunList::default();
         let began = self.0.clock.monotonic();

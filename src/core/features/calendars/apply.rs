@@ -7,6 +7,7 @@ use crate::op::calendar::{CalendarOp, CalendarUpdate, Move, SeenCalendar, Terms}
 use crate::op::{Op, Reply};
 use crate::task::{InitialState, Life, PauseState, TaskState};
 use xcron_schedule::Calendar;
+use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
     /// Applies an operation on this Raft group's copy of a business-day calendar.
