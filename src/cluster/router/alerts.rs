@@ -211,7 +211,8 @@ impl Replicas {
     /// rules that the Raft group already stores, because most rules belong to other namespaces and are unchanged.
     async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
         let store = group.store();
-        // Use a diff only for an ordinary update, which names no version to replace.
+        // `replaces` is set only to force the rules back to a lower version, as after a disaster recovery. That needs
+        // the whole rule set.
         if let AlertOp::SetRules { rules, replaces: None } = op
             && supports_rule_diffs(store)
         {

@@ -105,8 +105,10 @@ fn overdue(group: &Group, cursor: OverdueCursor, restored: &Restored, now_ms: u6
     let (group_id, from_ms, from_key) = cursor;
     let store = group.store();
 
-    // Read one extra row, which is where the next page begins.
+    // The index of due times has no entry before its low-water mark, so skip ahead to that.
     let start = (from_ms, from_key).max((store.low_water_ms(), FIRST_KEY));
+
+    // Read one extra row, which is where the next page begins.
     let mut rows = store.dues_bounded(start, now_ms + 1, OVERDUE_ROWS_MAX + 1)?;
     let next_row = match rows.found.get(OVERDUE_ROWS_MAX) {
         Some((at_ms, key, _)) => Some((*at_ms, *key)),
@@ -119,6 +121,7 @@ fn overdue(group: &Group, cursor: OverdueCursor, restored: &Restored, now_ms: u6
         if matches!(entry.kind, TimerKind::Fire | TimerKind::Retry)
             && let Some(task) = store.task_without_calendar(key)?
         {
+            // A task with a `period` should process each day, week or month only once.
             let must_not_repeat = task.definition.delivery == Delivery::AtMostOnce || task.definition.period.is_some();
             let is_withheld = must_not_repeat && old_cluster_may_have_sent(restored, task.created_ms, at_ms);
             runs.push((task.id, at_ms, is_withheld));

@@ -56,8 +56,10 @@ impl History {
         found.map(|(.., detail)| detail)
     }
 
-    /// A page with one open failure, and the attempt that has its `cause`. The attempt's own record may be gone with
-    /// the history, so it is rebuilt from the outcome.
+    /// Builds a history that consists of one unresolved failed run.
+    ///
+    /// `cause` is the stored response or job report that explains the failure, with the key of its attempt. That
+    /// attempt's record may have been pruned, so it is rebuilt from `outcome`.
     pub(super) fn of_open_failure(outcome: Outcome, cause: Option<(AttemptKey, AttemptDetail)>) -> Self {
         let mut history = Self::default();
         let mut attempts = Vec::new();
@@ -65,7 +67,7 @@ impl History {
             attempts.push(AttemptRecord {
                 reason: outcome.reason,
                 is_sent: outcome.is_sent,
-                ..unrecorded(key, outcome.at_ms)
+                ..placeholder_attempt(key, outcome.at_ms)
             });
             history.details.push((key, outcome.at_ms, detail));
         }
@@ -86,8 +88,8 @@ impl History {
     ) -> Self {
         let mut matcher = DetailMatcher {
             state,
-            unmatched: details,
-            attached: Vec::new(),
+            pending_details: details,
+            attached_details: Vec::new(),
         };
         matcher.add_heartbeats();
 
@@ -97,7 +99,7 @@ impl History {
         matcher.match_runs_in_progress(&mut in_progress);
         if before != NEWEST {
             in_progress.clear();
-            matcher.attached.clear();
+            matcher.attached_details.clear();
         }
 
         let finished_runs = &mut ended.fires;
@@ -112,7 +114,7 @@ impl History {
         Self {
             ended,
             open: in_progress,
-            details: matcher.attached,
+            details: matcher.attached_details,
         }
     }
 }
@@ -138,18 +140,20 @@ fn runs_in_progress(state: &TaskState) -> Vec<OpenFire> {
             continue;
         }
 
-        // If this due time already has an outcome, the attempts up to that outcome belong to an earlier revision's run.
-        let earlier_outcome = state.outcomes.iter().rfind(|outcome| outcome.fire == live.fire);
+        // A run is keyed by its due time, so a run from before an edit of the task can have the same key. If the key
+        // already has an outcome, the attempts up to that outcome belong to that earlier run.
+        let run_key = live.fire;
+        let earlier_outcome = state.outcomes.iter().rfind(|outcome| outcome.fire == run_key);
         let attempts = state
             .attempts
             .iter()
-            .filter(|attempt| attempt.fire == live.fire)
+            .filter(|attempt| attempt.fire == run_key)
             .filter(|attempt| earlier_outcome.is_none_or(|outcome| attempt.at_ms > outcome.at_ms));
 
         runs.push(OpenFire {
             live: *live,
             // A run keeps its id when the task is edited, so the revision in the id may be older than the task's.
-            revision: state.id_revision(live.fire),
+            revision: state.id_revision(run_key),
             attempts: attempts.copied().collect(),
         });
     }
@@ -159,31 +163,36 @@ fn runs_in_progress(state: &TaskState) -> Vec<OpenFire> {
 /// Matches a task's stored responses and job reports to its attempts. Runs are processed newest first.
 struct DetailMatcher<'a> {
     state: &'a TaskState,
-    unmatched: Vec<(AttemptKey, AttemptDetail)>,
-    attached: Vec<(AttemptKey, u64, AttemptDetail)>,
+    pending_details: Vec<(AttemptKey, AttemptDetail)>,
+    attached_details: Vec<(AttemptKey, u64, AttemptDetail)>,
 }
 
 impl DetailMatcher<'_> {
-    /// Adds each running job's latest heartbeat, which is kept in the task's state instead of with the stored details.
+    /// Adds each running job's latest heartbeat to `pending_details`, the responses and reports that have yet to be
+    /// attached to their attempts. The stored details lack heartbeats, which are kept in the task's state.
     fn add_heartbeats(&mut self) {
         for (live, job) in self.state.running_jobs() {
             let key = AttemptKey {
                 fire: live.fire,
                 number: live.attempts,
             };
-            let mut detail = match self.unmatched.iter().position(|(stored_key, _)| *stored_key == key) {
-                Some(index) => self.unmatched.remove(index).1,
+            let mut detail = match self
+                .pending_details
+                .iter()
+                .position(|(stored_key, _)| *stored_key == key)
+            {
+                Some(index) => self.pending_details.remove(index).1,
                 None => AttemptDetail::default(),
             };
 
             detail.report = heartbeat(job);
-            self.unmatched.push((key, detail));
+            self.pending_details.push((key, detail));
         }
     }
 
     fn match_runs_in_progress(&mut self, runs: &mut [OpenFire]) {
         for run in runs {
-            self.take_details_of(run.live.fire, &mut run.attempts);
+            self.attach_details_of(run.live.fire, &mut run.attempts);
         }
     }
 
@@ -195,40 +204,43 @@ impl DetailMatcher<'_> {
                 return matched_runs;
             }
             if run.outcome.attempts > 0 {
-                self.take_details_of(run.outcome.fire, &mut run.attempts);
+                self.attach_details_of(run.outcome.fire, &mut run.attempts);
             }
         }
         runs.len()
     }
 
-    /// Moves the details of one run from `unmatched` to `attached`. An attempt that is known only from its job's
-    /// reports is added to `run_attempts`; this happens when the leader died before it could record the response.
-    fn take_details_of(&mut self, run: FireKey, run_attempts: &mut Vec<AttemptRecord>) {
+    /// Attaches one run's details (the stored HTTP responses and job reports) to its attempts.
+    ///
+    /// An attempt that is known only from its job's reports is added to `run_attempts`. This happens when the leader
+    /// died before it could record the response.
+    fn attach_details_of(&mut self, run: FireKey, run_attempts: &mut Vec<AttemptRecord>) {
         let attempts_of_all_runs = &self.state.attempts;
-        for (key, detail) in self.unmatched.extract_if(.., |(key, _)| key.fire == run) {
+        for (key, detail) in self.pending_details.extract_if(.., |(key, _)| key.fire == run) {
             let recorded = run_attempts.iter().rfind(|attempt| attempt.number == key.number);
             let recorded_ms = recorded.map(|attempt| attempt.at_ms);
 
-            // Runs of two revisions can share a due time, and so a key. The detail belongs to the newest attempt with
-            // that key. If that attempt is another run's, discard the detail instead of showing it with the wrong run.
+            // Runs from before and after an edit can share a due time, and so a key. Only their end times tell such
+            // attempts apart. The detail belongs to the newest, and is discarded if that is another run's.
             let newest = attempts_of_all_runs.iter().rfind(|attempt| key_of(attempt) == key);
-            if newest.is_some_and(|newest| recorded_ms != Some(newest.at_ms)) {
+            let belongs_to_other_run = newest.is_some_and(|newest| recorded_ms != Some(newest.at_ms));
+            if belongs_to_other_run {
                 continue;
             }
 
             if let Some(at_ms) = recorded_ms {
-                self.attached.push((key, at_ms, detail));
+                self.attached_details.push((key, at_ms, detail));
             } else if let Some(report) = detail.report.as_ref().or(detail.late_report.as_ref()) {
                 let at_ms = report.at_ms;
                 let index = run_attempts.partition_point(|attempt| attempt.number < key.number);
-                run_attempts.insert(index, unrecorded(key, at_ms));
-                self.attached.push((key, at_ms, detail));
+                run_attempts.insert(index, placeholder_attempt(key, at_ms));
+                self.attached_details.push((key, at_ms, detail));
             }
         }
     }
 
     fn bytes(&self) -> usize {
-        self.attached.iter().map(|(.., detail)| detail.bytes()).sum()
+        self.attached_details.iter().map(|(.., detail)| detail.bytes()).sum()
     }
 }
 
@@ -242,7 +254,7 @@ fn heartbeat(job: &LongJob) -> Option<StoredReport> {
     })
 }
 
-fn unrecorded(key: AttemptKey, at_ms: u64) -> AttemptRecord {
+fn placeholder_attempt(key: AttemptKey, at_ms: u64) -> AttemptRecord {
     AttemptRecord {
         fire: key.fire,
         number: key.number,

@@ -37,7 +37,7 @@ impl Replicas {
     /// crates do not compile it again.
     pub(super) fn serve<'a>(&'a self, message: &'a [u8]) -> BoxFuture<'a, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            // The reply to a write also says whether a deleted task's callback had been sent.
+            // This codec adds the verdict of each delete to the reply: whether the task's callback had been sent.
             let write_reply_codec = WithVerdicts;
 
             // These four requests are not declared with `requests!`, because they do their own routing.
@@ -50,6 +50,7 @@ impl Replicas {
                 return Ok(write_reply_codec.encode(&results));
             }
             if let Some(namespaces) = Codec::<Vec<String>>::decode(&wire::USAGE, message) {
+                // The caller wants this node's own part of each namespace's quota usage.
                 let usage_on_this_node = self.quotas().own(self.groups(), &namespaces);
                 return Ok(wire::USAGES.encode(&usage_on_this_node));
             }

@@ -230,9 +230,9 @@ impl GroupWork<'_> {
         }
     }
 
-    /// Adds the tasks that the leader has noticed in this minute or the previous one, ahead of the other possible
-    /// duplicates.
-    fn add_recently_noticed(&mut self, surveys: &Surveys, group: GroupId) {
+    /// Adds the findings of the leader's spot checks of single tasks in this minute and the previous one, ahead of the
+    /// other possible duplicates.
+    fn add_spot_check_findings(&mut self, surveys: &Surveys, group: GroupId) {
         for minute in 0..2 {
             if let Some(mut findings) =
                 surveys.findings(group, self.only_namespace, |survey| survey.sighted.get(minute))
@@ -243,23 +243,24 @@ impl GroupWork<'_> {
         }
     }
 
-    /// Adds the findings for the first `tasks_max` tasks of an index of unfinished work. If the index has more, the
-    /// totals come from the leader's background scans instead.
+    /// Reads the first `tasks_max` tasks of an index of unfinished work from the store, and adds their findings. If the
+    /// index has more, the totals come from `background_scans`, the results of the leader's periodic full scans.
     async fn add_index(
         &mut self,
         group: &Group,
         index: WorkIndex,
-        surveys: &Surveys,
+        background_scans: &Surveys,
         context: &OverdueContext,
         tasks_max: usize,
     ) -> Result<(), StoreError> {
         let store = group.store();
-        // Read up to and including `now_ms`. While a failed run is being retried, its task may be found only through
-        // the retry's entry in the due index, and that entry can be due right now.
-        let (candidates, next_page) = index.read(store, &IndexPosition::default(), context.now_ms + 1, tasks_max)?;
+        // This limit matters only if `index` is that of due times. The present is included, because a retry that is due
+        // right now may be the only entry through which its task is found.
+        let due_before_ms = context.now_ms + 1;
+        let (candidates, next_page) = index.read(store, &IndexPosition::default(), due_before_ms, tasks_max)?;
         let is_whole_index = next_page.is_none();
         if !is_whole_index {
-            self.add_background_scans(surveys, group.id(), index);
+            self.add_background_scans(background_scans, group.id(), index);
         }
 
         for candidate in candidates {
@@ -272,9 +273,11 @@ impl GroupWork<'_> {
         Ok(())
     }
 
-    /// Moves the findings that were set aside into `summary`. Rereads their tasks first, up to `tasks_max` for each of
-    /// the two lists, because they may have been fixed since.
-    async fn recheck_and_merge(
+    /// Moves two lists of findings (overdue or failed work) into `summary`: those of the leader's earlier background
+    /// scans, and those of tasks that the totals may already count.
+    ///
+    /// Both lists can be out of date, so up to `tasks_max` tasks of each are first read again.
+    async fn merge_rechecked_findings(
         &mut self,
         store: &GroupStore,
         context: &OverdueContext,
@@ -287,7 +290,7 @@ impl GroupWork<'_> {
 
         let possible_duplicates = std::mem::take(&mut self.possible_duplicates);
         for finding in refresh(store, context, possible_duplicates, tasks_max).await? {
-            // Unlike `add`, this avoids counting the runs of a task that is already in the totals.
+            // A sighting reports the task, but unlike `add`, avoids counting its runs a second time.
             self.summary.add_sighting(finding);
         }
         Ok(())
@@ -314,15 +317,17 @@ impl Replicas {
         for index in WorkIndex::ALL {
             work.add_index(group, index, surveys, &context, tasks_max).await?;
         }
-        work.add_recently_noticed(surveys, group.id());
-        work.recheck_and_merge(store, &context, tasks_max).await?;
+        work.add_spot_check_findings(surveys, group.id());
+        work.merge_rechecked_findings(store, &context, tasks_max).await?;
         add_expired_failures(store, only_namespace, &mut work.summary).await?;
 
+        // Listing the namespaces below reads the store without yielding, so let other async tasks run first.
         tokio::task::yield_now().await;
         Ok(WorkReport {
             findings: work.summary.findings(only_namespace),
             namespaces: namespaces(store, only_namespace)?,
             unknown_groups: work.awaits_first_scan.into(),
+            // Parent tasks may be in other groups, so the caller checks them, and reports the findings of missing ones.
             parents: work.findings_if_parent_is_gone,
         })
     }

@@ -67,7 +67,9 @@ fn has_left_ledger(state: &TaskState) -> bool {
 }
 
 /// Reads up to `limit` retired ledgers: the records of done periods that remain after a task was deleted or lost its
-/// `period`. `label` selects the index that lists them. Returns them as JSON, with the cursor of the next page.
+/// `period`. Returns them as JSON, with the cursor of the next page.
+///
+/// Tasks with such a ledger are indexed under an internal label, whose hash is `label`.
 fn read_retired(
     store: &GroupStore,
     label: u64,
@@ -77,7 +79,8 @@ fn read_retired(
     let mut ledgers = Vec::new();
     let mut next = None;
 
-    // Read one extra row, which is where the next page begins.
+    // Read one extra row, which is where the next page begins. `None` would mean that the store has dropped the index,
+    // which it never does for a label.
     if let Some(rows) = store.with_facet_bounded(Facet::Label(label), from, limit + 1)? {
         for (_, key) in rows.found.iter().take(limit) {
             let Some(state) = store.state(*key)? else { continue };
@@ -99,13 +102,15 @@ fn read_retired(
 /// that are done. `query` and the result are JSON.
 fn read_periods(group: &Group, id: &TaskId, query: &str, now_ms: u64) -> Result<String, Refusal> {
     let query = serde_json::from_str(query).map_err(|_| rpc::undecodable())?;
-    let read_attempt_detail = |row: &_| group.store().row(row).ok()?;
+
+    // The details of a closed period are optional, so a row that cannot be read is treated as absent.
+    let read_closed_period = |row: &_| group.store().row(row).ok()?;
 
     let page = match look_up(group, id)? {
-        Some(view) if view.state.retired_ledger.is_none() => list_periods(&view, &query, now_ms, &read_attempt_detail),
+        Some(view) if view.state.retired_ledger.is_none() => list_periods(&view, &query, now_ms, &read_closed_period),
         // A task that was deleted, or has lost its `period`, may have left its ledger behind.
         _ => match group.store().state(id.key())? {
-            Some(state) => list_retired((id.key(), &state), &query, &read_attempt_detail),
+            Some(state) => list_retired((id.key(), &state), &query, &read_closed_period),
             None => Err(Rejection::NotFound),
         },
     };
@@ -122,7 +127,7 @@ pub fn answer_as_parent(store: &GroupStore, question: &Question) -> Result<Optio
 
 /// Returns the parent tasks (`needs`) that a write sets. Returns `None` for a definition without `period`, and for any
 /// other write that sets no parents.
-fn parents_in(request: &Request) -> Option<Vec<String>> {
+fn parents_set_by(request: &Request) -> Option<Vec<String>> {
     match request.intent.bare() {
         Intent::Create(new) | Intent::Put(new, _) | Intent::Arm(new, ..) => Some(new.period.as_ref()?.needs.clone()),
         Intent::Patch(patch, _) => {
@@ -137,14 +142,14 @@ fn parents_in(request: &Request) -> Option<Vec<String>> {
 
 /// Whether a write names parent tasks that must be validated. Imports are exempt, because an export may list a child
 /// before its parent.
-pub(super) fn has_needs(request: &Request) -> bool {
+pub(super) fn must_check_parents(request: &Request) -> bool {
     if let Intent::Create(new) | Intent::Put(new, _) = request.intent.bare()
         && let Some(rule) = &new.period
         && rule.is_imported()
     {
         return false;
     }
-    parents_in(request).is_some_and(|parents| !parents.is_empty())
+    parents_set_by(request).is_some_and(|parents| !parents.is_empty())
 }
 
 impl Router {
@@ -165,14 +170,15 @@ impl Router {
     }
 
     /// Lists a page of retired ledgers (period records kept after a task was deleted or lost its `period`), with the
-    /// cursor of the next page. The list is empty while a node runs an older release, because no ledger is retired
-    /// until every node can read one.
+    /// cursor of the next page.
     pub(super) async fn retired_ledgers(
         &self,
         namespace: Option<Namespace>,
         mut cursor: Cursor,
         limit: usize,
     ) -> CallResult<(Vec<RetiredLedger>, Option<Cursor>)> {
+        // Ledgers are retired only once every node's release supports that. Either that is so now, or a local replica
+        // shows that it was so earlier.
         let may_have_any = self.supports(Feature::Ledgers)
             || self
                 .groups()
@@ -223,17 +229,18 @@ impl Router {
     /// Validates the parent tasks of each write, and returns one result per write. A parent may be another write of the
     /// same batch. Each ancestor is read only once.
     pub(super) async fn check_all_needs(&self, requests: &[Request]) -> Vec<CallResult<()>> {
-        // The definitions in the batch take the place of the stored ones.
+        // This cache has each task's parents, or `None` for a task that is missing or cannot be a parent. Fill it from
+        // the batch first, so that the new definitions take the place of the stored ones.
         let mut parents_by_task = BTreeMap::new();
         for request in requests {
-            if let Some(parents) = parents_in(request) {
+            if let Some(parents) = parents_set_by(request) {
                 parents_by_task.insert(request.id.key(), Some(parents));
             }
         }
 
         let mut results = Vec::new();
         for request in requests {
-            let result = if has_needs(request) {
+            let result = if must_check_parents(request) {
                 self.check_parents(request, &mut parents_by_task).await
             } else {
                 Ok(())
@@ -251,7 +258,7 @@ impl Router {
         parents_by_task: &mut BTreeMap<TaskKey, Option<Vec<String>>>,
     ) -> CallResult<()> {
         // Check only newly added parents, so that a task whose parent was deleted can still be edited.
-        let mut added_parents = parents_in(request).unwrap_or_default();
+        let mut added_parents = parents_set_by(request).unwrap_or_default();
         if !matches!(request.intent, Intent::Create(_))
             && let Some(existing) = self.parents_of(request.id.clone()).await?
         {

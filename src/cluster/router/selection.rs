@@ -229,9 +229,17 @@ impl PageOf {
     }
 }
 
+/// Builds a page of due times or failure times. `next` is where the next page begins, if there is one.
+fn page(entries: Vec<DueCursor>, next: Option<DueCursor>) -> Dues {
+    Dues {
+        dues: entries,
+        known_to: next,
+    }
+}
+
 impl PlacesOf {
     /// Reads a page of the namespace's next due times or failure times, in time order, from whichever index is
-    /// cheapest. The result's `known_to` is where the next page begins, or `None` if there is nothing more.
+    /// cheapest. Each entry is a position in the index: a time and a task's key.
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Dues, Refusal> {
         let limit = self.limit.min(LIST_TASKS_MAX);
         let mut from = self.from;
@@ -240,46 +248,50 @@ impl PlacesOf {
         // look at the index of all namespaces, because reading its own tasks is cheap anyway.
         if self.timeline == Timeline::Failures
             && !has_few_tasks(store, &self.namespace)?
-            && self.scan_all_namespaces(store, from, 1)? == (Vec::new(), None)
+            && self.is_index_empty_from(store, from)?
         {
             return Ok(Dues::default());
         }
 
         // Start with a small scan: if the namespace owns nearly all tasks, the first rows of the index fill the page.
         let scan_sizes = [SCAN_SIZES[0].min(limit + 1), SCAN_SIZES[0], SCAN_SIZES[1]];
-        let mut dues = Vec::new();
+        let mut entries = Vec::new();
         for rows_max in scan_sizes {
             // If the namespace has no more tasks than the scan would read, read those tasks instead.
             if let Some(keys) = namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
-                dues.extend(self.positions_of(store, keys, from).await?);
-                let known_to = dues.get(limit).copied();
-                dues.truncate(limit);
-                return Ok(Dues { dues, known_to });
+                entries.extend(self.positions_of(store, keys, from).await?);
+                let next = entries.get(limit).copied();
+                entries.truncate(limit);
+                return Ok(page(entries, next));
             }
 
             // Otherwise scan the index of all namespaces, and keep this namespace's entries.
-            let (positions, known_to) = self.scan_all_namespaces(store, from, rows_max)?;
+            let (positions, next) = self.scan_all_namespaces(store, from, rows_max)?;
             let mut reader = YieldingReader::new(store);
             for position in positions {
                 let state = reader.state(position.key).await?;
                 if !state.is_some_and(|state| is_in(&state, &self.namespace)) {
                     continue;
                 }
-                if dues.len() == limit {
-                    let known_to = Some(position);
-                    return Ok(Dues { dues, known_to });
+                if entries.len() == limit {
+                    return Ok(page(entries, Some(position)));
                 }
-                dues.push(position);
+                entries.push(position);
             }
 
-            match known_to {
+            match next {
                 Some(next) => from = next,
-                None => return Ok(Dues { dues, known_to }),
+                None => return Ok(page(entries, None)),
             }
         }
 
-        let known_to = Some(from);
-        Ok(Dues { dues, known_to })
+        Ok(page(entries, Some(from)))
+    }
+
+    /// Whether the index of all namespaces is known to have no entry in the requested range, starting at `from`.
+    fn is_index_empty_from(&self, store: &GroupStore, from: DueCursor) -> Result<bool, StoreError> {
+        let (positions, next) = self.scan_all_namespaces(store, from, 1)?;
+        Ok(positions.is_empty() && next.is_none())
     }
 
     /// Reads the given tasks, and returns their next due times or failure times (as `self.timeline` selects) as sorted

@@ -111,9 +111,10 @@ fn read_facet_index(
 ) -> Result<CandidatePage, StoreError> {
     // Read one extra row, which is where the next page begins.
     let Some(rows) = store.with_facet_bounded(facet, &from.row_key, limit + 1)? else {
-        // So many tasks have this facet that the store keeps no index for it. That happens only to callback targets.
+        // The store keeps no index for this facet. That is never so for the facets of unfinished work.
         return Ok((Vec::new(), None));
     };
+    // Without an extra row, more may still follow: a scan stops early if it meets many deleted rows.
     let next_row = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
     let next = next_row.map(|row_key| IndexPosition { row_key, due: None });
 
@@ -165,7 +166,8 @@ pub struct SurveyedTask {
 }
 
 impl SurveyedTask {
-    /// Loads a task for assessment. Returns `None` if the task does not exist or has no unfinished work.
+    /// Loads a task, so that its overdue and failed runs can be assessed. Returns `None` if the task does not exist, or
+    /// if its state shows that it has neither.
     pub async fn read(store: &GroupStore, key: TaskKey, now_ms: u64) -> Result<Option<Self>, StoreError> {
         // Store reads are synchronous, so yield now and then. Otherwise a long scan would delay the runs on this
         // thread.
@@ -181,7 +183,8 @@ impl SurveyedTask {
         }
 
         let may_be_overdue = may_owe(&state, now_ms);
-        if !may_be_overdue && state.failed.is_empty() {
+        let has_unresolved_failures = !state.failed.is_empty();
+        if !may_be_overdue && !has_unresolved_failures {
             return Ok(None);
         }
         let task = store.task(key)?;

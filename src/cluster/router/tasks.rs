@@ -8,7 +8,7 @@ use crate::router::details::requests::{ReadBindingLimit, ReadDeletion, ReadUnrea
 use crate::router::details::{DeletedAt, History};
 use crate::router::fires::Fires;
 use crate::router::pages::Rows;
-use crate::router::periods::has_needs;
+use crate::router::periods::must_check_parents;
 use crate::router::reads::{self, ReadPageOf};
 use crate::router::rpc::GroupRequest;
 use crate::router::selection::{PageOf, index_for_older_release};
@@ -45,7 +45,7 @@ impl Tasks for Router {
     /// calendar" rejection becomes a retryable error if the group may just not have received the calendar yet.
     fn write(&self, request: Request) -> BoxFuture<'_, CallResult<Written>> {
         Box::pin(async move {
-            if has_needs(&request) {
+            if must_check_parents(&request) {
                 Box::pin(self.check_needs(&request)).await?;
             }
 
@@ -64,13 +64,17 @@ impl Tasks for Router {
         })
     }
 
-    /// Validates the parent tasks that the writes name in `needs`, and sends each write to its group. Returns one
-    /// result per request. An "unknown calendar" rejection becomes retryable if the group may yet receive the calendar.
+    /// Validates the parent tasks that the writes name in `needs`, and sends each write to its Raft group. Returns one
+    /// result per request.
+    ///
+    /// A new calendar takes a moment to be copied to every group. An "unknown calendar" rejection becomes retryable if
+    /// that copy may still be on its way.
     fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(async move {
-            let parent_checks = if requests.iter().any(has_needs) {
+            let parent_checks = if requests.iter().any(must_check_parents) {
                 Box::pin(self.check_all_needs(requests)).await
             } else {
+                // A request without an entry in this list counts as having passed.
                 Vec::new()
             };
 

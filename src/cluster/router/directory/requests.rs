@@ -65,14 +65,16 @@ impl Replicas {
     /// since revision `seen_revision`, commits nothing and returns the current directory. Without `seen_revision`, the
     /// current revision is assumed.
     async fn edit(&self, edit: &Edit, seen_revision: Option<u64>) -> Result<Option<Directory>, Refusal> {
-        // Edits run one at a time. Each waits behind those of its own namespace first, and then competes with the others.
-        let Self(parts, editing, _) = self;
+        let Self(node, edit_locks, _) = self;
+
+        // Edits run one at a time. Each first waits in its namespace's queue (token revocations have their own), and
+        // then competes with the heads of the other queues.
         let queueing = async {
-            let turn = editing.turns.take(edit.namespace(), edit).await;
-            let recent_edits = editing.log.lock().await;
+            let turn = edit_locks.turns.take(edit.namespace(), edit).await;
+            let recent_edits = edit_locks.log.lock().await;
             (turn, recent_edits)
         };
-        let Ok((_turn, mut recent_edits)) = tokio::time::timeout(parts.deadline, queueing).await else {
+        let Ok((_turn, mut recent_edits)) = tokio::time::timeout(node.deadline, queueing).await else {
             return Err(Refusal::Failed("too many pending changes".to_owned()));
         };
 
@@ -90,9 +92,11 @@ impl Replicas {
         if !edit.passes_freeze() && group.store().directory()?.is_frozen() {
             return Err(Refusal::Frozen);
         }
+
+        // `admit` refuses the edit if its entry may have changed meanwhile, and otherwise adds it to `recent_edits`.
         let seen_revision = seen_revision.unwrap_or(current_revision);
-        let is_entry_unchanged = recent_edits.admit(edit, seen_revision, leader_generation, current_revision);
-        if !is_entry_unchanged {
+        let is_admitted = recent_edits.admit(edit, seen_revision, leader_generation, current_revision);
+        if !is_admitted {
             return Ok(Some(group.store().directory()?));
         }
 

@@ -69,7 +69,9 @@ impl Replicas {
         }
 
         let store = group.store();
-        let used_slots: RateLimitSlots = store.row(&RateLimitSlots::row(store.home()))?.unwrap_or_default();
+        // One row of the group records the last slot of each slow flow.
+        let row_key = RateLimitSlots::row(store.home());
+        let used_slots: RateLimitSlots = store.row(&row_key)?.unwrap_or_default();
         let since_last_ms = used_slots
             .last_ms(flow)
             .map(|last_ms| clock.wall_ms().saturating_sub(last_ms));
@@ -78,7 +80,7 @@ impl Replicas {
             return Ok(grant);
         }
 
-        // Record when the slot begins, and when the next one may.
+        // A slow flow is granted one slot at a time. Record when that slot begins, and when the next one may.
         let at_ms = clock.wall_ms() + grant.after_us.div_ceil(1_000);
         let until_ms = at_ms + grant.interval_us / 1_000;
         let slot = RateLimitSlot { flow, at_ms, until_ms };

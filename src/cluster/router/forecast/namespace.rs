@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::router::forecast::sample::recurring;
+use crate::router::forecast::sample::recurring_keys_if_few;
 use crate::router::forecast::{SCAN_ROWS, count_listed};
 use crate::router::refusal::Refusal;
 use xcron_core::apply::{DueEntry, View, timers_of};
@@ -14,11 +14,11 @@ use xcron_storage::store::GroupStore;
 use xcron_types::id::{DEFAULT, TaskKey};
 use xcron_types::limits::{FORECAST_KEYS_MAX, FORECAST_TASKS_MAX};
 
-/// Rows of an index that are read at once.
-const INDEX_ROWS: usize = 256;
+/// Number of index entries or task states that are read at once.
+const ROWS_PER_PAGE: usize = 256;
 /// Number of one-shot tasks that are sampled in a large namespace. Small enough for `DayCount` to count them without
 /// assuming evenly distributed keys.
-const TIMERS_SAMPLED: u64 = 250;
+const ONE_SHOT_SAMPLE_SIZE: u64 = 250;
 /// Maximum number of task states that are scanned in search of a sample, before falling back on the namespace's index.
 const STATE_ROWS_MAX: usize = 2_048;
 
@@ -72,7 +72,7 @@ pub(in crate::router) async fn count_of(
 
     // A sample could miss the few recurring tasks that make most of the runs, so they are counted exactly.
     if pending_tasks > FORECAST_TASKS_MAX
-        && let Some(recurring_keys) = recurring(store)?
+        && let Some(recurring_keys) = recurring_keys_if_few(store)?
     {
         let no_limit = u64::MAX;
         let recurring = Sample::of(store, namespace, recurring_keys.iter().copied().collect(), no_limit).await?;
@@ -122,11 +122,11 @@ async fn sample_one_shots(
 ) -> Result<Sample, Refusal> {
     let mut sample = Sample::default();
     let mut from = Vec::new();
-    for _ in 0..STATE_ROWS_MAX / INDEX_ROWS {
-        let (rows, next) = store.states_bounded(&from, INDEX_ROWS)?;
+    for _ in 0..STATE_ROWS_MAX / ROWS_PER_PAGE {
+        let (rows, next) = store.states_bounded(&from, ROWS_PER_PAGE)?;
         for (_, key, state) in rows.iter().filter(|(_, key, _)| !recurring.contains(key)) {
             sample.add(namespace, *key, state);
-            if sample.tasks == TIMERS_SAMPLED {
+            if sample.tasks == ONE_SHOT_SAMPLE_SIZE {
                 return Ok(sample);
             }
         }
@@ -141,7 +141,7 @@ async fn sample_one_shots(
     let (mut keys, _) = task_keys(store, namespace).await?;
     shuffle(&mut keys);
     keys.retain(|key| !recurring.contains(key));
-    Sample::of(store, namespace, keys, TIMERS_SAMPLED).await
+    Sample::of(store, namespace, keys, ONE_SHOT_SAMPLE_SIZE).await
 }
 
 /// Sorts task keys by their last bytes. Keys are hashes, so any prefix of the result is an unbiased sample whose first
@@ -162,21 +162,21 @@ async fn task_keys(store: &GroupStore, namespace: &str) -> Result<(Vec<TaskKey>,
     let mut keys = Vec::new();
     let mut from = Vec::new();
 
-    for _ in 0..FORECAST_KEYS_MAX / INDEX_ROWS {
+    for _ in 0..FORECAST_KEYS_MAX / ROWS_PER_PAGE {
         // Prefer the namespace's secondary index: its hash order gives a less biased sample than id order. The
         // `default` namespace has no such index.
         let indexed = match named_namespace {
-            Some(name) => store.with_facet_bounded(namespace_index(name), &from, INDEX_ROWS)?,
+            Some(name) => store.with_facet_bounded(namespace_index(name), &from, ROWS_PER_PAGE)?,
             None => None,
         };
         let rows = match indexed {
             Some(rows) => rows,
             // With an empty id, `id_text` gives the prefix of all ids in the namespace.
-            None => store.with_ids_bounded(&id_text(named_namespace, ""), &from, INDEX_ROWS)?,
+            None => store.with_ids_bounded(&id_text(named_namespace, ""), &from, ROWS_PER_PAGE)?,
         };
         keys.extend(rows.found.iter().map(|(_, key)| *key));
 
-        from = match (rows.found.get(INDEX_ROWS - 1), rows.stopped_at) {
+        from = match (rows.found.get(ROWS_PER_PAGE - 1), rows.stopped_at) {
             // The page is full. Appending a zero byte gives the first position after its last row.
             (Some((last, _)), _) => [last, &[0][..]].concat(),
             // The scan has stopped early, after skipping many deleted rows.

@@ -44,7 +44,7 @@ requests! { |replicas, group|
 }
 
 /// Returns the keys of all recurring tasks in the group, or `None` if there are too many to read at once.
-pub(super) fn recurring(store: &GroupStore) -> Result<Option<BTreeSet<TaskKey>>, Refusal> {
+pub(super) fn recurring_keys_if_few(store: &GroupStore) -> Result<Option<BTreeSet<TaskKey>>, Refusal> {
     let rows = store.with_facet_bounded(Facet::Label(secondary_index::periodic()), &[], RECURRING_MAX)?;
     let all = rows.filter(|rows| rows.found.len() < RECURRING_MAX && rows.stopped_at.is_none());
     Ok(all.map(|rows| rows.found.into_iter().map(|(_, key)| key).collect()))
@@ -54,14 +54,15 @@ pub(super) fn recurring(store: &GroupStore) -> Result<Option<BTreeSet<TaskKey>>,
 /// whether uncounted runs remain.
 async fn count_cheaply(store: &GroupStore, from_ms: u64) -> Result<(Forecast, bool), Refusal> {
     let day = DayCount::new(from_ms);
-    let start_of_day = day.next();
-    let first_page = store.dues_bounded(start_of_day, day.end_ms(), SMALL_DAY_ROWS)?;
+    // `next` is the position of the next timer to count, which for a new count is the start of the day.
+    let scan_start = day.next();
+    let first_page = store.dues_bounded(scan_start, day.end_ms(), SMALL_DAY_ROWS)?;
     let has_many_runs = first_page.found.len() == SMALL_DAY_ROWS || first_page.stopped_at.is_some();
 
     let mut dues = BTreeMap::new();
     if has_many_runs {
         // If the recurring tasks are too many to list, they are left uncounted too.
-        for key in recurring(store)?.unwrap_or_default() {
+        for key in recurring_keys_if_few(store)?.unwrap_or_default() {
             if let Some(state) = store.state(key)? {
                 for (at_ms, entry) in timers_of(&state) {
                     dues.insert((at_ms, key), entry);
@@ -84,26 +85,27 @@ async fn count_cheaply(store: &GroupStore, from_ms: u64) -> Result<(Forecast, bo
 async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize), Refusal> {
     // If the recurring tasks were too many to list, they are counted here. The index has only the next run of each, so
     // the later runs must then be computed from their schedules.
-    let recurring_keys = recurring(store)?;
+    let recurring_keys = recurring_keys_if_few(store)?;
     let must_expand_schedules = recurring_keys.is_none();
     let counted_tasks = recurring_keys.unwrap_or_default();
 
     let mut rows_read = 0;
     let forecast = count_dues(store, from_ms, must_expand_schedules, |from, end_ms| {
-        let mut dues = store.dues_bounded(from, end_ms, SCAN_ROWS)?;
-        // A scan that stopped early has spent its effort on deleted rows, so charge it as a full page.
-        rows_read += if dues.stopped_at.is_some() {
-            SCAN_ROWS
-        } else {
-            dues.found.len()
-        };
+        let mut timers = store.dues_bounded(from, end_ms, SCAN_ROWS)?;
+        // A scan gives up early if it meets many deleted rows. Skipping them is work too, so charge a full page.
+        let gave_up_early = timers.stopped_at.is_some();
+        rows_read += if gave_up_early { SCAN_ROWS } else { timers.found.len() };
 
         // Avoid counting a task twice: relabel the entries of already counted tasks as retries, which the forecast
         // ignores. Removing them would not work, because the scan continues after the last entry that is returned.
-        for (.., entry) in dues.found.iter_mut().filter(|(_, key, _)| counted_tasks.contains(key)) {
+        for (.., entry) in timers
+            .found
+            .iter_mut()
+            .filter(|(_, key, _)| counted_tasks.contains(key))
+        {
             entry.kind = xcron_core::apply::TimerKind::Retry;
         }
-        Ok(dues)
+        Ok(timers)
     })
     .await?;
     Ok((forecast, rows_read))

@@ -37,13 +37,13 @@ struct Texts {
     entries: BTreeMap<RunKey, Entry>,
     namespaces: BTreeMap<String, NamespaceUsage>,
     bytes: usize,
-    updates: u64,
+    last_sequence_number: u64,
 }
 
 struct Entry {
     namespace: String,
-    /// The number of the update that wrote the entry.
-    update: u64,
+    /// Rises with each write, so the lowest number marks the least recently updated entry.
+    sequence_number: u64,
     /// When the job began. A rerun is another job of the same run, and must not show this job's text.
     accepted_ms: u64,
     text: LiveText,
@@ -52,21 +52,23 @@ struct Entry {
 #[derive(Default)]
 struct NamespaceUsage {
     bytes: usize,
-    by_update: BTreeMap<u64, RunKey>,
+    by_sequence_number: BTreeMap<u64, RunKey>,
 }
 
 impl LiveOutputs {
     /// Replaces a running job's output, and evicts stored output until the node is within its memory limit.
     pub(super) fn put(&self, namespace: &str, task: TaskKey, job: &LongJob, text: LiveText) {
         let mut texts = self.0.lock();
-        texts.updates += 1;
+        // Number the writes, so that eviction can find a namespace's least recently updated output.
+        texts.last_sequence_number += 1;
         let entry = Entry {
             namespace: namespace.to_owned(),
-            update: texts.updates,
+            sequence_number: texts.last_sequence_number,
             accepted_ms: job.accepted_ms,
             text,
         };
-        texts.insert((task, job.fire), entry);
+        let run_key = (task, job.fire);
+        texts.insert(run_key, entry);
 
         while texts.bytes > LIVE_OUTPUT_BYTES_MAX
             && let Some(run) = texts.next_to_evict()
@@ -112,7 +114,7 @@ impl Texts {
 
         let usage = self.namespaces.entry(entry.namespace.clone()).or_default();
         usage.bytes += entry.bytes();
-        usage.by_update.insert(entry.update, run);
+        usage.by_sequence_number.insert(entry.sequence_number, run);
 
         self.bytes += entry.bytes();
         self.entries.insert(run, entry);
@@ -126,8 +128,8 @@ impl Texts {
 
         if let Some(usage) = self.namespaces.get_mut(&entry.namespace) {
             usage.bytes -= entry.bytes();
-            usage.by_update.remove(&entry.update);
-            if usage.by_update.is_empty() {
+            usage.by_sequence_number.remove(&entry.sequence_number);
+            if usage.by_sequence_number.is_empty() {
                 self.namespaces.remove(&entry.namespace);
             }
         }
@@ -135,7 +137,7 @@ impl Texts {
 
     fn next_to_evict(&self) -> Option<RunKey> {
         let largest = self.namespaces.values().max_by_key(|usage| usage.bytes)?;
-        largest.by_update.values().next().copied()
+        largest.by_sequence_number.values().next().copied()
     }
 }
 

@@ -28,9 +28,43 @@ const OUTPUT_DROPPED_NOTE: &str = "[output dropped: the disk was nearly full]";
 const DRAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 const TOO_MANY_RACES: &str = "too many concurrent updates; retry";
 
+/// How often a request is decided before giving up, if concurrent changes of the task keep voiding its operation.
+const CONFLICT_ROUNDS_MAX: u32 = READS_MAX;
+/// A report may need two rounds more: one to adopt a job that began before a backup was restored, and one to record the
+/// worker's claim.
+const REPORT_ROUNDS_MAX: u32 = CONFLICT_ROUNDS_MAX + 2;
+
+/// The leader's decision on a worker's report.
+struct ReportPlan {
+    /// The operation to commit, if the report changes anything.
+    op: Option<RuledReport>,
+    next_step: NextStep,
+}
+
+/// The step that follows once a [`ReportPlan`] has taken effect.
+enum NextStep {
+    Respond(ClaimResponse),
+    /// The response depends on the operation's effect, as for a new claim on the job.
+    PlanAgain,
+}
+
+impl ReportPlan {
+    fn respond_only(response: ClaimResponse) -> Self {
+        Self {
+            op: None,
+            next_step: NextStep::Respond(response),
+        }
+    }
+}
+
 /// Whether a report has a claimant, is in doubt, or is from before a restore. Release 0.2.0 can log none of these.
 fn needs_claim_support(sender: ReportSender) -> bool {
     sender != ReportSender::default()
+}
+
+/// Fails with an unknown outcome if the group has finished freezing, after which no write may be acknowledged.
+fn fail_if_freeze_has_settled(group: &Group) -> Result<(), Refusal> {
+    before_freeze(group, ())
 }
 
 fn reply_for_worker(response: &ClaimResponse) -> JobsReply {
@@ -44,7 +78,7 @@ fn reply_for_worker(response: &ClaimResponse) -> JobsReply {
 impl Replicas {
     /// Whether every member of the group can apply the [`Op::Tracking`] operations for claims and generations: the
     /// group has applied such an operation already, or is ready for its first.
-    fn supports_tracking_ops(&self, group: &Group) -> bool {
+    fn supports_claims_and_generations(&self, group: &Group) -> bool {
         group.store().has_started_tracking() || self.0.hints.must_start_tracking(group)
     }
 
@@ -59,7 +93,7 @@ impl Replicas {
             return Ok(JobsReply::Raised);
         }
         // During a rolling upgrade, a member may be unable to read the operation below.
-        if !self.supports_tracking_ops(group) {
+        if !self.supports_claims_and_generations(group) {
             return Err(Refusal::Failed(OLDER_RELEASE.into()));
         }
 
@@ -88,24 +122,22 @@ impl Replicas {
         ticket: &JobTicket,
         report: &StoredReport,
     ) -> Result<JobsReply, Refusal> {
-        let supports_claims = self.supports_tracking_ops(group);
+        let supports_claims = self.supports_claims_and_generations(group);
         if needs_claim_support(sender) && !supports_claims {
             return Ok(JobsReply::ClaimsUnsupported);
         }
 
-        // Allow two rounds beyond the retries for conflicts: taking over a job from before a restore needs one, and
-        // recording the worker's claim needs another.
-        for round in 0..READS_MAX + 2 {
-            // A task that was deleted or has lost its `period` keeps a ledger of its periods, where a result still
-            // counts.
+        for round in 0..REPORT_ROUNDS_MAX {
+            // A task that was deleted, or has lost its `period`, may have left a retired ledger: its record of
+            // processed days, weeks or months. A result is still entered there.
             if let Some(op) = self.op_for_retired_ledger(group, sender, ticket, report)? {
                 self.propose(group, &op).await?;
             }
 
-            let (op, response) = self.plan_report(group, *ticket, sender, report)?;
+            let ReportPlan { op, next_step } = self.plan_report(group, *ticket, sender, report)?;
             let is_confirmed = match op {
                 Some(op) if supports_claims => self.propose_report(group, op).await?,
-                // An older release cannot read the whole operation, so log only the part that changes the job.
+                // An older release knows no claims, so log only the operation's `job` part: the heartbeat or result.
                 Some(RuledReport { job: Some(job_op), .. }) => self.propose_job(group, job_op).await?,
                 // With nothing to commit, the first decision may rest on stale state. Catch up, and decide again.
                 _ if round == 0 => {
@@ -115,7 +147,7 @@ impl Replicas {
                 _ => true,
             };
 
-            if is_confirmed && let Some(response) = response {
+            if is_confirmed && let NextStep::Respond(response) = next_step {
                 return Ok(reply_for_worker(&response));
             }
         }
@@ -160,18 +192,15 @@ impl Replicas {
         Ok(is_done)
     }
 
-    /// Works out how a worker's report changes its job, without changing anything yet. Returns the operation to
-    /// propose, if any, and the response to send once it is applied.
-    ///
-    /// The response is `None` if it depends on the operation's effect, as for a new claim on the job. The caller then
-    /// commits the operation, and calls this again.
+    /// Works out how a worker's report changes its job, and how to respond, without changing anything yet. `ticket`
+    /// comes from the report's URL, and identifies the task, run and attempt.
     fn plan_report(
         &self,
         group: &Group,
         ticket: JobTicket,
         sender: ReportSender,
         received: &StoredReport,
-    ) -> Result<(Option<RuledReport>, Option<ClaimResponse>), Refusal> {
+    ) -> Result<ReportPlan, Refusal> {
         let store = group.store();
 
         let (state, task) = match (store.state(ticket.key)?, store.task(ticket.key)?) {
@@ -182,25 +211,30 @@ impl Replicas {
                 if let Some(has_succeeded) = received.has_succeeded {
                     tracing::warn!(fire = %ticket.fire_id(), has_succeeded, "a job has ended whose task is not in the restored backup");
                 }
-                return Ok((None, Some(ClaimResponse::default())));
+                return Ok(ReportPlan::respond_only(ClaimResponse::default()));
             }
             // The task is deleted or unknown, so there is nothing to store, and no claim to win.
             (state, _) => {
                 let response = response(state.as_ref(), &ticket, received);
-                return Ok((None, Some(ClaimResponse::new(response, None))));
+                return Ok(ReportPlan::respond_only(ClaimResponse::new(response, None)));
             }
         };
         let view = TaskView { task, state };
 
         let report = self.report_to_store(&view, ticket, sender, received);
 
+        // A report that arrives after its job has ended is late, and is compared with the late report already stored.
         let late_report_of = |attempt: AttemptKey| {
             let detail = store.row::<AttemptDetail>(&attempt.row(ticket.key))?;
             Ok(detail.and_then(|detail| detail.late_report))
         };
         let defaults = self.0.jobs.defaults(group);
-        decide_claimed(&view, (ticket, sender), &report, defaults, late_report_of)
-            .map(|decided| (decided.op, decided.response))
+
+        // Decide whether the report counts, given which worker has claimed the job.
+        decide_claimed(&view, (ticket, sender), &report, defaults, late_report_of).map(|decision| ReportPlan {
+            op: decision.op,
+            next_step: decision.response.map_or(NextStep::PlanAgain, NextStep::Respond),
+        })
     }
 
     /// Prepares a `received` report for storage: sets its time, and redacts the task's secrets from its texts.
@@ -238,16 +272,18 @@ impl Replicas {
         // Wait until this replica has applied every committed write.
         self.barrier(group).await?;
 
+        let idempotency_key = request.key;
+
         // A concurrent change of the task voids the operation. The task is then read again.
-        for _ in 0..READS_MAX {
+        for _ in 0..CONFLICT_ROUNDS_MAX {
             let view = look_up(group, &request.id)?.ok_or(Refusal::Rejected(Rejection::NotFound))?;
-            if let Some(answered) = view.state.answer_to(request.key) {
+            if let Some(answered) = view.state.answer_to(idempotency_key) {
                 // The request is a retry of one that has already taken effect.
                 return Ok(Some(answered.revision));
             }
 
             let stamp = Stamp {
-                request: request.key,
+                request: idempotency_key,
                 at_ms: self.0.clock.wall_ms(),
             };
             let Some(op) = decide_cancel(&view, request.fire, stamp, self.0.jobs.defaults(group)) else {
@@ -259,8 +295,9 @@ impl Replicas {
                 self.save_output(group, &view, fires).await?;
             }
             if self.propose_job(group, op).await? {
-                // This fails if the group has been frozen meanwhile, because its backup could lack the cancellation.
-                return before_freeze(group, Some(view.state.revision));
+                // The final backup of a group that was frozen meanwhile could lack the cancellation.
+                fail_if_freeze_has_settled(group)?;
+                return Ok(Some(view.state.revision));
             }
         }
         Err(Refusal::Failed(TOO_MANY_RACES.into()))

@@ -63,11 +63,10 @@ fn needs_fence(request: &Request) -> bool {
     )
 }
 
-/// Replaces `fence` with a new one for `task`. Returns whether the fence is set and the task has no attempt in flight.
-fn renew_fence(fence: &mut Option<SendFence>, group: &Group, generation: u64, task: TaskKey) -> bool {
+/// Replaces `fence` with a new one for `task`.
+fn renew_fence(fence: &mut Option<SendFence>, group: &Group, generation: u64, task: TaskKey) {
     // The assignment sets the new fence before it drops the old one, so no attempt can start in between.
     *fence = group.bar(generation, task);
-    fence.as_ref().is_some_and(|fence| !fence.is_in_flight())
 }
 
 fn has_lost_leadership(group: &Group, generation: u64) -> bool {
@@ -101,6 +100,9 @@ impl Replicas {
                 SendFences::unsupported()
             };
         }
+
+        // A fenced write is logged in a newer format. Unlike the check above, this one also requires that each member
+        // of the group is known to read that format.
         let group_supports_fences = self.0.hints.may_record(group);
         if !group_supports_fences {
             return SendFences::unsupported();
@@ -112,10 +114,12 @@ impl Replicas {
 
         let mut is_last_check = false;
         loop {
+            // A fence knows only whether an attempt was in flight when it was set, so each check sets a new one. A
+            // write keeps waiting while its fence cannot be set, or finds an attempt in flight.
             waiting_writes.retain(|&index| {
                 let (task, _) = writes[index];
-                let is_idle = renew_fence(&mut fences[index], group, generation, task);
-                !is_idle
+                renew_fence(&mut fences[index], group, generation, task);
+                fences[index].as_ref().is_none_or(SendFence::is_in_flight)
             });
             if waiting_writes.is_empty() || is_last_check || has_lost_leadership(group, generation) {
                 break;

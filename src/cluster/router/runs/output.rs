@@ -54,7 +54,8 @@ async fn keep(group: LedGroup, share: u64) -> Result<Infallible, StoreError> {
 /// Output that explains an open failure (a failed run that still needs attention) is spared, up to half of that limit.
 async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
     let store = group.store();
-    let usage_by_namespace = all_rows_with_prefix(store, &[]).await?;
+    let all_namespaces = &[];
+    let usage_by_namespace = all_rows_with_prefix::<OutputUsage>(store, all_namespaces).await?;
     for (usage_key, OutputUsage(bytes)) in usage_by_namespace {
         // The keys of a namespace's output rows all begin with the sort key of its usage row.
         let namespace_prefix = &usage_key.order;
@@ -68,6 +69,7 @@ async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
                 _ => break,
             };
             let rows = store.rows_bounded::<KeptOutput>(namespace_prefix, &from, RUNS_REMOVED_AT_ONCE)?;
+            // The next scan begins where this one gave up early, or else at its last row, which is not counted again.
             let last_row = rows.found.last();
             next = rows
                 .stopped_at
@@ -75,6 +77,7 @@ async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
 
             let dropped = choose_dropped(store, rows.found, &mut surplus_bytes, &mut spared, bytes_max / 2)?;
             if !dropped.is_empty() && !group.commit(Op::Runs(RunsOp::DropOutput(dropped))).await {
+                // The commit has failed, for example because this node no longer leads. A later pass tries again.
                 return Ok(());
             }
             tokio::task::yield_now().await;

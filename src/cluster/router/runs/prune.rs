@@ -107,7 +107,8 @@ impl Replicas {
 /// Maintains one group for as long as this node leads it. The loop has two duties:
 ///
 /// - At every poll, it turns on the features that all members support, which matters after a rolling upgrade.
-/// - Once per `PRUNE_INTERVAL`, it removes the finished runs that exceed the retention limits.
+/// - Once per `PRUNE_INTERVAL`, it makes sure that finished runs are recorded, and removes those that exceed the
+///   retention limits.
 async fn upgrade_and_prune(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
     let poll_interval = poll_interval(&parts);
     let mut next_pass = Duration::ZERO;
@@ -129,6 +130,7 @@ async fn upgrade_and_prune(Replicas(parts, ..): Replicas, group: LedGroup) -> Re
         prune(&group, |_| retention).await?;
 
         next_pass = parts.clock.monotonic() + PRUNE_INTERVAL;
+        // A group that awaits an upgrade keeps polling, and `next_pass` spaces out its pruning. Others can sleep.
         if !needs_frequent_upgrade_checks(&group) {
             tokio::time::sleep(PRUNE_INTERVAL).await;
         }
@@ -181,7 +183,8 @@ pub(super) async fn prune(
     group: &impl PrunableGroup,
     limits_of: impl Fn(&ListUsage) -> RetentionLimits,
 ) -> Result<(), StoreError> {
-    let mut next = Some(Vec::new());
+    let first_page = Vec::new();
+    let mut next = Some(first_page);
     while let Some(from) = next {
         let page = read_usage_page(group.store(), &from)?;
         next = page.next;
@@ -193,15 +196,18 @@ pub(super) async fn prune(
             }
 
             // The hourly counts have only a limit of age, which does not depend on a list's size.
-            let first_hour = limits_of(&ListUsage::default()).since_ms / HOUR_MS;
-            let has_hourly_counts = usage.hours > 0;
-            if has_hourly_counts && usage.first_hour < first_hour {
-                prune_counts(group, namespace, first_hour).await?;
+            let cutoff_hour = limits_of(&ListUsage::default()).since_ms / HOUR_MS;
+            if has_hourly_counts_before(&usage, cutoff_hour) {
+                prune_counts(group, namespace, cutoff_hour).await?;
             }
         }
         tokio::task::yield_now().await;
     }
     Ok(())
+}
+
+fn has_hourly_counts_before(usage: &RunUsage, cutoff_hour: u64) -> bool {
+    usage.hours > 0 && usage.first_hour < cutoff_hour
 }
 
 /// The sizes of the lists of runs, for up to `NAMESPACES_AT_ONCE` namespaces.
@@ -228,7 +234,8 @@ fn read_list_usage(store: &GroupStore, namespace: &str, verdict: Verdict) -> Res
     Ok(usage.unwrap_or_default().lists[verdict as usize])
 }
 
-/// Removes the oldest runs of one list, one log entry at a time, until the list is within `limits`.
+/// Removes the oldest of a namespace's finished runs with one `verdict`, such as failed, until their list is within
+/// `limits`. Each round removes up to one batch of runs, with one Raft proposal.
 async fn prune_list(
     group: &impl PrunableGroup,
     namespace: &str,
@@ -240,7 +247,8 @@ async fn prune_list(
     // Each search adapts this length of time to the density of the runs, and the next search starts from the result.
     let mut search_span_ms = 1;
 
-    // Limit the rounds by the list's current size, so that a list that keeps growing cannot starve the others.
+    // Limit the rounds by the list's current size, so that a list that keeps growing cannot starve the others. Allow
+    // several rounds per batch, because a search may return only part of one.
     let full_batches = list.runs.div_ceil(RUNS_REMOVED_AT_ONCE as u64);
     let rounds_max = (full_batches + 1) * ROUNDS_PER_BATCH_MAX;
     for _ in 0..rounds_max {
@@ -294,8 +302,9 @@ impl OldestRunSearch<'_> {
     /// Finds up to `wanted` of the oldest runs that ended in `since_ms..before_ms`. Returns their keys, and the time
     /// before which no other runs remain.
     ///
-    /// `span_ms` is the length of the next time range to try. It doubles while the runs fit, and is halved when they do
-    /// not.
+    /// The store can scan runs only from newest to oldest. So this looks for time ranges at the old end that are small
+    /// enough to read completely. `span_ms` is the length of the next range to try, which doubles while the runs fit,
+    /// and is halved when they do not.
     async fn find(
         &self,
         mut since_ms: u64,

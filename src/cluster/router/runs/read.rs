@@ -55,7 +55,7 @@ pub(in crate::router) async fn runs(store: &GroupStore, request: &RunsOf) -> Res
         RunKind::Retrying => add_in_progress(store, request, Facet::Retrying, limit, rows_max, &mut page).await?,
     }
 
-    page.cut(limit);
+    page.trim_and_set_cursor(limit);
     Ok(page)
 }
 
@@ -86,8 +86,8 @@ async fn add_finished(
     let position_of = |key: &AuxKey| key::auxiliary_position(key).split_off(prefix.len());
     let unread = scanned.found.split_off(scanned.found.len().min(rows_max));
     // The page must end at the first row that was not examined, or it would have gaps.
-    page.end_no_later_than(unread.first().map(|(key, _)| position_of(key)));
-    page.end_no_later_than(scanned.stopped_at.map(|mut at| at.split_off(prefix.len())));
+    page.cap_next_cursor(unread.first().map(|(key, _)| position_of(key)));
+    page.cap_next_cursor(scanned.stopped_at.map(|mut at| at.split_off(prefix.len())));
 
     for (key, RunRow { outcome, summary }) in scanned.found {
         if selection.includes(&summary.task, &summary.labels, summary.target) {
@@ -118,16 +118,17 @@ async fn add_in_progress(
         // A cursor begins with the key of its task's state. The first page has an empty cursor.
         let from = request.from.get(..STATE_KEY_BYTES).unwrap_or_default();
         let Some(scanned) = store.with_facet_bounded(facet, from, tasks_max + 1)? else {
-            // The store drops only the indexes of very common callback targets, so this does not happen here.
+            // `None` means that the store keeps no such index, but it always keeps these two.
             return Ok(());
         };
-        page.end_no_later_than(scanned.stopped_at);
+        // If the scan has given up early, the next page must resume there at the latest.
+        page.cap_next_cursor(scanned.stopped_at);
         scanned.found.into_iter().map(|(_, key)| key).collect()
     };
 
     for (tasks_read, task) in tasks.into_iter().enumerate() {
         if tasks_read == tasks_max || page.runs.len() >= runs_max {
-            page.end_no_later_than(Some(key::task(task).to_vec()));
+            page.cap_next_cursor(Some(key::task(task).to_vec()));
             break;
         }
         if (tasks_read + 1).is_multiple_of(STATES_PER_YIELD) {

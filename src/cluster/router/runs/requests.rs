@@ -55,8 +55,8 @@ impl Router {
         let mut cursors: BTreeMap<GroupId, Vec<u8>> = if let Some(task) = &selection.task {
             BTreeMap::from([(self.group_of(task), from)])
         } else {
-            let group_ids = self.groups().count().iter();
-            group_ids.map(|group| (group, from.clone())).collect()
+            let all_group_ids = self.groups().count().iter();
+            all_group_ids.map(|group| (group, from.clone())).collect()
         };
         let mut list = RunList::default();
         let began = self.0.clock.monotonic();
@@ -75,11 +75,11 @@ impl Router {
                     cursors.insert(group, next);
                 }
             };
-            let missing = self.scatter(requests, GROUPS_AT_ONCE, gather).await;
-            list.missing.extend(missing);
+            let unresponsive_groups = self.scatter(requests, GROUPS_AT_ONCE, gather).await;
+            list.missing.extend(unresponsive_groups);
 
             // Trim to one page. A group whose cursor is past the page's end has nothing more to add.
-            list.found.cut(limit);
+            list.found.trim_and_set_cursor(limit);
             if let Some(page_end) = &list.found.next {
                 cursors.retain(|_, cursor| *cursor < *page_end);
             }
@@ -89,8 +89,8 @@ impl Router {
         }
 
         // End the page where the first unfinished group has stopped, so that it has no gaps.
-        list.found.end_no_later_than(cursors.into_values().min());
-        list.found.cut(limit);
+        list.found.cap_next_cursor(cursors.into_values().min());
+        list.found.trim_and_set_cursor(limit);
         Ok(list)
     }
 
