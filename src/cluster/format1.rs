@@ -114,7 +114,8 @@ fn prepare(
     }
 
     let migrated = DataDirectory::open(work_directory)?;
-    if has_data_to_migrate(identity) {
+    // A node that is still creating or joining its cluster has no data to migrate.
+    if is_established_member(identity) {
         require_log_and_state(data, identity)?;
         fjall_kv::verify(&old_state)?;
 
@@ -138,7 +139,7 @@ fn require_log_and_state(data: &DataDirectory, identity: &Identity) -> Result<()
 
 /// Whether the node is an established member of its cluster. One that is still founding or joining it has acknowledged
 /// no writes.
-fn has_data_to_migrate(identity: &Identity) -> bool {
+fn is_established_member(identity: &Identity) -> bool {
     identity.stage == Stage::Settled
 }
 
@@ -201,9 +202,10 @@ fn verify(new: &DataDirectory, identity: &Identity, written: Fingerprint) -> Res
 
 /// Replaces the old files with the migrated ones, the identity file last. Safe to repeat after a crash at any point.
 fn switch(data: &Path, work_directory: &Path) -> Result<(), MigrationError> {
-    let identity = DataDirectory::open(work_directory)?.stored()?;
-    let identity = identity.ok_or_else(|| MigrationError::Lost(work_directory.to_owned()))?;
+    let stored_identity = DataDirectory::open(work_directory)?.stored()?;
+    let identity = stored_identity.ok_or_else(|| MigrationError::Lost(work_directory.to_owned()))?;
 
+    // Discard the snapshots received from other nodes, which are in the old format.
     files::remove(&data.join(SPOOL_DIRECTORY))?;
     for name in [LOG_DIRECTORY, STATE_DIRECTORY] {
         // After a crash, the migrated directory may already be in `data`, where it must stay.
@@ -214,8 +216,9 @@ fn switch(data: &Path, work_directory: &Path) -> Result<(), MigrationError> {
         if awaits_move {
             files::remove(&data.join(name))?;
             files::rename(work_directory, data, name)?;
-        } else if !has_data_to_migrate(&identity) {
-            // Nothing was migrated, so `data` can only have leftovers in the old format.
+        } else if !is_established_member(&identity) {
+            // A node that was still creating or joining its cluster had nothing to migrate, so `data` can only have
+            // leftovers in the old format.
             files::remove(&data.join(name))?;
         }
     }

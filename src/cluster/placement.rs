@@ -149,7 +149,7 @@ impl Placement {
     /// Lets an uneven plan add replicas only to nodes that have room for them.
     #[must_use]
     pub fn checking_room(mut self, ask: AskForRoom) -> Self {
-        self.room.ask = Some(ask);
+        self.room.fetch_space_reports = Some(ask);
         self
     }
 

@@ -25,7 +25,7 @@ pub type LeaderLoop = BoxFuture<'static, Result<Infallible, StoreError>>;
 #[derive(Clone)]
 pub struct LedGroup {
     group: Group,
-    turns: Arc<FairQueue>,
+    work_queue: Arc<FairQueue>,
     led_count: Arc<AtomicUsize>,
 }
 
@@ -41,7 +41,7 @@ impl LedGroup {
     /// Waits for permission to do one bounded step of work for a namespace. A feature runs one step at a time on each
     /// node, and namespaces alternate.
     pub async fn turn(&self, namespace: &str) -> FairPermit {
-        self.turns.acquire(namespace, 1).await
+        self.work_queue.acquire(namespace, 1).await
     }
 
     /// Divides a node-wide budget evenly among the groups that this node leads, and returns one group's share, rounded
@@ -58,15 +58,16 @@ impl LedGroup {
 }
 
 /// Starts a loop with `start_loop` whenever this node becomes a group's leader, and cancels it when that leadership
-/// ends. Runs until the future is dropped.
+/// ends. A loop's error or panic is reported to `failure`, which stops the node. Runs until the future is dropped.
 pub async fn supervise(
     name: &'static str,
     groups: &Groups,
     failure: &Failure,
     start_loop: &(dyn Fn(LedGroup) -> LeaderLoop + Sync),
 ) {
-    // The loops share one permit for their steps of work, and divide budgets by the number of groups led.
-    let turns = Arc::new(FairQueue::new(1));
+    // The loops queue for a single permit, so that only one does a step of work at a time.
+    let work_queue = Arc::new(FairQueue::new(1));
+    // Each loop can see how many groups this node leads, to take only its share of a node-wide limit on work.
     let led_count = Arc::<AtomicUsize>::default();
     let mut tasks = JoinSet::new();
     let mut led_groups = BTreeSet::new();
@@ -81,7 +82,7 @@ pub async fn supervise(
                 led_groups.insert(group.id());
                 let work = start_loop(LedGroup {
                     group: group.clone(),
-                    turns: turns.clone(),
+                    work_queue: work_queue.clone(),
                     led_count: led_count.clone(),
                 });
                 tasks.spawn(run_while_leading(name, group, leadership, work, failure.clone()));

@@ -55,7 +55,7 @@ impl DiskProbe {
     pub fn poll(&mut self, groups: &Groups) -> ProbeState {
         let Some(running) = &mut self.0 else {
             self.0 = Some(groups.probe_disk());
-            return ProbeState::Idle;
+            return ProbeState::Started;
         };
 
         match running.try_recv() {
@@ -155,7 +155,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the latest known condition of every running peer, and forgets outdated responses.
+    /// Returns each running peer's latest measurements of itself (its vitals, such as disk latency). They come from the
+    /// cached responses to this node's polls, of which the outdated ones are dropped first.
     pub(super) fn peer_readings(&self, view: &ClusterView) -> BTreeMap<NodeId, PeerReading> {
         let now = self.0.clock.monotonic();
         let mut responses = self.checkup().responses.lock();
@@ -166,7 +167,8 @@ impl Cluster {
             let reading = match responses.get(&peer.facts.node) {
                 Some((_, response)) => response.reading(now),
                 None if supports_vitals(peer) => PeerReading::Unknown,
-                None => PeerReading::OlderRelease { sync_ms: None },
+                // An older release can report only how long its last log sync took, and that is unknown too.
+                None => PeerReading::OlderRelease { log_sync_ms: None },
             };
             readings.insert(peer.facts.node, reading);
         }
@@ -227,8 +229,8 @@ impl Response {
             Self::Vitals(vitals) => PeerReading::Measured(vitals),
             Self::LastSync { sync_us, changed } => {
                 let is_recent = changed.is_some_and(|at| now < at + RESPONSE_KEPT);
-                let sync_ms = is_recent.then_some(sync_us / 1_000);
-                PeerReading::OlderRelease { sync_ms }
+                let log_sync_ms = is_recent.then_some(sync_us / 1_000);
+                PeerReading::OlderRelease { log_sync_ms }
             }
         }
     }
@@ -242,7 +244,7 @@ mod tests {
     fn the_last_sync_of_an_older_node_counts_only_while_it_keeps_changing() {
         let mut before = None;
 
-        for (secs, sync_us, sync_ms) in [
+        for (secs, sync_us, log_sync_ms) in [
             (0, 2_000, None),
             (1, 2_000, None),
             (2, 3_000, Some(3)),
@@ -251,7 +253,11 @@ mod tests {
         ] {
             let now = Duration::from_secs(secs);
             let response = Response::of_sync(sync_us, before, now);
-            assert_eq!(response.reading(now), PeerReading::OlderRelease { sync_ms }, "{secs}");
+            assert_eq!(
+                response.reading(now),
+                PeerReading::OlderRelease { log_sync_ms },
+                "{secs}"
+            );
             before = Some(response);
         }
     }

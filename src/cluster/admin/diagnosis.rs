@@ -32,9 +32,9 @@ const CPU_STARVED_MS: u64 = 250;
 pub(super) enum PeerReading {
     /// The peer has not responded recently.
     Unknown,
-    /// The peer's release has no vitals. `sync_ms` is the duration of its last log sync, if that sync was recent.
+    /// The peer's release has no vitals. `log_sync_ms` is the duration of its last log sync, if that sync was recent.
     OlderRelease {
-        sync_ms: Option<u64>,
+        log_sync_ms: Option<u64>,
     },
     Measured(Vitals),
 }
@@ -43,7 +43,7 @@ impl PeerReading {
     fn disk_ms(&self) -> Option<u64> {
         match self {
             Self::Unknown => None,
-            Self::OlderRelease { sync_ms } => *sync_ms,
+            Self::OlderRelease { log_sync_ms } => *log_sync_ms,
             Self::Measured(vitals) => Some(vitals.disk_worst_ms()),
         }
     }
@@ -152,22 +152,23 @@ pub(super) struct Symptoms {
 }
 
 impl Symptoms {
-    /// Whether `peer` is known to be free of the fault for which this node gives up its leaderships.
+    /// Whether `peer` is known to be free of the fault for which this node gives up its Raft leaderships.
     ///
-    /// Placement also checks the health that the peer gossips. This check covers the faults that gossip can miss,
-    /// because the peer has not noticed its fault yet, or must keep leading in spite of it.
+    /// The health that the peer gossips is checked separately. This check uses the peer's measurements (`reading`) to
+    /// find the faults that gossip can miss: the peer may not have noticed its fault yet, or must keep leading anyway.
     pub fn may_hand_over_to(&self, peer: NodeId, reading: &PeerReading) -> bool {
         match (self.health, reading) {
-            // This node has no fault at present, so it needs no successor.
+            // This node needs no successor. `Returning` and `Recovering` both mean that its fault is over.
             (Health::Healthy | Health::Busy | Health::Returning | Health::Recovering, _) => false,
             (Health::EgressBlocked, _) => self.unblocked_peers.as_ref().is_some_and(|peers| peers.contains(&peer)),
             (Health::StoreBehind, _) if self.has_slow_disk => {
                 reading.disk_ms().is_some_and(|ms| is_much_slower(&self.vitals, ms))
             }
-            // Rely on gossip: it shows a backlog or a full disk at once, and an older release has no vitals to compare.
+            // Rely on gossip: it shows a backlog or a nearly full disk (`DiskReserve`) at once, and an older release
+            // has no measurements to compare.
             (Health::StoreBehind | Health::DiskReserve, _) | (_, PeerReading::OlderRelease { .. }) => true,
             (_, PeerReading::Unknown) => false,
-            // Compare rates, because a sound leader also loses the leases of groups whose followers are faulty.
+            // The peer need only lose far fewer leases, because faulty followers cost even a sound leader some.
             (Health::LosingLeases, PeerReading::Measured(other)) => other.lost_leases < self.vitals.lost_leases / 2,
             (Health::Stalled, PeerReading::Measured(other)) => other.disk_worst_ms() < DISK_STALLING_MS,
         }

@@ -55,8 +55,9 @@ impl Cluster {
         self.0.observing.own.suspects()
     }
 
-    /// Probes the targets that this node failed to connect to, and records whether the fault is this node's. Runs until
-    /// the future is dropped.
+    /// Probes the callback targets that this node failed to connect to (the suspects). For each, records any evidence
+    /// that this node is blocked, meaning that a peer can connect while this node cannot. Runs until the future is
+    /// dropped.
     pub(super) async fn probe_suspects(&self) {
         let Some(suspects) = self.unreachable_targets() else {
             // This node sends no callbacks.

@@ -100,7 +100,8 @@ impl ForeignTraffic {
         match (state.cluster, sender.cluster) {
             // A new node with the same secret was started to join this one.
             (None, None) if sender.has_known_key => {}
-            // This node may be a former member of the sender's cluster that has lost its disk.
+            // Any other sender suggests that this node was in a cluster before, and has lost its disk. Recording the
+            // sender stops this node from bootstrapping a second cluster.
             (None, _) => state.sender_before_bootstrap = Some(from),
             (Some(own), Some(cluster)) if cluster != own => {
                 let now = self.clock.monotonic();

@@ -33,7 +33,7 @@ const ELECTION_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sample {
     pub backlog: usize,
-    pub is_in_reserve: bool,
+    pub is_disk_nearly_full: bool,
     pub progress: ApplyProgress,
 }
 
@@ -52,6 +52,9 @@ pub(super) struct HealthMonitor {
 impl HealthMonitor {
     /// Adds a sample of the store, and returns the node's health. The counters `full`, `stuck` and `calm` count
     /// consecutive samples, so that a brief backlog or pause is not taken for a fault.
+    ///
+    /// A sample describes two queues: the Raft log entries that wait to be synced or applied (`progress`), and the
+    /// storage engine's pending background work (`backlog`).
     pub fn observe(&mut self, sample: Sample) -> Health {
         let has_progressed = sample.progress.applied != self.applied;
         self.applied = sample.progress.applied;
@@ -65,7 +68,7 @@ impl HealthMonitor {
 
         let measured = if self.stuck >= STALLED_SAMPLES {
             Health::Stalled
-        } else if sample.is_in_reserve {
+        } else if sample.is_disk_nearly_full {
             Health::DiskReserve
         } else if self.full >= BEHIND_SAMPLES {
             Health::StoreBehind
@@ -199,7 +202,7 @@ mod tests {
     fn a_disk_in_its_reserve_counts_at_once() {
         let monitor = &mut HealthMonitor::default();
         let mut sample = backlog(0);
-        sample.is_in_reserve = true;
+        sample.is_disk_nearly_full = true;
         assert_eq!(after(monitor, 1, sample), [Health::DiskReserve]);
         assert_eq!(
             after(monitor, CALM_SAMPLES, backlog(0)),

@@ -153,13 +153,13 @@ impl Cluster {
         let parts = &self.0;
         let sample = Sample {
             backlog: parts.groups.kv().backlog(),
-            is_in_reserve: !parts.space.takes_more(),
+            is_disk_nearly_full: !parts.space.takes_more(),
             progress: parts.groups.progress(),
         };
         let store_health = monitors.store.observe(sample);
         let Symptoms { health, vitals, .. } = self.diagnose(monitors, store_health, view);
 
-        parts.metrics.disk_in_reserve.set(sample.is_in_reserve);
+        parts.metrics.disk_in_reserve.set(sample.is_disk_nearly_full);
         parts.metrics.store_stalled.set(health == Health::Stalled);
         parts.groups.allow_for_slow_disks(&self.slow_disks(view));
         parts.groups.delay_elections(election_delay(health, view));
@@ -244,9 +244,10 @@ impl Cluster {
 
         // A known clock offset proves that the peer has responded, so a starting node need not wait for its first round
         // of pings.
+        let since_startup = Duration::ZERO;
         let peers = self.0.peers.as_ref();
-        let offsets = peers
-            .map(|peers| peers.offsets_since(Duration::ZERO))
+        let clock_offsets = peers
+            .map(|peers| peers.offsets_since(since_startup))
             .unwrap_or_default();
 
         let mut reachable = BTreeSet::new();
@@ -254,7 +255,8 @@ impl Cluster {
             let is_reached = if links.is_down(member) {
                 links.relay_for(&view, node).is_some()
             } else {
-                node == view.me || links.is_up(member) || offsets.contains_key(&node)
+                // A link is neither up nor down before its first ping, or while too few pings have failed to tell.
+                node == view.me || links.is_up(member) || clock_offsets.contains_key(&node)
             };
             if is_reached {
                 reachable.insert(node);

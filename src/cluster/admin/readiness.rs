@@ -33,17 +33,19 @@ impl Cluster {
     pub fn contact(&self) -> (usize, usize) {
         let view = self.0.view.borrow().clone();
         let members = self.expected_members(&view);
-        let reachable = self.reachable();
+        let nodes_with_route = self.reachable();
 
-        // `reachable` also trusts earlier responses, so leave out the nodes that have stopped since.
-        let reached = view
+        // A route may still be on record for a node that has just stopped, so the node must also be running.
+        let running_nodes = view
             .members
             .values()
             .filter(|member| self.0.routes.links.is_running(member))
-            .map(|member| member.facts.node)
-            .filter(|node| members.contains(node) && reachable.contains(node))
+            .map(|member| member.facts.node);
+        let reachable_count = running_nodes
+            .filter(|node| members.contains(node) && nodes_with_route.contains(node))
             .count();
-        (reached, members.len())
+
+        (reachable_count, members.len())
     }
 
     /// Returns the nodes that should be running: all that have joined the cluster and have not left it for good.
@@ -93,8 +95,9 @@ fn takeover(status: &ClusterStatus) -> Takeover {
         .all_groups()
         .filter(has_spare_node)
         .flat_map(|group| &group.voters);
-    // A group's voters are reported by its leader. If the leader does not respond, the list is empty, and the leader
-    // itself, known from gossip, is the dead voter.
+
+    // `gossiped_leader` is set only if a group's leader has not responded. Nobody has then reported the group's voters,
+    // so a spare node cannot be ruled out, and that leader always counts.
     let silent_leaders = status.all_groups().filter_map(|group| group.gossiped_leader.as_ref());
     let dead_voter = replaceable_voters
         .chain(silent_leaders)

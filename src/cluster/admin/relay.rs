@@ -64,8 +64,10 @@ impl Call for Routes {
             _ => return self.direct.call(to, service, request, deadline),
         };
 
+        // The relay gets the call wrapped in a cluster administration request.
         let request = status::encode(&Request::Relay(RelayedCall {
             to,
+            // Raft is ruled out above, so `false` means `Service::Cluster`.
             is_for_router: service == Service::Router,
             // Give the relay a shorter deadline, so that its result still arrives in time. The result may say that the
             // request was never sent, whereas a timeout here would leave the outcome unknown.

@@ -66,7 +66,7 @@ impl StandDown {
         ];
         let fault = faults
             .into_iter()
-            .find(|(is_present, cause)| *is_present && is_within_limit(*cause, view));
+            .find(|(is_present, cause)| *is_present && may_stand_down(*cause, view));
 
         // Count this sample as calm for now. `restart_in_state` resets the count on a fault or a change of state.
         self.calm_samples = self.calm_samples.saturating_add(1);
@@ -76,7 +76,7 @@ impl StandDown {
             }
             self.restart_in_state(cause);
         } else if self.has_given_up_leaderships()
-            && (self.calm_samples >= self.backoff_samples || !is_within_limit(self.health, view))
+            && (self.calm_samples >= self.backoff_samples || !may_stand_down(self.health, view))
         {
             self.restart_in_state(Health::Returning);
         } else if self.health == Health::Returning && self.calm_samples >= RETURNING_SAMPLES {
@@ -134,13 +134,14 @@ impl StandDown {
     }
 }
 
-/// Whether this node may give up its leaderships for `cause`. At most a third of the nodes may do so, or all nodes of
-/// one zone if there are three or more zones.
+/// Whether this node may stand down (give up its leaderships) for `cause`. Enough nodes must remain to lead, so at most
+/// a third may stand down, or all nodes of one zone if there are three or more zones.
 ///
-/// Nodes that have already given up their leaderships have priority. If too many began at the same time, those with the
-/// lowest ids continue.
-fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
-    // Slow disks need no further limit: a disk counts as slow only if half of its peers are much faster.
+/// Nodes that have already stood down have priority. If too many did so at the same time, those with the highest ids
+/// must lead again.
+fn may_stand_down(cause: Health, view: &ClusterView) -> bool {
+    // A slow disk is reported as `StoreBehind`. This cause limits itself: a disk counts as slow only if half of its
+    // peers are much faster.
     let is_for_slow_disk = cause == Health::StoreBehind;
     if is_for_slow_disk {
         return true;
@@ -236,7 +237,7 @@ mod tests {
                     member.facts.health = Health::EgressBlocked;
                 }
             }
-            assert_eq!(is_within_limit(Health::EgressBlocked, &view), expected, "{nodes}");
+            assert_eq!(may_stand_down(Health::EgressBlocked, &view), expected, "{nodes}");
         }
     }
 }

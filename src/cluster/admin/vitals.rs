@@ -51,7 +51,7 @@ impl Vitals {
 /// The state of the disk probe at one health sample.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ProbeState {
-    Idle,
+    Started,
     Waiting,
     Finished(Duration),
 }
@@ -73,7 +73,7 @@ impl VitalsHistory {
     /// of CPU time. `lost_leases` is per thousand groups led. The caller fills in the bottleneck.
     pub fn observe(&mut self, disk_probe: ProbeState, cpu_delay: Duration, lost_leases: u64) -> Vitals {
         match disk_probe {
-            ProbeState::Idle => {}
+            ProbeState::Started => {}
             ProbeState::Waiting => self.pending_probe_age += SAMPLE_INTERVAL,
             ProbeState::Finished(took) => {
                 self.pending_probe_age = Duration::ZERO;

@@ -159,13 +159,15 @@ impl Cluster {
     /// without problems after each node, but replicas move to safer zones only after the last node is upgraded.
     pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<ClusterProblem> {
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
-        let all_nodes_support_zones = zones_come_first(&self.0.view.borrow(), &directory);
-        if !all_nodes_support_zones {
+        // Zones come first in placing replicas, ahead of an even load, only once every node's release supports that.
+        let is_upgrade_pending = !zones_come_first(&self.0.view.borrow(), &directory);
+        if is_upgrade_pending {
             return Vec::new();
         }
 
         let mut problems = zone_majority_problems(status);
         if problems.is_empty() {
+            // The check for majorities is blind to missing or misspelt zone names, and to too few zones being alive.
             if zones(status).len() >= ZONES_MIN {
                 problems.extend(unclear_zones(status));
             }
@@ -174,7 +176,7 @@ impl Cluster {
         }
 
         // A lack of disk space may be the reason why the replicas have not been spread.
-        for (node, bytes) in self.missing_bytes().await {
+        for (node, bytes) in self.disk_shortfall_by_node().await {
             if bytes > 0 {
                 problems.push(ClusterProblem::ZoneLacksSpace {
                     node: node_text(node),
@@ -191,7 +193,7 @@ impl Cluster {
         Box::new(move || {
             let cluster = cluster.clone();
             Box::pin(async move {
-                let missing = cluster.missing_bytes().await;
+                let missing = cluster.disk_shortfall_by_node().await;
                 missing.into_iter().map(|(node, bytes)| (node, bytes == 0)).collect()
             })
         })
@@ -207,7 +209,7 @@ impl Cluster {
 
     /// Estimates how many bytes of disk space each responding node lacks for the replicas that the placement plan has
     /// yet to move to it, or for one more replica if it already has them all. 0 means enough space.
-    async fn missing_bytes(&self) -> BTreeMap<NodeId, u64> {
+    async fn disk_shortfall_by_node(&self) -> BTreeMap<NodeId, u64> {
         let parts = &self.0;
         let mut disks = BTreeMap::new();
         for (node, answer) in self.ask_all(Request::DiskUse).await {

@@ -16,7 +16,7 @@ use crate::format1::convert::{self, NewRows};
 use crate::format1::error::MigrationError;
 use crate::format1::machine;
 use crate::format1::records as old;
-use crate::format1::records::{Meta, Payload, Promised, Removal, Rows};
+use crate::format1::records::{Meta, Payload, Removal, Rows, Tombstone};
 use crate::format1::state::OldState;
 use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId, Vote};
 use xcron_core::apply::digest_of_row;
@@ -47,12 +47,12 @@ impl Fingerprint {
             let mut from = key::shard(0).to_vec();
             loop {
                 let rows = kv.scan(table, &from, &key::shard(SHARDS), SCAN_ROWS)?;
-                let Some((last, _)) = rows.last() else { break };
-                from = [last, &[0][..]].concat();
+                let Some((last_key, _)) = rows.last() else { break };
+                from = first_key_after(last_key);
 
-                for (row, value) in rows {
+                for (row_key, value) in rows {
                     // A row with a malformed key must change the sum too.
-                    let hash = key::parse_task(&row).map_or(1, |key| digest_of_row(key, &value));
+                    let hash = key::parse_task(&row_key).map_or(1, |key| digest_of_row(key, &value));
                     sum = sum.wrapping_add(hash);
                 }
             }
@@ -67,6 +67,11 @@ impl Fingerprint {
         };
         self.0 = (self.0.wrapping_sub(before.map_or(0, hash))).wrapping_add(after.map_or(0, hash));
     }
+}
+
+/// Returns the lowest key that sorts after `key`.
+fn first_key_after(key: &[u8]) -> Vec<u8> {
+    [key, &[0][..]].concat()
 }
 
 /// Builds the replica of `new_group` from the format 1 replica of `old_group`. The two ids differ only for the
@@ -112,6 +117,7 @@ impl GroupMigration<'_> {
     /// Migrates the replica, and adds its tasks to `fingerprint`.
     ///
     /// The votes come first, then the rows of the store, and last the log entries that the store has not applied yet.
+    /// The old log counts its entries from 0, whereas the converted ids and the new log count from 1.
     pub async fn run(&self, writer: &mut Writer, fingerprint: &mut Fingerprint) -> Result<(), MigrationError> {
         let stored_log = self.old_log.group(self.old_group.0);
         let vote = stored_log
@@ -132,7 +138,7 @@ impl GroupMigration<'_> {
 
         let removal = self.old_state.last_removal(self.old_group)?;
         let condition = self.condition(removal.as_ref())?;
-        let earlier_tombstone = removal.map(|removal| removal.promised);
+        let earlier_tombstone = removal.map(|removal| removal.tombstone);
         self.migrate_votes(writer, condition, earlier_tombstone, vote, last_entry)
             .await?;
         if condition != ReplicaCondition::Complete {
@@ -157,6 +163,7 @@ impl GroupMigration<'_> {
 
         self.write_rows(&meta, &position, fingerprint)?;
         if applied.index > 0 {
+            // The rows replace the applied entries. Marking those as purged makes the new log start after them.
             let mark = records::encode(&applied);
             self.write_to_log(writer, |done| {
                 self.log.purge(self.new_group.0, applied.index, mark, done);
@@ -204,7 +211,7 @@ impl GroupMigration<'_> {
         &self,
         writer: &mut Writer,
         condition: ReplicaCondition,
-        earlier_tombstone: Option<Promised>,
+        earlier_tombstone: Option<Tombstone>,
         vote: Option<Vote>,
         last_entry: LogId,
     ) -> Result<(), MigrationError> {
@@ -217,10 +224,12 @@ impl GroupMigration<'_> {
             self.store_tombstone(&earlier_tombstone, None, LogId::default()).await?;
         }
 
-        // A replica that was installing a snapshot is still a member of the group, and restarts with only its vote.
-        if condition != ReplicaCondition::PartlyRemoved
-            && let Some(vote) = vote
-        {
+        // A replica that was installing a snapshot has lost its rows, but restarts as a member, and so needs its vote.
+        let is_still_member = matches!(
+            condition,
+            ReplicaCondition::Complete | ReplicaCondition::InstallingSnapshot
+        );
+        if is_still_member && let Some(vote) = vote {
             self.write_to_log(writer, |done| {
                 self.log.save_vote(self.new_group.0, records::encode(&vote), done);
             })?;
@@ -242,7 +251,12 @@ impl GroupMigration<'_> {
 
     /// Stores the last vote and last log id of a removed replica, in the format of `cluster/raft/tombstone.rs`, so that
     /// a later replica on this node cannot cast a conflicting vote.
-    async fn store_tombstone(&self, earlier: &Promised, vote: Option<Vote>, last: LogId) -> Result<(), MigrationError> {
+    async fn store_tombstone(
+        &self,
+        earlier: &Tombstone,
+        vote: Option<Vote>,
+        last: LogId,
+    ) -> Result<(), MigrationError> {
         let vote = vote.or(earlier.vote.map(convert::vote)).unwrap_or_default();
         let last = last.max(earlier.last.map(convert::log_id).unwrap_or_default());
         let departure = Departure {
@@ -264,7 +278,11 @@ impl GroupMigration<'_> {
         }
     }
 
-    /// Converts the group's tasks, and writes them to the new store in batches.
+    /// Converts the group's tasks, and writes them to the new store in batches, in the same way as a backup is
+    /// restored.
+    ///
+    /// Two checksums guard this. The old rows are verified against `old_meta.digest`, and the new rows are added to
+    /// `fingerprint`, against which the finished store is verified later.
     fn write_rows(
         &self,
         old_meta: &Meta,
@@ -282,9 +300,9 @@ impl GroupMigration<'_> {
         if !self.is_directory_group() {
             let groups = self.identity.groups;
             self.old_state
-                .each_task(groups, self.new_group, old_meta.digest, |key, rows| {
+                .visit_and_verify_tasks(groups, self.new_group, old_meta.digest, |key, rows| {
                     let rows = convert::rows(rows);
-                    // The task is new to the checksum, so there are no earlier rows to subtract.
+                    // The task is new to the fingerprint, so there are no earlier rows to subtract.
                     fingerprint.replace(key, None, Some(&rows));
 
                     batch_bytes += rows.state.len() + rows.task.as_ref().map_or(0, Bytes::len);

@@ -64,14 +64,18 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
             *stored_spec = None;
         }
         Op::Expire { at_ms, .. } if state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms) => *task = None,
+        // `Settle` reports the result of one attempt to deliver a run.
         Op::Settle(ref run, ref report) if is_current(run) => record_attempt(state, run, report),
         Op::Claim {
             of: ref run,
             at_ms,
             next_due_ms,
         } if is_current(run) && state.claim.is_none() => {
-            // A claim announces the only attempt of an at-most-once run, which is attempt 1.
-            state.claim = take_run(state, run, 1, at_ms, next_due_ms).map(|run_number| Claim {
+            // A claim announces the only attempt of an at-most-once run, with the generation (term of office) of the
+            // leader that makes it. A run that is no longer pending has no number, and gets no claim.
+            let attempt = 1;
+            let run_number = remove_pending_run(state, run, attempt, at_ms, next_due_ms);
+            state.claim = run_number.map(|run_number| Claim {
                 due_ms: run.due_ms,
                 run_number,
                 generation: run.generation,
@@ -85,8 +89,11 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
 
 /// Records the result of an attempt: schedules a retry or ends the run, and finishes a task that has nothing left to do.
 fn record_attempt(state: &mut State, run: &RunRef, report: &AttemptReport) {
-    let is_claimed = state.claim.is_some_and(|claim| claim.due_ms == run.due_ms);
-    let Some(run_number) = take_run(state, run, report.attempt, report.at_ms, report.next_due_ms) else {
+    // Only a run that must be delivered at most once is claimed before its attempt.
+    let is_at_most_once = state.claim.is_some_and(|claim| claim.due_ms == run.due_ms);
+
+    // Removing the task's next run also advances its schedule to `next_due_ms`. A retry is added back below.
+    let Some(run_number) = remove_pending_run(state, run, report.attempt, report.at_ms, report.next_due_ms) else {
         // The report is a duplicate, and is only counted.
         state.duplicate_reports += 1;
         return;
@@ -101,8 +108,7 @@ fn record_attempt(state: &mut State, run: &RunRef, report: &AttemptReport) {
         at_ms: report.at_ms,
     };
     match report.result {
-        // A claimed run is delivered at most once, so it is never retried.
-        AttemptResult::Retry { at_ms } if !is_claimed => {
+        AttemptResult::Retry { at_ms } if !is_at_most_once => {
             let retrying = RetryingRun {
                 due_ms: run.due_ms,
                 run_number,
@@ -119,6 +125,7 @@ fn record_attempt(state: &mut State, run: &RunRef, report: &AttemptReport) {
         result => {
             let verdict = match result {
                 AttemptResult::Delivered => Verdict::Delivered,
+                // The callback may or may not have arrived, and is not sent again.
                 AttemptResult::Unknown => Verdict::SkippedUnknown,
                 AttemptResult::Retry { .. } | AttemptResult::Failed | AttemptResult::Stop => Verdict::Failed,
             };
@@ -137,7 +144,13 @@ fn record_attempt(state: &mut State, run: &RunRef, report: &AttemptReport) {
 
 /// Removes a run from the task's claimed, retrying or next-due runs, and returns its run number. Returns `None` if this
 /// attempt or a later one was already reported.
-fn take_run(state: &mut State, run: &RunRef, attempt: u16, at_ms: u64, next_due_ms: Option<u64>) -> Option<u64> {
+fn remove_pending_run(
+    state: &mut State,
+    run: &RunRef,
+    attempt: u16,
+    at_ms: u64,
+    next_due_ms: Option<u64>,
+) -> Option<u64> {
     if let Some(claim) = state.claim.take_if(|claim| claim.due_ms == run.due_ms) {
         return Some(claim.run_number);
     }

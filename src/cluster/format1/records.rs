@@ -288,14 +288,14 @@ pub(super) struct Meta {
 
 /// The removal of a group's replica from this node.
 pub(super) struct Removal {
-    pub promised: Promised,
+    pub tombstone: Tombstone,
     /// `false` if the node stopped while it was still deleting the replica.
     pub is_done: bool,
 }
 
 /// The last Raft vote and last log id of a removed replica. Later votes on this node must respect them.
 #[derive(Debug, Default, Deserialize)]
-pub(super) struct Promised {
+pub(super) struct Tombstone {
     pub vote: Option<Vote>,
     pub last: Option<LogId>,
 }

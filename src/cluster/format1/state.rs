@@ -84,9 +84,9 @@ impl OldState {
         let Some(row) = self.fact(Fact::Departed, group)? else {
             return Ok(None);
         };
-        let (is_done, promised): (bool, &[u8]) = records::read("departure", &row)?;
-        let promised = records::read("departure", promised)?;
-        Ok(Some(Removal { promised, is_done }))
+        let (is_done, tombstone): (bool, &[u8]) = records::read("departure", &row)?;
+        let tombstone = records::read("departure", tombstone)?;
+        Ok(Some(Removal { tombstone, is_done }))
     }
 
     /// Whether the node was stopped while it was installing a snapshot of the group.
@@ -96,15 +96,18 @@ impl OldState {
 
     pub fn task(&self, key: TaskKey) -> Result<Option<Rows>, MigrationError> {
         let state = self.states.get(key::task(key)).map_err(damaged)?;
-        state.map(|state| self.with_spec(key, &state)).transpose()
+        state
+            .map(|state| self.decode_and_load_definition(key, &state))
+            .transpose()
     }
 
-    /// Calls `visit` with each task of the group. Afterwards, fails if the task states do not match `digest`.
-    pub fn each_task(
+    /// Calls `visit` with the definition and state of each task of the group. Afterwards, fails unless the hashes of
+    /// the task states add up to `expected_digest`.
+    pub fn visit_and_verify_tasks(
         &self,
         groups: GroupCount,
         group: GroupId,
-        digest: u64,
+        expected_digest: u64,
         mut visit: impl FnMut(TaskKey, &Rows) -> Result<(), MigrationError>,
     ) -> Result<(), MigrationError> {
         let shards = groups.shards_of(group);
@@ -113,10 +116,10 @@ impl OldState {
             let (row, state) = row.into_inner().map_err(damaged)?;
             let key = key::parse_task(&row).ok_or_else(|| damaged("a row has an unexpected layout"))?;
             actual_digest = actual_digest.wrapping_add(digest_of_row(key, &state));
-            visit(key, &self.with_spec(key, &state)?)?;
+            visit(key, &self.decode_and_load_definition(key, &state)?)?;
         }
 
-        if actual_digest != digest {
+        if actual_digest != expected_digest {
             return Err(damaged(format!("the tasks of group {group} do not match their digest")));
         }
         Ok(())
@@ -124,7 +127,7 @@ impl OldState {
 
     /// Decodes a task's state and loads its definition. The group's checksum covers only states, so this checks that
     /// the definition has the expected key and the same revision as the state.
-    fn with_spec(&self, key: TaskKey, state: &[u8]) -> Result<Rows, MigrationError> {
+    fn decode_and_load_definition(&self, key: TaskKey, state: &[u8]) -> Result<Rows, MigrationError> {
         let spec = self.specs.get(key::task(key)).map_err(damaged)?;
         let spec = spec.as_deref().map(Spec::decode).transpose()?;
         let state = State::decode(state)?;

@@ -17,7 +17,7 @@ const HEADER_BYTES: usize = 4;
 /// The type byte of chitchat's `SynAck` message. Only the types up to this one, 0 (`Syn`) and 1 (`SynAck`), contain a
 /// digest (a list of known nodes and their versions).
 const SYN_ACK: u8 = 1;
-const NUMBERS_BYTES: usize = 24;
+const HEARTBEAT_AND_VERSIONS_BYTES: usize = 24;
 
 /// The dead incarnations (earlier processes) of nodes that have since restarted and gossiped their new state.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ impl Retired {
     /// Removes the retired incarnations (dead earlier processes of restarted nodes) from the list of nodes in an
     /// outgoing gossip message. Returns `None` if the message should be sent unchanged.
     pub fn remove_from(&self, message: &[u8]) -> Option<Vec<u8>> {
-        let (header, entry_count, mut rest) = self.digest_of(message)?;
+        let (header, entry_count, mut rest) = self.split_at_node_list(message)?;
 
         let mut entries = Vec::new();
         let mut kept_count = 0_u16;
@@ -56,7 +56,7 @@ impl Retired {
             // Entries vary in length, so an entry's end is known only after its id is decoded.
             let entry = rest;
             let id = ChitchatId::deserialize(&mut rest).ok()?;
-            rest = rest.get(NUMBERS_BYTES..)?;
+            rest = rest.get(HEARTBEAT_AND_VERSIONS_BYTES..)?;
 
             if !self.0.contains(&id) {
                 entries.extend_from_slice(&entry[..entry.len() - rest.len()]);
@@ -74,7 +74,7 @@ impl Retired {
     /// The sender's own entries come later and override the added ones, so an incarnation that was only partitioned can
     /// come back.
     pub fn add_to(&self, message: &[u8]) -> Option<Vec<u8>> {
-        let (header, count, rest) = self.digest_of(message)?;
+        let (header, count, rest) = self.split_at_node_list(message)?;
         let count = u16::try_from(usize::from(count) + self.0.len()).ok()?;
         let mut entries = Vec::new();
         for id in &self.0 {
@@ -87,7 +87,7 @@ impl Retired {
 
     /// Splits a message into its header, the number of digest entries, and the remaining bytes. Returns `None` if the
     /// message has no digest or no incarnation is retired.
-    fn digest_of<'a>(&self, message: &'a [u8]) -> Option<(&'a [u8], u16, &'a [u8])> {
+    fn split_at_node_list<'a>(&self, message: &'a [u8]) -> Option<(&'a [u8], u16, &'a [u8])> {
         let (header, mut rest) = message.split_at_checked(HEADER_BYTES)?;
         if self.0.is_empty() || header[HEADER_BYTES - 1] > SYN_ACK {
             return None;

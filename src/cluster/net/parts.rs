@@ -91,6 +91,8 @@ impl Outgoing {
 
     /// Appends the frames to send next to `frames`: all pending empty parts, and then one part of the first queued
     /// message. Returns the kind of that last frame, or `None` if no message is queued.
+    ///
+    /// Every frame carries `stamp`: the sender's current wall-clock time and durable log position.
     pub(super) fn next_frames(&mut self, stamp: Stamp, frames: &mut Vec<PeerFrame>) -> Option<Kind> {
         // An empty part resets a message to zero bytes at the peer. For a new message, that announces that parts will
         // follow. For a cancelled one, it discards the parts sent so far.

@@ -18,7 +18,8 @@ pub type AskForRoom = Box<dyn Fn() -> BoxFuture<'static, BTreeMap<NodeId, bool>>
 
 #[derive(Default)]
 pub(super) struct RoomCheck {
-    pub ask: Option<AskForRoom>,
+    /// `None` turns the checking of disk space off.
+    pub fetch_space_reports: Option<AskForRoom>,
     has_room: BTreeMap<NodeId, bool>,
     asked: Duration,
     needs_space_reports: bool,
@@ -29,14 +30,14 @@ impl RoomCheck {
     /// needed them.
     pub async fn refresh(&mut self, now: Duration) {
         let needs_space_reports = std::mem::take(&mut self.needs_space_reports);
-        let Some(ask) = &self.ask else { return };
+        let Some(fetch) = &self.fetch_space_reports else { return };
         if now < self.asked + ANSWER_KEPT {
             return;
         }
 
         self.has_room.clear();
         if needs_space_reports {
-            self.has_room = ask().await;
+            self.has_room = fetch().await;
             self.asked = now;
         }
     }
@@ -45,7 +46,7 @@ impl RoomCheck {
     /// a new replica. A current member of the group is preferred as the substitute, so that nothing is copied.
     ///
     /// Returns whether a replica may be added now: the plan has a new node, and the first such node is known to have
-    /// space.
+    /// space. Always `true` if the checking of disk space is turned off.
     pub fn adjust(
         &mut self,
         group: GroupId,
@@ -85,8 +86,8 @@ impl RoomCheck {
         }
 
         let next_new_node = planned_nodes.iter().find(|node| is_new(node));
-        // Without a way to ask for disk space, every node is assumed to have enough.
-        self.ask.is_none() || next_new_node.and_then(has_room) == Some(true)
+        let is_checking_off = self.fetch_space_reports.is_none();
+        is_checking_off || next_new_node.and_then(has_room) == Some(true)
     }
 }
 
@@ -100,7 +101,7 @@ mod tests {
     /// adjustment, and whether a replica may be added.
     async fn third_place(answer: &'static [(NodeId, bool)], alive: &[NodeId]) -> (NodeId, bool) {
         let mut check = RoomCheck {
-            ask: Some(Box::new(move || {
+            fetch_space_reports: Some(Box::new(move || {
                 Box::pin(async move { answer.iter().copied().collect() })
             })),
             needs_space_reports: true,

@@ -13,13 +13,17 @@ use xcron_runtime::clock::Clock;
 use xcron_types::limits::CALENDAR_DELAY_MS;
 
 impl Group {
-    /// Commits a new version of a calendar. Until then the change is listed as proposed, so that runs can wait for it.
+    /// Commits a new version of a calendar. The version takes effect after a short delay, which exceeds the clock skew
+    /// between leaders.
+    ///
+    /// The commit may take longer than that delay. So the change is listed in `calendar_changes` meanwhile, and runs
+    /// wait for any listed change that should already be in effect.
     pub async fn set_calendar(&self, update: CalendarUpdate, clock: &dyn Clock) -> Result<(), ProposeError> {
         let generation = self.leads().ok_or(ProposeError::NotLeader)?.generation;
 
         let change = {
-            // Read the clock while holding the lock. A caller of `proposed_calendar` that did not see this change must
-            // then have read an earlier time, at which the change was not yet in effect.
+            // Read the clock while holding the lock. A run that has checked the list without seeing this change has
+            // then done so before `at_ms`, when the old version still applied.
             let mut changes = self.0.calendar_changes.lock();
             let change = ProposedChange {
                 id: CalendarId::of_key(&update.key),
