@@ -26,9 +26,9 @@ const SEARCH_DAYS: i64 = 41 * 366;
 /// The most days without a run that are skipped as one interval.
 const LOOKAHEAD_DAYS: i64 = MOVE_DAYS_MAX;
 /// The cost of examining one time interval, in steps (the units of the budget that limits a due-time search).
-/// `DAY_STEPS` is the cost of one day under one calendar version.
-const INTERVAL_STEPS: u64 = 40;
-const DAY_STEPS: u64 = 4;
+/// `DAY_LOOKUP_COST` is the cost of one day under one calendar version.
+const INTERVAL_COST: u64 = 40;
+const DAY_LOOKUP_COST: u64 = 4;
 
 /// Selects the business day on which a run is due. This type is stored on disk, so add variants only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,23 +86,36 @@ struct Expression {
 /// before and after the change.
 pub type DateChange = (Day, RunChangeKind, Option<u64>, Option<u64>);
 
-/// One cron expression with the sequence of calendar versions that can affect its runs around a given day.
-struct CalendarHistory<'b> {
-    business: &'b Business,
+/// Works out on which days the runs of one cron expression are due, by replaying the edits of the calendar.
+struct RunDayResolver<'b> {
+    choice: DayChoice,
+    calendar: &'b Calendar,
     cron: &'b Cron,
     /// The index of the oldest relevant calendar version.
     oldest_version: usize,
-    /// For each relevant calendar version except the current one, the local day and second of the day at which that
-    /// version was replaced.
-    edits: Vec<(Day, i64)>,
+    /// When each relevant calendar version except the current one was replaced.
+    edits: Vec<EditTime>,
+}
+
+/// The local time of a calendar edit. Runs up to and including this second follow the replaced version.
+struct EditTime {
+    day: Day,
+    second_of_day: i64,
+}
+
+/// Whether the calendar lets a cron expression run at some moment.
+struct Permission {
+    is_allowed: bool,
+    /// A later Unix second before which `is_allowed` does not change.
+    valid_until: i64,
 }
 
 impl Business {
     /// Restricts a schedule to the business days of `calendar`. `choice` selects the business day for each run, such as
-    /// the next one after a holiday.
+    /// the next one after a holiday. Calendar edits from before the task's creation (`created_ms`) are not replayed.
     ///
-    /// Of the schedule's parts, only cron expressions and exclusions are kept. Intervals and one-off times are dropped,
-    /// because they do not select dates.
+    /// `schedule` may mix cron expressions, intervals, one-off times and exclusions. Intervals and one-off times are
+    /// dropped, because they do not select dates.
     pub fn new(
         schedule: Mixed,
         choice: DayChoice,
@@ -180,7 +193,7 @@ impl Business {
             if start > LAST_SECOND || in_ms(start) >= end_ms {
                 return None;
             }
-            steps::try_charge_search_budget(INTERVAL_STEPS)?;
+            steps::try_charge_search_budget(INTERVAL_COST)?;
 
             let (schedule, end) = self.plain_schedule_at(start);
             next_start = end;
@@ -190,19 +203,24 @@ impl Business {
         intervals.filter(|(schedule, ..)| !schedule.series.is_empty())
     }
 
-    /// Builds a schedule without a calendar that has the same due times as this one from the Unix second `start` on:
-    /// the times of day of each cron expression that the calendar lets run then, and the exclusions. Also returns the
-    /// second at which that schedule stops being valid.
+    /// Builds a schedule that needs no calendar, and can stand in for this one from `start` until the returned time.
+    /// Both times are Unix seconds.
+    ///
+    /// The result is a mix of this schedule's exclusions and the cron expressions that the calendar allows at `start`.
+    /// On a holiday, for example, it is empty.
     fn plain_schedule_at(&self, start: i64) -> (Mixed, i64) {
         let mut series = Vec::new();
         let mut end = LAST_SECOND + 1;
 
         for expression in &self.expressions {
-            let (is_allowed, until) = self.is_allowed_until(expression, start);
+            let Permission {
+                is_allowed,
+                valid_until,
+            } = self.permission_at(expression, start);
             if is_allowed {
                 series.push(Series::Cron(expression.times_of_day.clone()));
             }
-            end = end.min(until);
+            end = end.min(valid_until);
         }
 
         let excluded = if series.is_empty() {
@@ -213,30 +231,39 @@ impl Business {
         (Mixed { series, excluded }, end)
     }
 
-    /// Returns whether the calendar lets a cron expression run at `unix_second`, and a later second before which that
-    /// result does not change.
-    fn is_allowed_until(&self, expression: &Expression, unix_second: i64) -> (bool, i64) {
+    /// Returns whether the calendar lets a cron expression run at `unix_second`, and for how long that holds. The
+    /// result can change within a day: declaring a holiday at noon, for example, stops only the afternoon's runs.
+    fn permission_at(&self, expression: &Expression, unix_second: i64) -> Permission {
         let Expression { cron, times_of_day } = expression;
 
         // The span of time in which the zone keeps its current UTC offset.
         let offset_span = cron.zone.stretch(unix_second);
         let (day, second_of_day) = day_and_second(unix_second + offset_span.offset);
         let previous_day = Day(day.0 - 1);
-        let history = self.calendar_history(cron, previous_day);
+        let resolver = self.resolver_from(cron, previous_day);
 
         // If the clocks jump from 23:00 to midnight, a run for 23:30 is due at midnight, but belongs to the day before.
         if second_of_day == 0 && times_of_day.is_due_only_for_skipped_time(&offset_span, unix_second) {
-            return (history.is_due(previous_day, DAY - 1), unix_second + 1);
+            return Permission {
+                is_allowed: resolver.allows_run_at(previous_day, DAY - 1),
+                valid_until: unix_second + 1,
+            };
         }
 
-        let is_due = history.is_due(day, second_of_day);
+        let is_allowed = resolver.allows_run_at(day, second_of_day);
         let midnight = unix_second - second_of_day;
-        let until = midnight + history.next_possible_change(day, second_of_day, is_due);
-        (is_due, until.min(offset_span.end))
+        let until = midnight + resolver.next_possible_change(day, second_of_day, is_allowed);
+        Permission {
+            is_allowed,
+            valid_until: until.min(offset_span.end),
+        }
     }
 
-    /// Selects the calendar versions that can affect the runs of `cron` from the day `from` on.
-    fn calendar_history<'b>(&'b self, cron: &'b Cron, from: Day) -> CalendarHistory<'b> {
+    /// Prepares to work out the due days of the runs of `cron`, from the day `from` on.
+    ///
+    /// A calendar edit never changes past runs, so a replaced version still decides some runs around the time of its
+    /// replacement. The oldest versions are left out if they no longer matter.
+    fn resolver_from<'b>(&'b self, cron: &'b Cron, from: Day) -> RunDayResolver<'b> {
         let earlier_versions = &self.calendar.earlier;
         let oldest_version = earlier_versions
             .iter()
@@ -250,10 +277,12 @@ impl Business {
         let edits = earlier_versions[oldest_version..]
             .iter()
             .map(|version| cron.local_day_and_second(version.until_ms))
+            .map(|(day, second_of_day)| EditTime { day, second_of_day })
             .collect();
 
-        CalendarHistory {
-            business: self,
+        RunDayResolver {
+            choice: self.choice,
+            calendar: &self.calendar,
             cron,
             oldest_version,
             edits,
@@ -271,10 +300,10 @@ impl Business {
     pub fn moved_to_ms(&self, due_ms: u64) -> Option<u64> {
         let moved = |Expression { cron, .. }: &Expression| {
             let (day, second) = cron.local_day_and_second(due_ms);
-            let history = self.calendar_history(cron, day);
-            let latest = history
-                .candidate_dates(day)
-                .filter_map(|date| history.due_day(date, second))
+            let resolver = self.resolver_from(cron, day);
+            let latest = resolver
+                .dates_that_may_move_to(day)
+                .filter_map(|date| resolver.due_day_after_edits(date, second))
                 .max()?;
             Some(LocalClock::of(cron).instant_ms(in_ms(latest.0 * DAY + second)))
         };
@@ -290,11 +319,13 @@ impl Business {
 
         let mut latest = None;
         for Expression { cron, .. } in &self.expressions {
+            // Find the dates whose run ends up on this day. The time of day matters, because a calendar edit moves only
+            // the runs that are still ahead.
             let (day, second) = cron.local_day_and_second(due_ms);
-            let history = self.calendar_history(cron, day);
-            let original_dates = history
-                .candidate_dates(day)
-                .filter(|date| history.due_day(*date, second) == Some(day));
+            let resolver = self.resolver_from(cron, day);
+            let original_dates = resolver
+                .dates_that_may_move_to(day)
+                .filter(|date| resolver.due_day_after_edits(*date, second) == Some(day));
             latest = latest.max(original_dates.max());
         }
 
@@ -309,7 +340,7 @@ impl Business {
             .iter()
             .find(|Expression { cron, .. }| cron.next_after(at_ms.saturating_sub(1)) == Some(at_ms))?;
         let (date, second) = cron.local_day_and_second(at_ms);
-        Some((date, self.calendar_history(cron, date).due_day(date, second)))
+        Some((date, self.resolver_from(cron, date).due_day_after_edits(date, second)))
     }
 
     /// Lists how the runs of `dates` change under the schedule `new`, considering only due times after `after_ms` and
@@ -339,39 +370,50 @@ impl Business {
         after_ms: u64,
         end_ms: u64,
     ) -> Option<DateChange> {
-        steps::try_charge_search_budget(DAY_STEPS)?;
+        steps::try_charge_search_budget(DAY_LOOKUP_COST)?;
 
         let Expression { cron, times_of_day } = expression;
         let last_run_second = cron.pattern.times().last_before(DAY)?;
-        if !self.is_original_date(cron, date) {
+        if !self.has_runs_before_moving(cron, date) {
             return None;
         }
 
-        // An edit moves only runs that are still ahead, so follow the date's last run, which stays movable longest.
-        let due_day_in = |schedule: &Self| schedule.calendar_history(cron, date).due_day(date, last_run_second);
+        // All runs of a day are reported as one change, which shows the first of their due times.
         let first_due_on = |day| self.first_due_on(times_of_day, day, after_ms, end_ms);
-        let old_due_ms = due_day_in(self).and_then(first_due_on);
-        let new_due_ms = due_day_in(new).and_then(first_due_on);
 
-        // These are the days that each calendar's newest version would choose if a run could move into the past.
-        let old_day = self.choice.business_day_for(date, self.calendar.as_of(u64::MAX));
-        let new_day = self.choice.business_day_for(date, new.calendar.as_of(u64::MAX));
+        // The day itself is that of the date's last run, because the earlier ones may have passed and cannot move.
+        let old_day = self
+            .resolver_from(cron, date)
+            .due_day_after_edits(date, last_run_second);
+        let old_due_ms = old_day.and_then(first_due_on);
+        let new_day = new.resolver_from(cron, date).due_day_after_edits(date, last_run_second);
+        let new_due_ms = new_day.and_then(first_due_on);
+
+        // The edited calendar may prefer a day to which the runs cannot move, for example because it has passed.
+        let old_preferred_day = self.preferred_day(date, &self.calendar);
+        let new_preferred_day = self.preferred_day(date, &new.calendar);
+        let is_move_blocked =
+            || old_preferred_day != new_preferred_day && new_preferred_day.and_then(first_due_on).is_none();
 
         let kind = match (old_due_ms, new_due_ms) {
             (None, None) => return None,
             (None, Some(_)) => RunChangeKind::Added,
             (Some(_), None) => RunChangeKind::Removed,
             _ if old_due_ms != new_due_ms => RunChangeKind::Moved,
-            // The new calendar chooses another day, but the run cannot move there, so it stays.
-            _ if old_day != new_day && new_day.and_then(first_due_on).is_none() => RunChangeKind::Kept,
+            _ if is_move_blocked() => RunChangeKind::Kept,
             _ => return None,
         };
         Some((date, kind, old_due_ms, new_due_ms))
     }
 
+    /// The business day that the newest version of `calendar` selects for the runs of `date`, even if it has passed.
+    fn preferred_day(&self, date: Day, calendar: &Calendar) -> Option<Day> {
+        self.choice.business_day_for(date, calendar.as_of(u64::MAX))
+    }
+
     /// Whether `cron` has runs on `date` before the calendar moves them. A run on the nth business day of a month has
     /// the first of that month as its original date.
-    fn is_original_date(&self, cron: &Cron, date: Day) -> bool {
+    fn has_runs_before_moving(&self, cron: &Cron, date: Day) -> bool {
         if matches!(self.choice, DayChoice::Nth(_)) && date != first_of_month(date) {
             return false;
         }
@@ -392,26 +434,28 @@ impl Business {
     }
 }
 
-impl CalendarHistory<'_> {
+impl RunDayResolver<'_> {
     fn versions(&self) -> impl Iterator<Item = CalendarVersion<'_>> {
-        (self.oldest_version..=self.oldest_version + self.edits.len())
-            .map(|index| self.business.calendar.version_at(index))
+        (self.oldest_version..=self.oldest_version + self.edits.len()).map(|index| self.calendar.version_at(index))
     }
 
     /// The day on which the run with this original date and time of day is due, after all calendar changes. `None` if
     /// the calendar allows no day for the run, so that it does not happen.
-    fn due_day(&self, date: Day, second: i64) -> Option<Day> {
+    fn due_day_after_edits(&self, date: Day, second: i64) -> Option<Day> {
+        // Searches for due times have a per-thread limit on their work, towards which each lookup counts.
         let version_count = 1 + self.edits.len() as u64;
-        steps::charge_search_budget(DAY_STEPS * version_count);
+        steps::charge_search_budget(DAY_LOOKUP_COST * version_count);
 
-        let choice = self.business.choice;
-        let mut day_by_version = self.versions().map(|version| choice.business_day_for(date, version));
+        // Each version selects a day by the schedule's rule, such as "the next business day".
+        let mut day_by_version = self
+            .versions()
+            .map(|version| self.choice.business_day_for(date, version));
         let mut due = day_by_version.next()?;
 
         // Start from the oldest version, and replay the edit that created each later one. An edit neither moves a run
         // that has happened, nor moves one into the past.
-        for (&(edit_day, edit_second), new) in self.edits.iter().zip(day_by_version) {
-            let has_passed = |day: Day| (day, second) <= (edit_day, edit_second);
+        for (edit, new) in self.edits.iter().zip(day_by_version) {
+            let has_passed = |day: Day| (day, second) <= (edit.day, edit.second_of_day);
             if !due.is_some_and(has_passed) && !new.is_some_and(has_passed) {
                 due = new;
             }
@@ -423,9 +467,9 @@ impl CalendarHistory<'_> {
     /// The original dates of the runs that some calendar version may schedule on `day`.
     ///
     /// For example, if runs move to the next business day, a Monday gets those of Monday, Sunday and Saturday.
-    fn candidate_dates(&self, day: Day) -> impl Iterator<Item = Day> {
+    fn dates_that_may_move_to(&self, day: Day) -> impl Iterator<Item = Day> {
         // Search against the direction in which runs move.
-        let (first, direction) = match self.business.choice {
+        let (first, direction) = match self.choice {
             DayChoice::Same => (day, 0),
             DayChoice::Next => (day, -1),
             DayChoice::Previous => (day, 1),
@@ -434,7 +478,7 @@ impl CalendarHistory<'_> {
         };
 
         let candidates = successors(Some(first), move |date| {
-            steps::charge_search_budget(DAY_STEPS);
+            steps::charge_search_budget(DAY_LOOKUP_COST);
             let next = Day(date.0 + direction);
             if direction == 0 || (next.0 - day.0).abs() > MOVE_DAYS_MAX {
                 return None;
@@ -451,29 +495,31 @@ impl CalendarHistory<'_> {
     }
 
     /// Finds the next time at which the calendar may start or stop allowing runs, in seconds from the start of `day`.
-    /// `is_due` says whether it allows them at `second_of_day`.
-    fn next_possible_change(&self, day: Day, second_of_day: i64, is_due: bool) -> i64 {
-        // A calendar edit at noon can move that day's afternoon runs, but not its morning runs. Moved runs keep their
-        // times of day, so noon can be a boundary on other days too.
-        let edit_times = self.edits.iter().map(|(_, last_second)| last_second + 1);
-        if let Some(next_edit_time) = edit_times.filter(|time| *time > second_of_day).min() {
-            return next_edit_time;
+    /// `is_allowed` says whether it allows them at `second_of_day`.
+    fn next_possible_change(&self, day: Day, second_of_day: i64, is_allowed: bool) -> i64 {
+        // An edit splits a day's runs in two. If Monday is declared a holiday at noon, only its afternoon runs move to
+        // Tuesday, so the result can change at noon on both days. Stop at each edit's time of day, whatever its date.
+        if !self.edits.is_empty() {
+            let split_times = self.edits.iter().map(|edit| edit.second_of_day + 1);
+            return split_times.filter(|time| *time > second_of_day).min().unwrap_or(DAY);
         }
-        if is_due || !self.edits.is_empty() {
+
+        // Without edits, the result holds for whole days.
+        if is_allowed {
             return DAY;
         }
 
-        // There is no run today and no edit to consider, so skip ahead to the next day with a run.
-        let days_to_next_run = (1..LOOKAHEAD_DAYS).find(|ahead| self.is_due(Day(day.0 + ahead), 0));
+        // There is no run today, so skip ahead to the next day with one.
+        let days_to_next_run = (1..LOOKAHEAD_DAYS).find(|ahead| self.allows_run_at(Day(day.0 + ahead), 0));
         DAY * days_to_next_run.unwrap_or(LOOKAHEAD_DAYS)
     }
 
-    fn is_due(&self, day: Day, second: i64) -> bool {
-        steps::charge_search_budget(DAY_STEPS);
+    fn allows_run_at(&self, day: Day, second: i64) -> bool {
+        steps::charge_search_budget(DAY_LOOKUP_COST);
         self.versions().any(|version| version.has(day))
             && self
-                .candidate_dates(day)
-                .any(|date| self.due_day(date, second) == Some(day))
+                .dates_that_may_move_to(day)
+                .any(|date| self.due_day_after_edits(date, second) == Some(day))
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use jiff::civil;
 use jiff::tz::Offset;
@@ -105,6 +106,7 @@ impl BusinessDays {
         /// Multiplying a week's seven bits by this number repeats them eleven times.
         const WEEKS: u128 = ((1 << 77) - 1) / 0x7f;
 
+        // `weekend` has seven bits, from Sunday (weekday 0) on. Repeat them, and shift the weekday of `first` to bit 0.
         let weekends = (u128::from(self.weekend & 0x7f) * WEEKS) >> Day(first).weekday();
         let weekends = u64::try_from(weekends & u128::from(u64::MAX)).expect("masked to 64 bits");
 
@@ -210,18 +212,21 @@ impl Calendar {
     /// Fails if changing the calendar to `days` would evict an earlier version that is still needed.
     pub fn check_room(&self, days: &BusinessDays, at_ms: u64) -> Result<(), TooManyVersions> {
         let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(at_ms)).count();
-        let is_full = recent >= CALENDAR_VERSIONS_MAX && self.snapshot_before_edit(days, at_ms).is_some();
+        let is_full = recent >= CALENDAR_VERSIONS_MAX && self.snapshot_if_affected_by(days, at_ms).is_some();
         if is_full { Err(TooManyVersions) } else { Ok(()) }
     }
 
     /// Returns a new version of the calendar, in which `days` applies to runs due after `at_ms`.
+    ///
+    /// Earlier runs must keep their due times, so the result also remembers the recently replaced versions.
     #[must_use]
     pub fn changed(&self, version: u64, at_ms: u64, days: BusinessDays) -> Self {
+        // Versions are looked up by time, so each must start after the previous one, even if the clock has gone back.
         let since_ms = at_ms.max(self.since_ms + 1);
 
         let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(since_ms));
         let mut earlier: Vec<Earlier> = recent.cloned().collect();
-        earlier.extend(self.snapshot_before_edit(&days, since_ms));
+        earlier.extend(self.snapshot_if_affected_by(&days, since_ms));
 
         // Keep more versions than `CALENDAR_VERSIONS_MAX`. That limit is checked on the directory (the Raft group that
         // stores cluster settings). Other groups apply the same changes to their copies at different times, and so may
@@ -237,29 +242,37 @@ impl Calendar {
         }
     }
 
-    /// Saves the calendar's business days around `until_ms`, when an edit replaces them with `new`, so that earlier
+    /// Saves the calendar's current business days before an edit replaces them with `new` at `edit_ms`, so that earlier
     /// runs keep their due times and dates. `None` if the edit changes only dates far from that time.
-    fn snapshot_before_edit(&self, new: &BusinessDays, until_ms: u64) -> Option<Earlier> {
-        let today = Day::at(until_ms).0;
-        let differs = |day: i64| self.days.has(Day(day)) != new.has(Day(day));
+    fn snapshot_if_affected_by(&self, new: &BusinessDays, edit_ms: u64) -> Option<Earlier> {
+        let edit_day = Day::at(edit_ms).0;
+        let is_changed = |day: i64| self.days.has(Day(day)) != new.has(Day(day));
 
-        // Search backwards (-1) and forwards (1) for the ends of the span within which runs around today can move.
-        let first_day = self.common_business_day(new, today, -1);
-        let last_day = self.common_business_day(new, today, 1);
-        let moves_runs = (first_day..=last_day).any(differs);
+        // A run on a day off moves to a nearby business day. A date placeholder in a callback, such as "ten business
+        // days ago", can reach further.
+        let mut move_range = self.days_that_runs_can_move_within(new, edit_day);
+        let mut placeholder_range = edit_day - RECENT_DAYS..=edit_day + RECENT_DAYS;
+        let last_movable_day = *move_range.end();
 
-        // Keep the version even if no run moves, because a date placeholder in a callback can add or subtract business
-        // days, and so reach dates further away than a run is moved.
-        let mut placeholder_range = today - RECENT_DAYS..=today + RECENT_DAYS;
-        if !moves_runs && !placeholder_range.any(differs) {
+        let last_day_with_affected_runs = if move_range.any(is_changed) {
+            last_movable_day
+        } else if placeholder_range.any(is_changed) {
+            // Only placeholders need the snapshot. This day is long past, so searches for due times can skip it.
+            AFFECTS_NO_RUN
+        } else {
             return None;
-        }
+        };
 
         Some(Earlier {
-            until_ms,
-            last_day: if moves_runs { last_day } else { AFFECTS_NO_RUN },
-            days: self.business_day_bitmap_around(today),
+            until_ms: edit_ms,
+            last_day: last_day_with_affected_runs,
+            days: self.business_day_bitmap_around(edit_day),
         })
+    }
+
+    /// The days within which the runs around `today` can move, under either the current business days or `new`.
+    fn days_that_runs_can_move_within(&self, new: &BusinessDays, today: i64) -> RangeInclusive<i64> {
+        self.common_business_day(new, today, -1)..=self.common_business_day(new, today, 1)
     }
 
     /// One bit for each day within [`KEPT_DAYS`] of `today`, which is set for a business day.

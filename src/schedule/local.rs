@@ -82,7 +82,8 @@ impl LocalClock {
         calendar: Option<CalendarVersion<'_>>,
         format: Option<&str>,
     ) -> Result<String, String> {
-        // Shifting by business days searches the calendar, and the caller may limit such work with `steps::within`.
+        // A call with a calendar may have to search it for business days. The caller can limit such searches with a
+        // per-thread work budget, so fail early if that is used up.
         if calendar.is_some() {
             steps::try_charge_search_budget(1).ok_or("the budget for searches is used up")?;
         }
@@ -92,9 +93,10 @@ impl LocalClock {
             at = Self::shifted(&at, *shift, calendar).map_err(|error| error.to_string())?;
         }
 
+        let Self(zone) = self;
         let format = match format {
             Some(format) => format,
-            None if self.0.name() == "UTC" => "%Y-%m-%dT%H:%M:%S%.fZ",
+            None if zone.name() == "UTC" => "%Y-%m-%dT%H:%M:%S%.fZ",
             None => "%Y-%m-%dT%H:%M:%S%.f%:z",
         };
         strtime::format(format, &at).map_err(|error| error.to_string())
@@ -109,6 +111,7 @@ impl LocalClock {
             (Shift::BusinessDays(count), Some(calendar)) => {
                 let day = Day::of(at.date());
                 let days = calendar.shifted(day, count).0 - day.0;
+                // Finding that day has searched the calendar, which counts towards this thread's limit on such work.
                 steps::charge_search_budget(calendar_search_cost(days));
                 Span::new().try_days(days)?
             }

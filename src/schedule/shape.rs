@@ -50,7 +50,7 @@ enum Shape {
 
 impl Shape {
     /// Views this set of seconds at a coarser `level`: in units of days (0), hours, minutes or seconds (3), counted
-    /// from the second `start`.
+    /// from time `start`.
     ///
     /// Returns two masks with one bit for each unit: the units that contain any second of the set, and those known to
     /// lie completely within it. For example, the span from 01:30 to 03:00 touches hours 1 and 2, and covers hour 2.
@@ -58,6 +58,7 @@ impl Shape {
         let unit_seconds = SECONDS_PER_UNIT[level];
 
         match *self {
+            // `start` is always the start of the next larger unit, so the masks of cron fields are already aligned.
             Self::Fields {
                 bits,
                 finest_restricted_level,
@@ -70,12 +71,13 @@ impl Shape {
                 };
                 (bits[level], covered)
             }
-            // An interval no longer than a unit is due in every unit.
+            // An interval no longer than a unit is due in every unit. Coverage matters only for exclusions, which are
+            // never intervals, so both arms leave it empty.
             Self::Every { interval, .. } if interval <= unit_seconds => (ALL_UNITS[level], 0),
             Self::Every { interval, phase, .. } => {
                 let mut due_offset = (phase - start).rem_euclid(interval);
                 if level == SECONDS_LEVEL {
-                    return (repeated(due_offset, interval) & ALL_UNITS[level], 0);
+                    return (every_nth_bit_from(due_offset, interval) & ALL_UNITS[level], 0);
                 }
 
                 let mut touched = 0;
@@ -105,7 +107,7 @@ impl Shape {
     fn units_with_same_seconds(&self, level: usize, unit: i64) -> Bits {
         match self {
             Self::Fields { bits, .. } => bits[level],
-            Self::Every { periods, .. } => repeated(unit, periods[level]),
+            Self::Every { periods, .. } => every_nth_bit_from(unit, periods[level]),
             Self::Span { .. } => 1 << unit,
         }
     }
@@ -134,17 +136,34 @@ pub(super) enum Wanted {
 }
 
 #[derive(Default)]
-pub(super) struct Shapes(Vec<(Shape, Role)>);
+pub(super) struct Shapes {
+    entries: Vec<(Shape, Role)>,
+}
 
 /// A shape (the instants of one schedule or exclusion) that overlaps the range of days, the day, the hour or the minute
-/// being searched. Holds the shape's index, and a bit mask of the next smaller units that the shape touches, such as
-/// the hours of that day.
-type ActiveShape = (usize, Bits);
+/// being searched.
+#[derive(Clone, Copy)]
+struct ActiveShape {
+    /// The shape's position in [`Shapes::entries`].
+    index: usize,
+    /// The next smaller units, such as the hours of that day, in which the shape has a second. Empty until the search
+    /// has reached that level.
+    touched_units: Bits,
+}
+
+impl ActiveShape {
+    fn new(index: usize) -> Self {
+        Self {
+            index,
+            touched_units: 0,
+        }
+    }
+}
 
 impl Shapes {
     pub(super) fn add_span(&mut self, role: Role, from: i64, end: i64) {
         if from < end {
-            self.0.push((Shape::Span { from, end }, role));
+            self.entries.push((Shape::Span { from, end }, role));
         }
     }
 
@@ -155,7 +174,7 @@ impl Shapes {
             phase,
             periods,
         };
-        self.0.push((every, Role::Due));
+        self.entries.push((every, Role::Due));
     }
 
     /// Adds the seconds that match the days, hours, minutes and seconds in `bits`, on a clock that is `ahead` seconds
@@ -206,22 +225,24 @@ impl Shapes {
             bits,
             finest_restricted_level,
         };
-        self.0.push((shape, role));
+        self.entries.push((shape, role));
     }
 
     /// Finds the due seconds. `None` if nothing is due, or if the budget of search steps is used up.
     pub(super) fn find(&self, wanted: Wanted) -> Option<DueSummary> {
-        let mut stack = (0..self.0.len()).map(|place| (place, 0)).collect();
+        let mut stack = (0..self.entries.len()).map(ActiveShape::new).collect();
         self.search(&mut stack, 0, 0, 0, wanted)
     }
 
     /// Counts the due seconds, and finds the first and the last, by descending from days to hours, minutes and seconds.
+    /// With `Wanted::First`, stops at the first.
     ///
-    /// One call searches the units of one `level`, such as the hours of the day that begins at the second `start`.
-    /// Masks have one bit for each unit. `stack[frame_start..]` lists the shapes (sets of due or excluded seconds) that
-    /// overlap those units.
+    /// One call searches the units of one `level`, such as the hours of the day that begins at time `start`. Masks have
+    /// one bit for each unit. `stack[frame_start..]` lists the shapes (sets of due or excluded seconds) that overlap
+    /// those units.
     ///
-    /// The result counts seconds from `start`. `None` if nothing is found within the search's work budget.
+    /// The result counts seconds from `start`, and is `None` if nothing is due. If the thread's work budget runs out,
+    /// the result may be `None` or incomplete; `steps::within`, which sets the budget, then discards it.
     fn search(
         &self,
         stack: &mut Vec<ActiveShape>,
@@ -234,7 +255,7 @@ impl Shapes {
         let shape_count = (frame_end - frame_start) as u64;
         steps::try_charge_search_budget(shape_count)?;
 
-        let mut candidates = self.mark_candidate_units(&mut stack[frame_start..], level, start);
+        let mut candidates = self.record_touched_and_find_candidates(&mut stack[frame_start..], level, start);
         if level == SECONDS_LEVEL {
             return DueSummary::of_seconds(candidates);
         }
@@ -243,21 +264,10 @@ impl Shapes {
         while candidates != 0 && (total.is_none() || wanted == Wanted::All) {
             steps::try_charge_search_budget(shape_count)?;
 
-            // Push the shapes that touch the earliest candidate, and find the candidates that look the same inside.
             let unit = i64::from(candidates.trailing_zeros());
-            let mut alike = candidates;
-            for position in frame_start..frame_end {
-                let (shape_index, touched) = stack[position];
-                if touched >> unit & 1 == 1 {
-                    let (shape, _) = &self.0[shape_index];
-                    alike &= shape.units_with_same_seconds(level, unit);
-                    stack.push((shape_index, 0));
-                } else {
-                    alike &= !touched;
-                }
-            }
+            let alike = candidates & self.push_shapes_and_find_alike_units(stack, frame_start, level, unit);
 
-            // One search of this unit gives the result for all units that are alike.
+            // One search of the earliest candidate gives the result for all units that look the same inside.
             let unit_start = start + unit * SECONDS_PER_UNIT[level];
             if let Some(in_unit) = self.search(stack, frame_end, level + 1, unit_start, wanted) {
                 let in_alike = DueSummary::repeated_in_units(alike, SECONDS_PER_UNIT[level], in_unit)?;
@@ -271,23 +281,54 @@ impl Shapes {
         total
     }
 
-    /// Returns a mask of the units (days, hours, minutes or seconds, from the second `start` on) that may contain a due
-    /// time: a due shape touches them, and no exclusion covers them completely. Also records in `active` which units
-    /// each shape touches.
-    fn mark_candidate_units(&self, active: &mut [ActiveShape], level: usize, start: i64) -> Bits {
-        let mut due = 0;
-        let mut excluded = 0;
-        for (shape_index, touched_units) in active {
-            let (shape, role) = &self.0[*shape_index];
-            let (touched, covered) = shape.touched_and_covered_units(level, start);
-            *touched_units = touched;
-            match role {
-                Role::Due => due |= touched,
-                Role::Excluded => excluded |= covered,
+    /// Prepares the search of one `unit` of time, such as hour 9 of a day: of the shapes (sets of seconds) in
+    /// `stack[frame_start..]`, pushes those that have a second in that unit.
+    ///
+    /// Returns a mask of the units, from `unit` on, in which every shape has the same seconds as in `unit`. For "every
+    /// 15 minutes from 9:00 to 11:45", those are hours 9, 10 and 11. The bits below `unit` have no meaning.
+    fn push_shapes_and_find_alike_units(
+        &self,
+        stack: &mut Vec<ActiveShape>,
+        frame_start: usize,
+        level: usize,
+        unit: i64,
+    ) -> Bits {
+        let frame_end = stack.len();
+        let mut alike = Bits::MAX;
+        for position in frame_start..frame_end {
+            let ActiveShape { index, touched_units } = stack[position];
+            if touched_units >> unit & 1 == 1 {
+                let (shape, _role) = &self.entries[index];
+                alike &= shape.units_with_same_seconds(level, unit);
+                stack.push(ActiveShape::new(index));
+            } else {
+                // The shape is absent from `unit`, so any unit in which it is present differs.
+                alike &= !touched_units;
             }
         }
 
-        due & !excluded
+        alike
+    }
+
+    /// Returns a mask of the units of time that may contain a due second. `level` selects the unit: days (0), hours,
+    /// minutes or seconds (3). Bit 0 is the unit that begins at time `start`.
+    ///
+    /// Each of `shapes` is a set of seconds that are either due or excluded. Also records in each one which units it
+    /// touches (has at least one second in).
+    fn record_touched_and_find_candidates(&self, shapes: &mut [ActiveShape], level: usize, start: i64) -> Bits {
+        let mut partly_due = 0;
+        let mut fully_excluded = 0;
+        for active in shapes {
+            let (shape, role) = &self.entries[active.index];
+            let (touched, covered) = shape.touched_and_covered_units(level, start);
+            active.touched_units = touched;
+            match role {
+                Role::Due => partly_due |= touched,
+                Role::Excluded => fully_excluded |= covered,
+            }
+        }
+
+        partly_due & !fully_excluded
     }
 }
 
@@ -327,7 +368,7 @@ const fn lowest_bits(end: i64) -> Bits {
 }
 
 /// A mask with bit `first` set, and every `period`-th bit after it.
-fn repeated(first: i64, period: i64) -> Bits {
+fn every_nth_bit_from(first: i64, period: i64) -> Bits {
     let mut bits = if first < 64 { 1 << first } else { 0 };
     let mut width = period;
     while width < 64 {

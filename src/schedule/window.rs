@@ -31,13 +31,15 @@ impl Window {
     /// Days begin at midnight in the time zone of `cron`, or else in UTC, so that expressions in that zone need no
     /// shifting.
     pub(super) fn new(from: i64, end: i64, cron: Option<&Cron>) -> Self {
+        // Searches have a per-thread limit on their work, towards which this setup counts.
         steps::charge_search_budget(WINDOW_STEPS);
 
         let offset = cron.map_or(0, |cron| cron.zone.offset(from));
         let day = (from + offset).div_euclid(DAY);
         let origin = day * DAY - offset;
 
-        // Expressions in other time zones may be on another date.
+        // List the calendar months that the window overlaps, for matching the date fields of cron expressions. Add a
+        // margin, because expressions in other time zones may be on another date.
         let margin_days = OFFSETS_APART_MAX / DAY;
 
         Self {
@@ -62,8 +64,9 @@ impl Window {
     }
 
     pub(super) fn exclude_line(&mut self, cron: &Cron) {
-        let offset_span = self.end_at_next_clock_change(cron);
-        self.add_matching_seconds(Role::Excluded, cron, offset_span);
+        let fixed_offset_span = self.span_between_clock_changes(cron);
+        self.end = self.end.min(fixed_offset_span.end);
+        self.add_matching_seconds(Role::Excluded, cron, fixed_offset_span);
     }
 
     pub(super) fn exclude_span(&mut self, from_ms: u64, end_ms: u64) {
@@ -90,10 +93,11 @@ impl Window {
     /// cut at the next clock change, so only a change at or before its start needs care.
     fn add_due_times(&mut self, cron: &Cron) {
         let from = self.from;
-        let offset_span = self.end_at_next_clock_change(cron);
+        let fixed_offset_span = self.span_between_clock_changes(cron);
+        self.end = self.end.min(fixed_offset_span.end);
 
         // A time that the clocks have skipped is due as soon as they have jumped.
-        if cron.is_due_for_gap(&offset_span, from) {
+        if cron.is_due_for_gap(&fixed_offset_span, from) {
             self.add_span(Role::Due, from, from + 1);
         }
 
@@ -102,21 +106,18 @@ impl Window {
         if let Some(repetition_end) = end_of_repeated_local_time(cron, from) {
             self.end = self.end.min(repetition_end);
         } else {
-            self.add_matching_seconds(Role::Due, cron, offset_span);
+            self.add_matching_seconds(Role::Due, cron, fixed_offset_span);
         }
     }
 
-    /// Returns the span in which the expression's time zone keeps its current UTC offset, and shortens the window to
-    /// end with that span.
-    fn end_at_next_clock_change(&mut self, cron: &Cron) -> Stretch {
+    /// Returns the span around the window's start in which the expression's time zone keeps the same UTC offset.
+    fn span_between_clock_changes(&self, cron: &Cron) -> Stretch {
         steps::charge_search_budget(LINE_STEPS);
-        let offset_span = cron.zone.stretch(self.from);
-        self.end = self.end.min(offset_span.end);
-        offset_span
+        cron.zone.stretch(self.from)
     }
 
-    fn add_matching_seconds(&mut self, role: Role, cron: &Cron, offset_span: Stretch) {
-        let local_origin = self.origin + offset_span.offset;
+    fn add_matching_seconds(&mut self, role: Role, cron: &Cron, fixed_offset_span: Stretch) {
+        let local_origin = self.origin + fixed_offset_span.offset;
         let times = cron.pattern.times();
         let days = cron.days_from(local_origin.div_euclid(DAY), &self.months);
 
