@@ -8,16 +8,17 @@ use http::StatusCode;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
-/// A run of a batch is started only if it is expected to finish within this fraction of the request's timeout. At the
-/// later fraction `RESPONSE_SHARE`, the response is sent even if handlers are still running.
-const WORK_SHARE: f64 = 0.8;
-const RESPONSE_SHARE: f64 = 0.9;
+/// A run of a batch is started only if it is expected to finish within this fraction of the request's timeout.
+const FINISH_BY_FRACTION: f64 = 0.8;
+/// At this fraction of the request's timeout, the response is sent even if handlers are still running.
+const RESPOND_BY_FRACTION: f64 = 0.9;
 /// The longest timeout that a callback can have. Assumed when an older node sends no `xcron-timeout` header.
 const TIMEOUT_MAX: Duration = Duration::from_mins(10);
 
 /// Handles up to `concurrency` runs at once, and returns for each run whether it succeeded.
 ///
-/// Handlers that are still running when the response is due are dropped, as they would be if the connection closed.
+/// A run starts only if it is expected to finish within 80% of the request's timeout. At 90% the response is due, and
+/// handlers that are still running are dropped, as they would be if the connection closed.
 pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
     runs: Vec<T>,
     timeout_header: Option<&str>,
@@ -38,7 +39,7 @@ pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
         let elapsed = started_at - arrived_at;
 
         // Expect the next run to take as long as the slowest one so far.
-        let would_finish_in_time = elapsed + slowest < time_limit.mul_f64(WORK_SHARE);
+        let would_finish_in_time = elapsed + slowest < time_limit.mul_f64(FINISH_BY_FRACTION);
         if running.len() < concurrency
             && would_finish_in_time
             && let Some((index, run)) = waiting.next()
@@ -50,7 +51,7 @@ pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
         // Enforce the deadline only inside a Tokio runtime: Tokio's timer needs one, and the application may use
         // another executor.
         let finished = if request_timeout.is_some() && Handle::try_current().is_ok() {
-            let time_left = time_limit.mul_f64(RESPONSE_SHARE).saturating_sub(elapsed);
+            let time_left = time_limit.mul_f64(RESPOND_BY_FRACTION).saturating_sub(elapsed);
             timeout(time_left, running.next()).await.unwrap_or_default()
         } else {
             running.next().await

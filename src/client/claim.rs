@@ -149,8 +149,10 @@ impl Reporter {
             return Ok(None);
         }
 
-        // The first heartbeat is the claim. Subscribe before it, so that `close` waits for this job.
+        // `close` waits until this channel has no subscriber left, so subscribe before claiming the job.
         let mut shutdown_phase = self.phase.subscribe();
+
+        // The first heartbeat is the claim. All reports, including the last, get the same type of response.
         let execution = Arc::new(Execution::new(job));
         let ClaimResponse {
             cancel: is_refused,
@@ -162,7 +164,7 @@ impl Reporter {
         }
         self.register(run_id, &execution);
 
-        let (cancelled, is_cancelled) = watch::channel(false);
+        let (cancel_sender, is_cancelled) = watch::channel(false);
         let log = Arc::new(Mutex::new(JobLog::default()));
         let work = start(Claim {
             // `Receiver::receive_job` sets the period, from a header of the callback.
@@ -176,14 +178,14 @@ impl Reporter {
         // A shutdown first asks the work to stop, and later gives up waiting for it. The result is then in doubt.
         let shut_down = async {
             drop(shutdown_phase.wait_for(|phase| *phase >= Shutdown::Cancelling).await);
-            cancelled.send_replace(true);
+            cancel_sender.send_replace(true);
             drop(shutdown_phase.wait_for(|phase| *phase == Shutdown::Abandoning).await);
         };
         let (work_report, is_abandoned) = tokio::select! {
             biased;
             () = shut_down => (None, true),
-            work_report = until_cancelled(work, &cancelled) => (work_report, false),
-            never = self.send_heartbeats(job, &execution, &cancelled) => match never {},
+            work_report = until_cancelled(work, &cancel_sender) => (work_report, false),
+            never = self.send_heartbeats(job, &execution, &cancel_sender) => match never {},
             never = Box::pin(self.send_log(&execution, &log)) => match never {},
         };
 
@@ -194,7 +196,9 @@ impl Reporter {
             "stopped at xcron's request"
         };
         let mut report = execution.report(work_report.unwrap_or_else(|| failure(reason)));
-        report.output = report.output.map(|ending| locked(&log).followed_by(&ending));
+        report.output = report
+            .output
+            .map(|final_output| locked(&log).followed_by(&final_output));
         if is_abandoned {
             report.in_doubt = Some(true);
         }
@@ -230,13 +234,13 @@ impl Reporter {
         Ok(())
     }
 
-    /// Tells xcron periodically that the job is still running, until the future is dropped. Sets `cancelled` when a
+    /// Tells xcron periodically that the job is still running, until the future is dropped. Cancels the job when a
     /// response asks the job to stop.
     async fn send_heartbeats(
         &self,
         job: &JobHeaders,
         execution: &Execution,
-        cancelled: &watch::Sender<bool>,
+        cancel_sender: &watch::Sender<bool>,
     ) -> std::convert::Infallible {
         // Send three heartbeats within the task's limit, so that a lost one does not fail the run.
         let interval = match job.heartbeat {
@@ -258,7 +262,7 @@ impl Reporter {
 
             // A cancellation is out of date if a repeated callback has brought another report URL meanwhile.
             if response.cancel && path == execution.newest_report_path() {
-                cancelled.send_replace(true);
+                cancel_sender.send_replace(true);
             }
             next_heartbeat.await;
         }
@@ -292,12 +296,12 @@ impl Reporter {
 /// clones of the job's `Claim` to be dropped, and returns `None`.
 async fn until_cancelled<E: Display>(
     work: impl Future<Output = Result<String, E>>,
-    cancelled: &watch::Sender<bool>,
+    cancel_sender: &watch::Sender<bool>,
 ) -> Option<ReportRequest> {
     // Check for cancellation first: a handler that noticed it may return `Ok` early, which must not count as success.
     tokio::select! {
         biased;
-        () = async { drop(cancelled.subscribe().wait_for(|is_cancelled| *is_cancelled).await) } => {}
+        () = async { drop(cancel_sender.subscribe().wait_for(|is_cancelled| *is_cancelled).await) } => {}
         result = AssertUnwindSafe(work).catch_unwind() => return Some(match result {
             Ok(Ok(output)) => success(output),
             // The alternate format `{:#}` makes error types such as those of anyhow and eyre include their causes.
@@ -306,8 +310,8 @@ async fn until_cancelled<E: Display>(
         }),
     }
 
-    // Each clone of the `Claim` holds a receiver of `cancelled`, so the channel closes when the last one is dropped.
-    drop(timeout(STOPPING_MAX, cancelled.closed()).await);
+    // Each clone of the `Claim` holds a receiver of this channel, which closes when the last one is dropped.
+    drop(timeout(STOPPING_MAX, cancel_sender.closed()).await);
     None
 }
 

@@ -358,6 +358,8 @@ where
 
     // Catch panics, so that the results of the batch's other runs are still reported.
     let is_done = matches!(AssertUnwindSafe(work).catch_unwind().await, Ok(Ok(())));
+
+    // The reservation keeps duplicates of the run out while it is handled. A test call has none.
     if let Some(mut reservation) = reservation {
         // Dropping the reservation records the result, so that only a failed run is handled again.
         reservation.is_done = is_done;

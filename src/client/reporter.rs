@@ -225,12 +225,14 @@ fn parse_seconds(text: &str) -> Option<Duration> {
     Some(Duration::from_secs(seconds.into()))
 }
 
+/// Posts a job's report to one node. If the node is too old to know the fields of a claim, posts it again without them.
 async fn post_with_fallback_for_old_nodes(
     client: &Client,
     path: &str,
     report: &ClaimedReport,
 ) -> Result<ClaimResponse> {
-    // Mark the request as a read, so that a failure returns the actual error instead of `Error::Unknown`.
+    // A report is safe to repeat, so it can be sent like a read. A failure then returns its actual cause, where a write
+    // would return only "outcome unknown".
     let request = |report: &ClaimedReport| client.request(Method::POST, path).read_only().body(report);
 
     match request(report).await {

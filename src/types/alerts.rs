@@ -266,7 +266,8 @@ pub struct AlertConditions {
 }
 
 impl AlertConditions {
-    /// Combines the conditions of release 0.2.0 with `lost`. `overdue` gets its default.
+    /// Extends the basic conditions in `when`. With `lost`, the rule also alerts when an edit cancels a run, or when a
+    /// run is skipped unasked. The remaining conditions get their defaults.
     pub fn new(when: AlertWhen, lost: bool) -> Self {
         let AlertWhen {
             failed,

@@ -10,7 +10,7 @@ macro_rules! as_text {
     ($type:ty, or a number) => {
         $crate::as_text!($type, deserialize_any, visit_u64(u64), visit_f64(f64));
     };
-    ($type:ty, $deserialize:ident $(, $visit:ident($number:ty))*) => {
+    ($type:ty, $deserialize_method:ident $(, $visit_number:ident($number:ty))*) => {
         impl serde::Serialize for $type {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.collect_str(self)
@@ -33,12 +33,13 @@ macro_rules! as_text {
                         text.parse().map_err(E::custom)
                     }
 
-                    $(fn $visit<E: serde::de::Error>(self, number: $number) -> Result<$type, E> {
+                    // Only for a type declared with `or a number`: `visit_u64` and `visit_f64`.
+                    $(fn $visit_number<E: serde::de::Error>(self, number: $number) -> Result<$type, E> {
                         self.visit_str(&number.to_string())
                     })*
                 }
 
-                deserializer.$deserialize(Text)
+                deserializer.$deserialize_method(Text)
             }
         }
     };

@@ -98,10 +98,11 @@ impl PageFormat {
         page
     }
 
-    /// Appends one metric to `page`: its `HELP` and `TYPE` lines, unless it has no name, and then its series.
+    /// Appends one metric to `page`: its `HELP` and `TYPE` lines, and then its series. An empty `name` stands for any
+    /// series that came before the input's first `HELP` line, which are copied without those two lines.
     fn write(self, page: &mut String, name: &str, help: &str, kind: &str, series: &[impl AsRef<str>]) {
-        // In the Prometheus format, HELP and TYPE lines use the series name with its suffix, and there is no `info`
-        // type.
+        // Unlike OpenMetrics, the Prometheus format has no `info` type, and repeats the series' suffix in the HELP and
+        // TYPE lines.
         let (suffix, kind) = match (self, kind) {
             (Self::Prometheus, "counter") => ("_total", kind),
             (Self::Prometheus, "info") => ("_info", "gauge"),

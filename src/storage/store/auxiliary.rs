@@ -87,7 +87,8 @@ impl GroupStore {
     }
 
     /// Reads and decodes up to `limit` auxiliary rows (replicated data outside the tasks) with keys in `first..end`.
-    /// These rows share the table of the secondary indexes. Fails if a row cannot be decoded.
+    /// These rows share `Table::Facet` with the secondary indexes. An undecodable row is reported as corruption
+    /// (`Torn`).
     fn scan_rows<R: AuxRow>(
         &self,
         first: &[u8],
@@ -103,12 +104,13 @@ impl GroupStore {
 
         let rows = self.kv().scan_bounded(Table::Facet, first, end, limit)?;
 
-        // A row's position is its key without the prefix that all rows of its kind share.
+        // If the scan has stopped early, the caller gets a position to resume from: the key without the prefix that all
+        // rows of this kind share.
         let prefix = key::auxiliary_start(self.group(), R::KIND);
-        let position_of = |row_key: Bytes| row_key.get(prefix.len()..).map(<[u8]>::to_vec);
+        let resume_position_of = |row_key: Bytes| row_key.get(prefix.len()..).map(<[u8]>::to_vec);
         let decode = |(row_key, value): Row| Some((key::parse_auxiliary(&row_key)?, R::decode(&value).ok()?));
 
-        rows.parse(decode, position_of).ok_or_else(|| StoreError::Torn {
+        rows.parse(decode, resume_position_of).ok_or_else(|| StoreError::Torn {
             group: self.group(),
             what: format!("an auxiliary row of kind {:?} is unreadable", R::KIND),
         })

@@ -96,9 +96,9 @@ impl Rows {
 impl Entries {
     /// Returns the bytes that a namespace uses in the cache, and its limit: three quarters of the space that other
     /// namespaces leave.
-    fn namespace_usage_and_limit(&self, cache_terms: Reserve<'_>) -> (usize, usize) {
-        let own = self.namespaces.get(cache_terms.namespace).copied().unwrap_or(0);
-        (own, cache_terms.bytes_max.saturating_sub(self.bytes - own) / 4 * 3)
+    fn namespace_usage_and_limit(&self, reservation: Reserve<'_>) -> (usize, usize) {
+        let own = self.namespaces.get(reservation.namespace).copied().unwrap_or(0);
+        (own, reservation.bytes_max.saturating_sub(self.bytes - own) / 4 * 3)
     }
 
     fn remove(&mut self, key: TaskKey) {
@@ -119,9 +119,9 @@ impl Prepared {
         self.entries.lock().tasks.get(&key).map(|entry| entry.rows.clone())
     }
 
-    pub(super) fn room(&self, cache_terms: Reserve<'_>) -> PreparedRoom {
+    pub(super) fn room(&self, reservation: Reserve<'_>) -> PreparedRoom {
         let entries = self.entries.lock();
-        let (own, share) = entries.namespace_usage_and_limit(cache_terms);
+        let (own, share) = entries.namespace_usage_and_limit(reservation);
         let each = entries.bytes.checked_div(entries.tasks.len()).unwrap_or(USUAL_BYTES);
         PreparedRoom {
             used: own / each,
@@ -139,17 +139,17 @@ impl Prepared {
         self.invalidations.load(Ordering::SeqCst)
     }
 
-    /// Caches a task's rows, charged to the namespace in `cache_terms` and with the expiry time given there. Returns
+    /// Caches a task's rows, charged to the namespace in `reservation` and with the expiry time given there. Returns
     /// `false` if the namespace has no room, or if the cache has had an invalidation since the rows were read.
     pub(super) fn try_insert(
         &self,
         key: TaskKey,
         rows: Rows,
         invalidations_before_read: u64,
-        cache_terms: Reserve<'_>,
+        reservation: Reserve<'_>,
     ) -> bool {
         let mut entries = self.entries.lock();
-        let (used_bytes, limit_bytes) = entries.namespace_usage_and_limit(cache_terms);
+        let (used_bytes, limit_bytes) = entries.namespace_usage_and_limit(reservation);
         let may_be_stale = self.invalidations() != invalidations_before_read;
         if may_be_stale || used_bytes + rows.weight() > limit_bytes {
             return false;
@@ -158,9 +158,9 @@ impl Prepared {
         entries.remove(key);
 
         // The entries of a namespace share one copy of its name.
-        let namespace: Arc<str> = match entries.namespaces.get_key_value(cache_terms.namespace) {
+        let namespace: Arc<str> = match entries.namespaces.get_key_value(reservation.namespace) {
             Some((name, _)) => name.clone(),
-            None => cache_terms.namespace.into(),
+            None => reservation.namespace.into(),
         };
         entries.bytes += rows.weight();
         *entries.namespaces.entry(namespace.clone()).or_default() += rows.weight();
@@ -168,7 +168,7 @@ impl Prepared {
         let entry = Entry {
             rows,
             namespace,
-            until_ms: cache_terms.until_ms,
+            until_ms: reservation.until_ms,
         };
         entries.tasks.insert(key, entry);
         self.has_any.store(true, Ordering::SeqCst);
@@ -218,12 +218,12 @@ mod tests {
     }
 
     fn keep(prepared: &Prepared, number: u8, namespace: &str, invalidations: u64) -> bool {
-        let cache_terms = Reserve {
+        let reservation = Reserve {
             namespace,
             until_ms: number.into(),
             bytes_max: 16 * 200,
         };
-        prepared.try_insert(key(number), Rows::new(&[1; 2], &[2; 70]), invalidations, cache_terms)
+        prepared.try_insert(key(number), Rows::new(&[1; 2], &[2; 70]), invalidations, reservation)
     }
 
     #[test]

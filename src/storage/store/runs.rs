@@ -20,25 +20,28 @@ impl GroupStore {
         self.for_each_row(|key, row: RunRow| run_usage.entry(namespace_of(&key)).or_default().add_run(&key, &row))?;
         self.for_each_row(|key, row: HourCounts| run_usage.entry(namespace_of(&key)).or_default().add_hour(row.hour))?;
 
-        // The time up to which a list was truncated cannot be recounted, so carry it over from the old counters.
-        let mut old_counters = Vec::new();
+        // A namespace has one list of runs per outcome, such as failed. The time up to which a list was pruned cannot
+        // be recounted, so carry it over from the old counters.
+        let mut keys_to_delete = Vec::new();
         self.for_each_row(|key, old_usage: RunUsage| {
             let usage = run_usage.entry(namespace_of(&key)).or_default();
             for (list, old_list) in usage.lists.iter_mut().zip(old_usage.lists) {
                 list.truncated_ms = list.truncated_ms.max(old_list.truncated_ms);
             }
-            old_counters.push(key);
+            keys_to_delete.push(key);
         })?;
 
         let mut output_usage = BTreeMap::<String, OutputUsage>::new();
         self.for_each_row(|key, row: KeptOutput| output_usage.entry(namespace_of(&key)).or_default().0 += row.bytes)?;
-        self.for_each_row(|key, _: OutputUsage| old_counters.push(key))?;
+        self.for_each_row(|key, _: OutputUsage| keys_to_delete.push(key))?;
 
         // Replace all counters in one commit.
         let mut batch = Batch::new(self, meta.state);
-        batch.restore_usage(old_counters, run_usage)?;
+        batch.restore_usage(keys_to_delete, run_usage)?;
         for (namespace, usage) in output_usage {
-            batch.restore_row(OutputUsage::row(&namespace, self.home()), usage.encode().into())?;
+            // A row about the whole group is stored under the group's own key, its `home`.
+            let row_key = OutputUsage::row(&namespace, self.home());
+            batch.restore_row(row_key, usage.encode().into())?;
         }
 
         let (state, mut changes) = batch.finish();
@@ -48,12 +51,14 @@ impl GroupStore {
 
     /// Calls `visit` with every auxiliary row of type `R`, reading one page at a time.
     fn for_each_row<R: AuxRow>(&self, mut visit: impl FnMut(AuxKey, R)) -> Result<(), StoreError> {
+        let any_prefix = &[];
         let mut next = Some(Vec::new());
         while let Some(from) = next {
             // Read one extra row, whose position is where the next page starts.
-            let page = self.rows_bounded::<R>(&[], &from, SCAN_ROWS + 1)?;
+            let page = self.rows_bounded::<R>(any_prefix, &from, SCAN_ROWS + 1)?;
             next = match page.found.get(SCAN_ROWS) {
                 Some((key, _)) => Some(key::auxiliary_position(key)),
+                // A short page is the last, unless the scan has stopped early after skipping many deleted rows.
                 None => page.stopped_at,
             };
 

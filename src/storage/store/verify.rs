@@ -32,8 +32,8 @@ type Sums = [u64; Table::ALL.len()];
 #[derive(Debug)]
 pub(super) struct RowCheck {
     group: GroupId,
-    expected: Sums,
-    found: Sums,
+    expected_checksums: Sums,
+    actual_checksums: Sums,
     /// The group's stored count of pending tasks, minus those seen so far. Must be 0 at the end.
     pending: u64,
     unreadable: Option<Table>,
@@ -64,8 +64,8 @@ impl RowCheck {
         expected[Table::State as usize] = state.digest;
         Self {
             group,
-            expected,
-            found: Sums::default(),
+            expected_checksums: expected,
+            actual_checksums: Sums::default(),
             pending: state.pending,
             unreadable: None,
             digest: hash(&state.generation.to_be_bytes(), &[]),
@@ -75,21 +75,22 @@ impl RowCheck {
 
     /// Adds one row to the check. `view` is the snapshot that the row comes from.
     ///
-    /// The row counts twice: in the digest by which replicas are compared, and in a checksum that must in the end equal
-    /// the expected one.
+    /// The row counts twice: in the digest by which replicas are compared, and in its table's checksum. In the end,
+    /// each checksum must equal the one predicted from the group's metadata and task states.
     pub fn add_row(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<(), KvError> {
         self.add_to_digest(table, key, value);
 
         // `Table::Facet` holds the secondary indexes, and also the auxiliary rows (replicated data outside the tasks).
         // The latter share one checksum with the task states.
         let (checksum_table, row_checksum) = if table == Table::Facet && key::is_auxiliary(key) {
-            (Table::State, key::parse_auxiliary(key).map(|key| key.digest(value)))
+            let row_checksum = key::parse_auxiliary(key).map(|key| key.digest(value));
+            (Table::State, row_checksum)
         } else {
             (table, self.check_row(view, table, key, value)?)
         };
 
         match row_checksum {
-            Some(row_checksum) => add(&mut self.found[checksum_table as usize], row_checksum),
+            Some(row_checksum) => add(&mut self.actual_checksums[checksum_table as usize], row_checksum),
             None => self.unreadable = Some(table),
         }
         Ok(())
@@ -139,7 +140,7 @@ impl RowCheck {
     }
 
     fn expect(&mut self, table: Table, key: &[u8], value: &[u8]) {
-        add(&mut self.expected[table as usize], hash(key, value));
+        add(&mut self.expected_checksums[table as usize], hash(key, value));
     }
 
     /// Records the rows that a task's state requires in the other tables: its definition, its timers and its history
@@ -218,7 +219,8 @@ impl RowCheck {
 
     /// Describes the inconsistency that was found, if any. Call this after all rows have been added.
     pub fn fault(&self) -> Option<String> {
-        let differs = |table: &Table| self.expected[*table as usize] != self.found[*table as usize];
+        let differs =
+            |table: &Table| self.expected_checksums[*table as usize] != self.actual_checksums[*table as usize];
         if let Some(table) = self.unreadable {
             return Some(format!("table `{}` contains an unreadable row", table.name()));
         }

@@ -33,8 +33,8 @@ pub fn changes(old: &impl Serialize, new: &impl Serialize) -> serde_json::Result
 /// Appends the differences between the `old` and `new` values of the field at `path`. `None` is an absent field.
 fn compare(path: &str, old: Option<&RawValue>, new: Option<&RawValue>, changes: &mut Vec<FieldChange>) {
     // Compare objects member by member. An empty object has no member to report, so it counts as a plain value.
-    if let Some(old) = as_object(old)
-        && let Some(new) = as_object(new)
+    if let Some(old) = as_object_or_empty_if_absent(old)
+        && let Some(new) = as_object_or_empty_if_absent(new)
         && !(old.0.is_empty() && new.0.is_empty())
     {
         let names: BTreeSet<&str> = old.0.iter().chain(&new.0).map(|(name, _)| &**name).collect();
@@ -44,6 +44,7 @@ fn compare(path: &str, old: Option<&RawValue>, new: Option<&RawValue>, changes: 
             } else {
                 format!("{path}.{name}")
             };
+            // JSON allows a name to repeat, in which case its last value counts.
             compare(&member_path, last_member(&old, name), last_member(&new, name), changes);
         }
         return;
@@ -61,7 +62,7 @@ fn compare(path: &str, old: Option<&RawValue>, new: Option<&RawValue>, changes: 
 }
 
 /// The members of `value`, if it is an object. An absent value counts as an empty object.
-fn as_object(value: Option<&RawValue>) -> Option<JsonMembers<'_>> {
+fn as_object_or_empty_if_absent(value: Option<&RawValue>) -> Option<JsonMembers<'_>> {
     serde_json::from_str(value.map_or("{}", RawValue::get)).ok()
 }
 

@@ -232,6 +232,7 @@ impl<'de> Deserializer<'de> for Value<'de> {
             RAW_JSON => visitor.visit_str(self.json),
             // `visit_some` tells the visitor that the value is an object, and keeps this strict deserializer in use.
             NAME_OR_OBJECT if self.json.starts_with('{') => visitor.visit_some(self),
+            // A string that is not a valid time is a bad schedule. Any other JSON type keeps the ordinary error.
             SCHEDULE_TIME if self.string().is_ok() => {
                 let time = visitor.visit_newtype_struct(self);
                 time.map_err(|error| error.with_fault(Fault::BadSchedule))

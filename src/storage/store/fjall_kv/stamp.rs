@@ -76,8 +76,12 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
 /// Whether a checkpoint (the saved rows that were not yet flushed to table files) is stale, because the table files
 /// have a later commit for one of its groups.
 fn has_older_commit(checkpoint: &Memtable, layers: &Layers) -> Result<bool, KvError> {
+    // As in any LSM tree, the files of a table are its sorted runs.
     let table_files = &layers.runs[Table::State as usize];
-    let metadata_rows = checkpoint.rows(Table::State, &RowKey::new(&key::RESERVED.to_be_bytes()));
+
+    // The groups' metadata rows, called facts, have a reserved prefix that sorts after all tasks.
+    let first_metadata_key = RowKey::new(&key::RESERVED.to_be_bytes());
+    let metadata_rows = checkpoint.rows(Table::State, &first_metadata_key);
     for (key, row) in metadata_rows {
         // Each group's `Applied` row has the number of its last commit.
         let Some(group) = key::parse_fact(Fact::Applied, &key.bytes) else {

@@ -11,17 +11,18 @@ use xcron_core::stored;
 use xcron_core::task::{Task, TaskState};
 use xcron_types::id::TaskKey;
 
-/// Minimum number of tasks in one shard for which a range scan is cheaper than point reads, provided that at least one
-/// in `SPARSE` of the scanned rows is wanted.
-const SCANNED_MIN: usize = 4;
-const SPARSE: usize = 3;
+/// Minimum number of tasks in one shard for which a range scan can be cheaper than point reads.
+const RANGE_SCAN_KEYS_MIN: usize = 4;
+/// A range scan pays off only while it reads fewer than this many rows for each wanted one.
+const SCANNED_ROWS_PER_KEY_MAX: usize = 3;
 
 impl GroupStore {
-    /// Prepares these tasks for their runs, by prefetching their rows into the cache. Does blocking I/O.
+    /// Prefetches the rows of these tasks into the cache `self.prepared`, so that their runs need not wait for the
+    /// disk. Does blocking I/O.
     ///
-    /// `cache_terms` names the tasks' namespace, and prefetching stops once its share of the cache is full. A commit
-    /// that changes a task evicts its rows.
-    pub fn prepare(&self, mut keys: Vec<TaskKey>, cache_terms: Reserve<'_>) -> Result<(), StoreError> {
+    /// `reservation` has the cache's size limit, the rows' expiry time, and the namespace to charge. Prefetching stops
+    /// once that namespace's share of the cache is full. A commit that changes a task evicts its rows.
+    pub fn prepare(&self, mut keys: Vec<TaskKey>, reservation: Reserve<'_>) -> Result<(), StoreError> {
         keys.sort_by_cached_key(|key| key::task(*key));
         keys.dedup();
 
@@ -36,11 +37,11 @@ impl GroupStore {
             for ((key, state), task) in shard_keys.iter().zip(states?).zip(tasks?) {
                 if let Some((state, task)) = state.zip(task) {
                     let rows = prepared::Rows::new(&state, &task);
-                    self.prepared.try_insert(*key, rows, invalidations, cache_terms);
+                    self.prepared.try_insert(*key, rows, invalidations, reservation);
                 }
             }
 
-            if self.room_to_prepare(cache_terms).free == 0 {
+            if self.room_to_prepare(reservation).free == 0 {
                 break;
             }
         }
@@ -53,11 +54,11 @@ impl GroupStore {
     fn rows_of(&self, table: Table, keys: &[TaskKey], is_dense: &mut bool) -> Result<Vec<Option<Bytes>>, StoreError> {
         let row_keys = keys.iter().map(|key| key::task(*key));
 
-        if *is_dense && keys.len() >= SCANNED_MIN {
+        if *is_dense && keys.len() >= RANGE_SCAN_KEYS_MIN {
             let first = key::task(keys[0]);
             let last = key::task(keys[keys.len() - 1]);
             let after_last = [&last[..], &[0]].concat();
-            let limit = SPARSE * keys.len();
+            let limit = SCANNED_ROWS_PER_KEY_MAX * keys.len();
             let scanned = self.kv.scan_bounded(table, &first, &after_last, limit)?;
 
             *is_dense = scanned.found.len() < limit && scanned.stopped_at.is_none();
@@ -76,8 +77,8 @@ impl GroupStore {
         Ok(point_reads.collect::<Result<_, _>>()?)
     }
 
-    pub fn room_to_prepare(&self, cache_terms: Reserve<'_>) -> PreparedRoom {
-        self.prepared.room(cache_terms)
+    pub fn room_to_prepare(&self, reservation: Reserve<'_>) -> PreparedRoom {
+        self.prepared.room(reservation)
     }
 
     /// Loads a task in order to send its callback, and calls `read` with its definition, its state, and whether they
@@ -92,14 +93,16 @@ impl GroupStore {
         cache_bytes_max: usize,
         read: impl FnOnce(Task, TaskState, bool) -> T,
     ) -> Result<Option<T>, StoreError> {
-        let cached = self.prepared.get(key);
-        let prefetched = cached.as_ref().and_then(|rows| Some((rows.state(), rows.task()?)));
+        // A prefetched entry has both the state and the definition. An entry with only a state counts as a miss.
+        let cache = &self.prepared;
+        let entry = cache.get(key);
+        let prefetched = entry.as_ref().and_then(|rows| Some((rows.state(), rows.task()?)));
 
         let on_disk;
         let (state_row, task_row, invalidations_before_read) = if let Some((state, task)) = prefetched {
             (state, task, None)
         } else {
-            let invalidations = self.prepared.invalidations();
+            let invalidations = cache.invalidations();
             on_disk = self.stored_rows(key)?;
             let Some((state, task)) = &on_disk else { return Ok(None) };
             (&state[..], &task[..], Some(invalidations))
@@ -113,14 +116,14 @@ impl GroupStore {
 
         // The rows came from the store. The cache rejects the state if a commit has happened since it was read.
         if let Some(invalidations) = invalidations_before_read {
-            let cache_terms = Reserve {
+            let reservation = Reserve {
                 namespace: task.id.namespace(),
                 // The entry is evicted when the attempt's outcome is committed, or else by the next expiry sweep.
                 until_ms: 0,
                 bytes_max: cache_bytes_max,
             };
             let state_only = prepared::Rows::new(state_row, &[]);
-            self.prepared.try_insert(key, state_only, invalidations, cache_terms);
+            cache.try_insert(key, state_only, invalidations, reservation);
         }
 
         Ok(Some(read(task, state, prefetched.is_some())))
