@@ -9,7 +9,7 @@ use std::time::Duration;
 use xcron_types::id::GroupId;
 use xcron_types::limits::{ENTRY_OPS_MAX, OUTCOME_HELD_MS_MAX};
 
-/// How often [`Outbox::tick`] is called while outcomes are held.
+/// How often [`Outbox::tick_and_expedite`] is called while outcomes are held.
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 /// Threshold for a burst, during which writing outcomes to the log is delayed. If backlogged flows produce fewer
 /// outcomes than this in one tick, the delayed outcomes are written.
@@ -59,7 +59,7 @@ impl<T> Outbox<T> {
 
     /// Adds an outcome that must be written without delay. Returns `true` if the caller must start a writer for the
     /// Raft group, which then calls [`Self::take_ready`].
-    pub(crate) fn push(&mut self, group: GroupId, outcome: T) -> bool {
+    pub(crate) fn push_immediate(&mut self, group: GroupId, outcome: T) -> bool {
         let ready = self.ready.entry(group).or_default();
         ready.push(outcome);
         ready.len() == 1
@@ -78,8 +78,8 @@ impl<T> Outbox<T> {
     }
 
     /// Holds an outcome for a later write. The caller must have checked [`Self::has_room`]. Returns `true` if the
-    /// caller must start the loop that calls [`Self::tick`].
-    pub(crate) fn hold(&mut self, group: GroupId, outcome: T, has_backlog: bool, now: Duration) -> bool {
+    /// caller must start the loop that calls [`Self::tick_and_expedite`].
+    pub(crate) fn push_delayed(&mut self, group: GroupId, outcome: T, has_backlog: bool, now: Duration) -> bool {
         let held = self.held.entry(group).or_insert_with(|| HeldOutcomes {
             outcomes: VecDeque::new(),
             urgent_count: 0,
@@ -91,12 +91,12 @@ impl<T> Outbox<T> {
     }
 
     /// Returns each group that has held outcomes, with its oldest outcome.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (GroupId, &T)> {
+    pub(crate) fn oldest_of_each_group(&self) -> impl Iterator<Item = (GroupId, &T)> {
         (self.held.iter()).filter_map(|(group, held)| Some((*group, &held.outcomes.front()?.1)))
     }
 
     /// Checks whether the burst has eased, and marks the held outcomes of the `awaited` groups as urgent.
-    pub(crate) fn tick(&mut self, awaited: impl Iterator<Item = GroupId>) {
+    pub(crate) fn tick_and_expedite(&mut self, awaited: impl Iterator<Item = GroupId>) {
         self.has_burst_eased = std::mem::take(&mut self.backlogged_in_tick) < BURST_PER_TICK;
         self.is_first_write_of_tick = true;
         for group in awaited {
@@ -149,11 +149,11 @@ impl<T> Outbox<T> {
         self.writing -= count;
     }
 
-    /// Whether [`Self::tick`] must still be called.
-    pub(crate) fn keep_ticking_unless_empty(&mut self) -> bool {
+    /// Notes that the calls of [`Self::tick_and_expedite`] end if no outcome is held. Returns whether they do.
+    pub(crate) fn stop_ticking_if_empty(&mut self) -> bool {
         self.is_ticking = self.held_count > 0;
         self.has_burst_eased &= self.is_ticking;
-        self.is_ticking
+        !self.is_ticking
     }
 }
 
@@ -167,9 +167,9 @@ mod tests {
     fn in_a_burst(unrecorded_max: usize, each: usize) -> Outbox<u16> {
         let mut outbox = Outbox::new(unrecorded_max);
         for group in (0..2).flat_map(|group| std::iter::repeat_n(group, each)) {
-            outbox.hold(GroupId(group), group, true, NOW);
+            outbox.push_delayed(GroupId(group), group, true, NOW);
         }
-        outbox.tick(std::iter::empty());
+        outbox.tick_and_expedite(std::iter::empty());
         outbox
     }
 
@@ -183,9 +183,9 @@ mod tests {
     fn outcomes_wait_until_the_burst_is_over() {
         let mut outbox = in_a_burst(1_000, 60);
         assert_eq!(given(&mut outbox, NOW), []);
-        outbox.tick(std::iter::empty());
+        outbox.tick_and_expedite(std::iter::empty());
         assert_eq!(given(&mut outbox, NOW), [(0, 60), (1, 60)]);
-        assert!(!outbox.keep_ticking_unless_empty());
+        assert!(outbox.stop_ticking_if_empty());
     }
 
     #[test]
@@ -202,7 +202,7 @@ mod tests {
     fn awaited_outcomes_do_not_wait() {
         let mut outbox = in_a_burst(1_000, 60);
         outbox.backlogged_in_tick = BURST_PER_TICK;
-        outbox.tick([GroupId(1)].into_iter());
+        outbox.tick_and_expedite([GroupId(1)].into_iter());
         assert_eq!(given(&mut outbox, NOW), [(1, 60)]);
     }
 
@@ -219,7 +219,7 @@ mod tests {
     fn few_are_recorded_at_once_but_stuck_ones_do_not_stop_the_rest() {
         let mut outbox = in_a_burst(100_000, 3_000);
         assert_eq!(given(&mut outbox, HELD_MAX), [(0, ENTRY_OPS_MAX); 4]);
-        outbox.tick(std::iter::empty());
+        outbox.tick_and_expedite(std::iter::empty());
         assert_eq!(given(&mut outbox, HELD_MAX).len(), 1);
     }
 }

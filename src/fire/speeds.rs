@@ -13,7 +13,7 @@ use xcron_types::limits::WATCHED_FLOWS_MAX;
 use xcron_types::measured::LearnedLimits;
 
 /// Minimum number of consecutive backlogged runs needed to measure a target's throughput.
-const BURST_RUNS_MIN: u64 = 256;
+const BACKLOG_RUNS_MIN: u64 = 256;
 /// Each response has a weight of `1 / SMOOTHING` in the moving average of response times.
 const SMOOTHING: u64 = 8;
 /// How long a target is shown as unreachable after connecting to it in advance has failed, in milliseconds.
@@ -33,7 +33,7 @@ pub(crate) struct Responded {
     pub(crate) runs: u64,
     /// Whether the flow has a backlog that no flow limit holds back, so that its throughput reflects the target's
     /// speed.
-    pub(crate) is_saturated: bool,
+    pub(crate) has_backlog: bool,
     pub(crate) connect_limit: Option<usize>,
 }
 
@@ -45,8 +45,8 @@ struct FlowMeasurements {
     namespace: Box<str>,
     last_used: Duration,
     speed: Option<Speed>,
-    /// The start of the current burst, and its runs so far.
-    burst: Option<(Duration, u64)>,
+    /// The start of the current backlog, and the runs sent since.
+    backlog: Option<(Duration, u64)>,
     unreachable: Option<(u64, Reason)>,
     connect_limit: Option<usize>,
     /// The learned size limit for batches, in bytes, and its expiry time.
@@ -55,6 +55,9 @@ struct FlowMeasurements {
 
 impl Speeds {
     /// Updates the flow's average response time and, while the flow has a backlog, its throughput.
+    ///
+    /// Also marks the receiver as reachable, and stores `connect_limit`, the sender's adaptive limit on concurrent
+    /// requests to it.
     pub(crate) fn note_response(&mut self, target: Target, namespace: &str, response: Responded) {
         let ended = response.began + response.took;
         let flow = self.flow(target, namespace, ended);
@@ -69,16 +72,16 @@ impl Speeds {
         speed.response_us = (speed.response_us * (SMOOTHING - 1) + took_us) / SMOOTHING;
 
         // Without a backlog, the throughput says nothing about how fast the target could be.
-        if !response.is_saturated {
-            flow.burst = None;
+        if !response.has_backlog {
+            flow.backlog = None;
             return;
         }
 
-        let (burst_began, burst_runs) = flow.burst.get_or_insert((response.began, 0));
-        *burst_runs += response.runs;
-        if *burst_runs >= BURST_RUNS_MIN {
-            let elapsed_us = micros(ended.saturating_sub(*burst_began));
-            speed.runs_per_s = (*burst_runs * 1_000_000).checked_div(elapsed_us);
+        let (backlog_began, runs_sent) = flow.backlog.get_or_insert((response.began, 0));
+        *runs_sent += response.runs;
+        if *runs_sent >= BACKLOG_RUNS_MIN {
+            let elapsed_us = micros(ended.saturating_sub(*backlog_began));
+            speed.runs_per_s = (*runs_sent * 1_000_000).checked_div(elapsed_us);
         }
     }
 
@@ -184,21 +187,21 @@ mod tests {
 
     const FLOW: Target = Target([0xff; 16]);
 
-    fn response(began_ms: u64, is_saturated: bool) -> Responded {
+    fn response(began_ms: u64, has_backlog: bool) -> Responded {
         Responded {
             connect_limit: None,
             began: Duration::from_millis(began_ms),
             took: Duration::from_millis(2),
             runs: 1,
-            is_saturated,
+            has_backlog,
         }
     }
 
     #[test]
     fn only_a_backlog_measures_the_rate() {
-        for (is_saturated, runs_per_s) in [(true, Some(500)), (false, None)] {
+        for (has_backlog, runs_per_s) in [(true, Some(500)), (false, None)] {
             let mut speeds = Speeds::default();
-            (0..500).for_each(|n| speeds.note_response(FLOW, "a", response(2 * n, is_saturated)));
+            (0..500).for_each(|n| speeds.note_response(FLOW, "a", response(2 * n, has_backlog)));
             speeds.note_response(FLOW, "a", response(60_000, false));
             let response_us = 2_000;
             assert_eq!(

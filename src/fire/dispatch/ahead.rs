@@ -24,15 +24,16 @@ const DUE_TIMES_MAX: usize = 8;
 /// A flow's number of upcoming runs at each due time, and one sample task from which its URL is read.
 struct FlowForecast {
     sample_task: (GroupId, TaskKey),
-    counts_by_due_ms: BTreeMap<u64, usize>,
+    runs_by_due_ms: BTreeMap<u64, usize>,
 }
 
-/// The number of upcoming requests to one host at each due time, summed over all flows of one namespace.
+/// The connections that one host needs at each due time, summed over all flows of one namespace.
 struct HostForecast {
-    task_id: TaskId,
+    /// Any one of the tasks that call the host, which identifies the namespace.
+    sample_task_id: TaskId,
     url: String,
     flows: Vec<Target>,
-    counts_by_due_ms: BTreeMap<u64, usize>,
+    connections_by_due_ms: BTreeMap<u64, usize>,
 }
 
 impl Dispatcher {
@@ -50,6 +51,7 @@ impl Dispatcher {
             while connecting.try_join_next().is_some() {}
 
             let Some(now_ms) = parts.trusted_clock.wall_ms() else {
+                // The clock is not trusted at the moment.
                 continue;
             };
             let may_start_runs = self.may_begin();
@@ -74,16 +76,17 @@ impl Dispatcher {
             // One namespace may open connections for at most half of the node's in-flight limit.
             let mut budgets = BTreeMap::<&str, usize>::new();
             for (host_key, host) in &hosts {
-                let namespace = host.task_id.namespace();
+                let namespace = host.sample_task_id.namespace();
                 let budget = budgets
                     .entry(namespace)
                     .or_insert(parts.limits.in_flight_max.div_ceil(2));
-                let connections_max = self.0.queues.lock().in_flight_max(namespace).min(*budget);
-                let peak_requests = host.counts_by_due_ms.values().copied().max().unwrap_or(0);
+                let per_host_max = self.0.queues.lock().in_flight_max(namespace);
+                let connections_max = per_host_max.min(*budget);
+                let peak_requests = host.connections_by_due_ms.values().copied().max().unwrap_or(0);
                 *budget -= peak_requests.min(connections_max);
 
-                // The other due times can reuse the connections of earlier requests.
-                for (at_ms, requests) in due_times_with_rising_demand(&host.counts_by_due_ms) {
+                // Connections are reused, so open more only for a due time that needs more than those before it.
+                for (at_ms, requests) in due_times_with_rising_demand(&host.connections_by_due_ms) {
                     let connections = requests.min(connections_max);
                     let already_requested = requested.entry((at_ms, *host_key)).or_default();
                     if connections > *already_requested {
@@ -95,14 +98,15 @@ impl Dispatcher {
         }
     }
 
-    /// Counts the runs that are due in the next few seconds, by due time, for each flow (a set of tasks that share a
-    /// queue). The result is keyed by the flow's hash, and covers the Raft groups that this node leads.
+    /// Counts the runs that are due in the next few seconds, by flow (a set of tasks that share a queue) and due time.
+    /// Covers the Raft groups that this node leads. A [`Target`] is the key of a flow.
     fn forecast_flows(&self, now_ms: u64) -> BTreeMap<Target, FlowForecast> {
         let parts = &self.0.parts;
         let to_ms = now_ms + parts.bursts.preconnect_ms + SCAN_OVERLAP_MS;
 
         let mut forecasts = BTreeMap::<Target, FlowForecast>::new();
-        for (group, timers) in parts.windows.all_from(GroupId(0)) {
+        let timers_of_all_groups = parts.windows.all_from(GroupId(0));
+        for (group, timers) in timers_of_all_groups {
             // Only a group's leader holds its next timers in memory.
             let Some(upcoming) = timers.with(|timers| timers.upcoming(now_ms, to_ms)) else {
                 continue;
@@ -110,15 +114,16 @@ impl Dispatcher {
 
             for runs in upcoming {
                 let flow_key = runs.lane;
+                let task_key = runs.key;
                 if forecasts.len() >= WATCHED_FLOWS_MAX && !forecasts.contains_key(&flow_key) {
                     continue;
                 }
 
                 let forecast = forecasts.entry(flow_key).or_insert(FlowForecast {
-                    sample_task: (group, runs.key),
-                    counts_by_due_ms: BTreeMap::new(),
+                    sample_task: (group, task_key),
+                    runs_by_due_ms: BTreeMap::new(),
                 });
-                *forecast.counts_by_due_ms.entry(runs.at_ms).or_default() += runs.count;
+                *forecast.runs_by_due_ms.entry(runs.at_ms).or_default() += runs.count;
             }
         }
         forecasts
@@ -131,7 +136,7 @@ impl Dispatcher {
         let limited = self.0.flow_connections.lock();
         for (target, flow) in flows.iter().filter(|(target, _)| limited.contains_key(target)) {
             let counts_by_due_time = flow
-                .counts_by_due_ms
+                .runs_by_due_ms
                 .iter()
                 .map(|(at_ms, count)| (to_monotonic(*at_ms), *count));
             self.0.expected.lock().insert(*target, counts_by_due_time.collect());
@@ -148,6 +153,12 @@ impl Dispatcher {
     /// Sets the maximum number of connections to open in advance for each limited flow.
     pub(crate) fn limit_connections(&self, flows: BTreeMap<Target, usize>) {
         *self.0.flow_connections.lock() = flows;
+    }
+
+    /// How many connections the flow's configured limits let it use at once: 0 if it is paused, 1 under a rate limit,
+    /// and otherwise its `concurrency`, if any.
+    fn connections_allowed_by_limits(&self, flow: Target) -> usize {
+        self.0.flow_connections.lock().get(&flow).copied().unwrap_or(usize::MAX)
     }
 
     /// Adds up the forecasts of flows (sets of tasks that share a queue) by namespace and host. One sample task
@@ -167,14 +178,9 @@ impl Dispatcher {
                 tokio::task::yield_now().await;
             }
 
-            let connections_max = self
-                .0
-                .flow_connections
-                .lock()
-                .get(&flow_key)
-                .copied()
-                .unwrap_or(usize::MAX);
-            if parts.bursts.preconnect_ms == 0 || connections_max == 0 {
+            let connections_max = self.connections_allowed_by_limits(flow_key);
+            let is_paused = connections_max == 0;
+            if parts.bursts.preconnect_ms == 0 || is_paused {
                 continue;
             }
 
@@ -193,15 +199,15 @@ impl Dispatcher {
             let host_key = target_in((namespace != DEFAULT).then_some(namespace), &callback.url);
 
             let host = hosts.entry(host_key).or_insert(HostForecast {
-                task_id: task.id,
+                sample_task_id: task.id,
                 url: callback.url,
                 flows: Vec::new(),
-                counts_by_due_ms: BTreeMap::new(),
+                connections_by_due_ms: BTreeMap::new(),
             });
             host.flows.push(flow_key);
-            for (at_ms, runs) in flow.counts_by_due_ms {
+            for (at_ms, runs) in flow.runs_by_due_ms {
                 let requests = runs.div_ceil(runs_per_request);
-                *host.counts_by_due_ms.entry(at_ms).or_default() += requests.min(connections_max);
+                *host.connections_by_due_ms.entry(at_ms).or_default() += requests.min(connections_max);
             }
         }
 
@@ -211,17 +217,19 @@ impl Dispatcher {
     /// Opens connections to the host before the monotonic time `due_at`. Records whether the host was reachable in the
     /// statistics of each flow (set of tasks with a common queue) that calls it.
     fn connect(&self, host: &HostForecast, connections: usize, due_at: Duration) -> impl Future<Output = ()> + use<> {
-        let connecting = self.0.parts.deliver.connect_ahead(Expected {
-            task_id: host.task_id.clone(),
+        let lead_time_max = Duration::from_millis(self.0.parts.bursts.preconnect_ms);
+        let upcoming_requests = Expected {
+            task_id: host.sample_task_id.clone(),
             url: host.url.as_str().into(),
             connections,
             due_in: due_at.saturating_sub(self.0.parts.clock.monotonic()),
-            ahead_max: Duration::from_millis(self.0.parts.bursts.preconnect_ms),
-        });
+            ahead_max: lead_time_max,
+        };
+        let connecting = self.0.parts.deliver.connect_ahead(upcoming_requests);
 
         let dispatcher = self.clone();
         let flows = host.flows.clone();
-        let task_id = host.task_id.clone();
+        let task_id = host.sample_task_id.clone();
         async move {
             let parts = &dispatcher.0.parts;
             let mut failed_at_and_reason = None;

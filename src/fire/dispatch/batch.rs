@@ -41,7 +41,7 @@ pub(super) struct QueuedRun {
 enum BatchKind {
     /// The run's task has not been read yet.
     Unknown,
-    None,
+    Unbatchable,
     /// The run can only join a batch whose [`Fired::request_settings`] settings have this hash.
     Only(u64),
 }
@@ -49,7 +49,7 @@ enum BatchKind {
 impl QueuedRun {
     pub(super) fn new(run: Queued, due_ms: u64) -> Self {
         let batch_kind = if run.is_result {
-            BatchKind::None
+            BatchKind::Unbatchable
         } else {
             BatchKind::Unknown
         };
@@ -75,7 +75,7 @@ impl Fired {
 
     fn batch_kind(&self) -> BatchKind {
         if self.batch_max.is_none() {
-            return BatchKind::None;
+            return BatchKind::Unbatchable;
         }
 
         let mut hasher = DefaultHasher::new();
@@ -115,6 +115,14 @@ impl BatchBytes {
     }
 }
 
+/// The result of offering a queued run to a batch.
+enum JoinResult {
+    /// The run has joined the batch, or has turned out to have nothing to send.
+    Consumed,
+    /// The run does not fit, and must go back to its queue.
+    Rejected(QueuedRun),
+}
+
 /// A batch that is being gathered.
 struct OpenBatch {
     members: Vec<Member>,
@@ -150,8 +158,9 @@ impl Dispatcher {
     /// Takes enough due runs to fill a batch that already has `member_count` runs. The batch began with `first_run`, a
     /// run of `first_task`.
     ///
-    /// Candidates come from the queue of the same flow, then from each Raft group's window (its in-memory timers),
-    /// which may hold due runs that are not queued yet.
+    /// Candidates must be of the same flow: a set of tasks that share a queue, whose key is a run's `target`. They come
+    /// from that queue, and then from each Raft group's window (its in-memory timers), which hands out a ticket for
+    /// each due run that is not queued yet.
     pub(super) fn take_batch_candidates(
         &self,
         first_run: Queued,
@@ -180,8 +189,8 @@ impl Dispatcher {
         for (group, shared_window) in parts.windows.all_from(first_run.group) {
             let take_due = |window: &mut Window| {
                 let tickets = window.take_due_of(flow, now_ms, room - candidates.len(), per_group_max);
-                // A flow with taken runs counts towards its namespace's limit on flows. A refusal is ignored, because
-                // that limit does not stop runs from starting.
+                // To bound memory, the window counts each namespace's flows that have runs under way. Being over that
+                // bound only forbids runs to wait, and these are about to be sent, so the result is ignored.
                 window.admit(flow, &namespace);
                 tickets
             };
@@ -201,14 +210,16 @@ impl Dispatcher {
         candidates
     }
 
-    /// Sends the run `first` in one request with those `candidates` that fit, and records each run's outcome. `task` is
-    /// the task of `first`, whose concurrency permit covers the whole request.
+    /// Sends the run `first` in one request with those `candidates` that fit, and records each run's outcome. The other
+    /// candidates return to their queue.
+    ///
+    /// `task` is the loaded task of `first`, whose concurrency permit covers the whole request.
     pub(super) async fn gather_and_send_batch(&self, first: ActiveRun, task: Box<Fired>, candidates: Vec<QueuedRun>) {
         let first_run = first.run;
-        let flow = first_run.target;
+        let queue_key = first_run.target;
         let namespace = Arc::<str>::from(task.id.namespace());
 
-        let mut batch = OpenBatch::new(&task, candidates.len(), self.batch_bytes_max(flow));
+        let mut batch = OpenBatch::new(&task, candidates.len(), self.batch_bytes_max(queue_key));
         let first_task = task.clone();
         batch.members.extend(self.prepare_member(first, task).await);
 
@@ -216,15 +227,12 @@ impl Dispatcher {
         let left_over = self
             .fill_batch(&mut batch, first_run, &first_task, &namespace, candidates)
             .await;
-        self.return_to_queue(flow, left_over);
+        self.return_to_queue(queue_key, left_over);
 
         let reports = self.send_batch(first_run, batch.members).await;
         self.0.batch_bytes.lock().release(&namespace, batch.reserved_bytes);
 
-        let pressure = self.free_batch_permit(first_run, reports.len());
-        for (active, report) in reports {
-            self.record_and_release(active, Ok(report), pressure);
-        }
+        self.finish_batch(first_run, reports);
     }
 
     /// The size limit for the flow's batches, which is lower for a while after the receiver has responded 413.
@@ -243,14 +251,17 @@ impl Dispatcher {
         }
     }
 
-    /// Frees the concurrency permit of a finished batch, and returns how busy its flow is. A large batch is a burst in
-    /// itself, so it counts as a backlog.
-    fn free_batch_permit(&self, first_run: Queued, run_count: usize) -> Pressure {
-        let flow_pressure = self.finish(first_run);
-        if run_count >= RUNS_OF_A_BURST {
-            Pressure::Backlog
-        } else {
-            flow_pressure
+    /// Frees the concurrency permit that `first_run` held for a batch, and records the outcome of each run.
+    fn finish_batch(&self, first_run: Queued, reports: Vec<(ActiveRun, AttemptReport)>) {
+        // While the queue is busy, writing outcomes may be delayed in favour of sending. A large batch is a burst in
+        // itself, so it counts as a backlog.
+        let mut queue_pressure = self.finish(first_run);
+        if reports.len() >= RUNS_OF_A_BURST {
+            queue_pressure = Pressure::Backlog;
+        }
+
+        for (active, report) in reports {
+            self.record_and_release(active, Ok(report), queue_pressure);
         }
     }
 
@@ -270,7 +281,7 @@ impl Dispatcher {
         while !candidates.is_empty() {
             let rejected_before = rejected.len();
             for candidate in candidates {
-                if let Some(run) = self.try_join(batch, first_task, namespace, candidate).await {
+                if let JoinResult::Rejected(run) = self.try_join(batch, first_task, namespace, candidate).await {
                     rejected.push(run);
                 }
 
@@ -290,25 +301,25 @@ impl Dispatcher {
         rejected
     }
 
-    /// Adds a queued run to the batch if it has the same request settings as `first_task`, and fits. Returns the run if
-    /// it must go back to the queue. `None` means that it has joined the batch, or has nothing to send.
+    /// Reads the task of a queued run, and adds the run to the batch if it fits and has the same request settings as
+    /// `first_task`, the task with which the batch began.
     async fn try_join(
         &self,
         batch: &mut OpenBatch,
         first_task: &Fired,
         namespace: &Arc<str>,
         mut candidate: QueuedRun,
-    ) -> Option<QueuedRun> {
-        if batch.is_full || candidate.batch_kind == BatchKind::None {
-            return Some(candidate);
+    ) -> JoinResult {
+        if batch.is_full || candidate.batch_kind == BatchKind::Unbatchable {
+            return JoinResult::Rejected(candidate);
         }
 
         // An unreadable task is left to the unbatched path, which handles deleted tasks and read errors.
         let run = candidate.run;
         let group = self.0.parts.groups.get(run.group);
         let Some(task) = group.and_then(|group| self.read(&group, run).ok().flatten()) else {
-            candidate.batch_kind = BatchKind::None;
-            return Some(candidate);
+            candidate.batch_kind = BatchKind::Unbatchable;
+            return JoinResult::Rejected(candidate);
         };
 
         // The lowest `batch.max` of any member applies. A task that allows no batches never fits.
@@ -316,25 +327,25 @@ impl Dispatcher {
         if batch.members.len() >= runs_max || task.request_settings() != first_task.request_settings() {
             // Remember which batches suit this task, so that the others need not read it again.
             candidate.batch_kind = task.batch_kind();
-            return Some(candidate);
+            return JoinResult::Rejected(candidate);
         }
 
         // The run must fit both in this request and in the namespace's budget for all its batches in flight.
         let bytes = item_bytes(&task.id, &task.body);
         if !batch.has_room_for(bytes) || !self.0.batch_bytes.lock().try_reserve(namespace, bytes) {
             batch.is_full = true;
-            return Some(candidate);
+            return JoinResult::Rejected(candidate);
         }
         batch.reserved_bytes += bytes;
         batch.runs_max = runs_max;
 
-        // The run is left out if its task has changed or leadership was lost. Its bytes stay reserved until the batch
-        // ends.
+        // Mark the run as started, which fails if its task has changed or leadership was lost. Its bytes stay reserved
+        // until the batch ends either way.
         if let Some(active) = self.activate(run) {
             batch.members.extend(self.prepare_member(active, task).await);
             batch.is_full = batch.members.len() >= runs_max;
         }
-        None
+        JoinResult::Consumed
     }
 
     /// Turns the next due attempt of the run's `task` into a batch member. If there is nothing to send now, hands the

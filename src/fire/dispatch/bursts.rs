@@ -24,6 +24,8 @@ const SCAN_ROWS: usize = 512;
 /// found no run, although a burst that takes one second to send would have about this many runs in the groups read so
 /// far.
 const EXPECTED_RUNS: u64 = 8;
+/// Lets the search for a burst continue however many groups have no runs.
+const NEVER_GIVE_UP: u64 = u64::MAX;
 /// How far before a new task's due second to look for runs that could still be queued ahead of it, in milliseconds.
 const EARLIER_MS: u64 = 3_600_000;
 
@@ -50,19 +52,20 @@ struct Sample {
 
 impl Dispatcher {
     /// Forecasts a burst (runs that come due faster than they can be sent) of one flow within the wall-clock range
-    /// `span_ms`. Reads about `rows_max` stored timers, and extrapolates the rest.
+    /// `span_ms`. Tasks are spread evenly over the Raft groups, so this samples one group after another, up to about
+    /// `rows_max` stored timers, and extrapolates to the cluster.
     ///
-    /// Normally returns the largest burst. `only_slow` asks instead whether the range's runs will be delayed: the
+    /// Normally returns the largest burst. `warns_of_delay` asks instead whether the range's runs will be delayed: the
     /// result is then the last burst, including the earlier runs queued ahead of it. That search may miss a burst that
     /// is sent in less than a second.
     pub async fn burst(
         &self,
         (directory, flow_key): (&Directory, &str),
         span_ms: Range<u64>,
-        (rows_max, only_slow): (usize, bool),
+        (rows_max, warns_of_delay): (usize, bool),
         language: Language,
     ) -> Result<Option<Burst>, StoreError> {
-        let goal = if only_slow {
+        let goal = if warns_of_delay {
             Goal::DelayWarning
         } else {
             Goal::LargestBurst
@@ -70,32 +73,44 @@ impl Dispatcher {
         let search = self.plan_burst_search(flow_key, span_ms, rows_max, goal);
         let mut capacity = self.sending_capacity(directory, flow_key, &search);
 
-        let empty_groups_max = match (goal, capacity.run_ns()) {
-            (Goal::LargestBurst, _) => u64::MAX,
-            (Goal::DelayWarning, Some((ns_per_run, _))) => search.empty_groups_to_rule_out_delay(ns_per_run),
-            // The flow is paused or its speed is unknown, so no delay can be predicted.
-            (Goal::DelayWarning, None) => return Ok(None),
+        let sample = match goal {
+            Goal::LargestBurst => search.sample_span(NEVER_GIVE_UP).await?,
+            Goal::DelayWarning => {
+                let Some((ns_per_run, _bottleneck)) = capacity.run_ns() else {
+                    // The flow is paused or its speed is unknown, so no delay can be predicted.
+                    return Ok(None);
+                };
+                // A burst that causes a delay would show in the first few groups, so give up if those have no runs.
+                let empty_groups_max = search.empty_groups_to_rule_out_delay(ns_per_run);
+                search.sample_span(empty_groups_max).await?
+            }
         };
-        let sample = search.sample_span(empty_groups_max).await?;
         sample.refine_capacity(&mut capacity, directory)?;
 
-        let mut run_counts = sample.scaled(search.cluster_group_count);
+        let mut run_counts = sample.extrapolated_to(search.cluster_group_count);
         if goal == Goal::LargestBurst || run_counts.seconds.is_empty() {
             return Ok(pick(WhichBurst::Largest, flow_key, &run_counts, &capacity, language));
         }
 
-        let earlier_counts = search.sample_earlier().await?.scaled(search.cluster_group_count);
+        let earlier_counts = search
+            .sample_earlier()
+            .await?
+            .extrapolated_to(search.cluster_group_count);
         self.add_earlier_runs(&mut run_counts, earlier_counts, search.span_ms.start);
         Ok(pick(WhichBurst::Last, flow_key, &run_counts, &capacity, language))
     }
 
     /// Chooses the Raft groups in which to count the flow's runs, starting with those that this node leads.
+    ///
+    /// The count reveals bursts: runs that come due faster than they can be sent. The `goal` is either a forecast of
+    /// the largest burst, or a quick warning to a client whose new task would be delayed.
     fn plan_burst_search(&self, flow_key: &str, span_ms: Range<u64>, rows_max: usize, goal: Goal) -> BurstSearch {
         let parts = &self.0.parts;
         let flow = target_of_flow(flow_key);
 
         let mut groups: Vec<Group> = parts.groups.with_tasks().collect();
         groups.sort_by_cached_key(|group| group.leads().is_none());
+        // A node has an entry in `windows` for every group of the cluster, even those that it does not store.
         let cluster_group_count = parts.windows.count();
         let led_group_count = groups.partition_point(|group| group.leads().is_some());
 
@@ -274,8 +289,9 @@ impl Sample {
         Ok(first.batch_max().min(last.batch_max()).unwrap_or(1))
     }
 
-    /// Adds to the sample one Raft group's runs of `flow` that are due within `span_ms`. Reads about `rows_max` timers
-    /// at most, each of which names its flow in `target`.
+    /// Counts one Raft group's runs of `flow` that are due within `span_ms`, by second. The cluster's total is later
+    /// extrapolated from the groups in this sample. Reads about `rows_max` timers at most, each of which names its flow
+    /// in `target`.
     async fn add(
         &mut self,
         group: &Group,
@@ -294,6 +310,7 @@ impl Sample {
             for (at_ms, key, entry) in page.found.iter().take(SCAN_ROWS) {
                 if entry.kind == TimerKind::Fire && entry.target == flow {
                     *runs_by_time.entry(*at_ms).or_default() += 1.0;
+                    // The settings of these two tasks will stand for all, to estimate how fast runs can be sent.
                     self.remember_first_and_last_task(group, *key);
                 }
             }
@@ -342,7 +359,7 @@ impl Sample {
         clippy::cast_sign_loss,
         reason = "the cast saturates, and nothing is negative"
     )]
-    fn scaled(&self, group_count: usize) -> Counted {
+    fn extrapolated_to(&self, group_count: usize) -> Counted {
         let group_count = u32::try_from(group_count).unwrap_or(u32::MAX);
         let factor = f64::from(group_count) / f64::from(self.groups_read.max(1));
         let scale = |(at_ms, runs): (&u64, &f64)| (*at_ms, (runs * factor).round() as u64);

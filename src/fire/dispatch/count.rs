@@ -45,14 +45,14 @@ impl Dispatcher {
         }
         let (waiting, in_flight) = queues.counts(target);
         // Batches take all that waits.
-        let is_saturated = (waiting > 0 || runs > 1 && in_flight > 1) && !queues.is_metered(target);
+        let has_backlog = (waiting > 0 || runs > 1 && in_flight > 1) && !queues.is_metered(target);
         drop(queues);
         if !matches!(answer, TargetAnswer::None { .. }) {
             let response = Responded {
                 began,
                 took,
                 runs,
-                is_saturated,
+                has_backlog,
                 connect_limit: learned.connect_limit,
             };
             self.0

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::dispatch::batch::QueuedRun;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::queues::FlowOwner;
-use crate::window::{Next, Window};
+use crate::window::Next;
 use crate::windows::GroupWindow;
 use xcron_cluster::raft::Group;
 use xcron_core::apply::View;
@@ -26,12 +26,16 @@ struct FlowFacts {
 }
 
 impl Dispatcher {
-    /// Queues due runs of any Raft groups for sending, and starts as many as the limits allow. Each run joins the queue
-    /// of the [`Target`] that it is paired with, which replaces its own. A store error stops the node.
+    /// Queues due runs of any Raft groups for sending, and starts as many as the limits allow. The caller chooses each
+    /// run's queue by pairing the run with that queue's key. A store error stops the node.
     pub fn queue(&self, runs: impl Iterator<Item = (Target, Queued)>) {
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
-        for (target, run) in runs {
-            by_group.entry(run.group).or_default().push(Queued { target, ..run });
+        for (queue_key, run) in runs {
+            // A run remembers its queue in `target`, so that it can free its permit there when it ends.
+            by_group.entry(run.group).or_default().push(Queued {
+                target: queue_key,
+                ..run
+            });
         }
 
         for (id, runs) in by_group {
@@ -40,7 +44,8 @@ impl Dispatcher {
             let Some(group) = self.0.parts.groups.get(id) else {
                 continue;
             };
-            if let Err(fault) = self.queue_of(&group, runs) {
+            let enqueued = self.queue_of(&group, runs);
+            if let Err(fault) = enqueued {
                 self.0.parts.failure.report(fault.to_string());
             }
         }
@@ -53,7 +58,7 @@ impl Dispatcher {
     }
 
     /// Queues due runs of one Raft group for sending, and starts as many as the limits allow. Each run comes with the
-    /// time at which it became due, and joins the queue of its flow (a set of tasks that share limits).
+    /// time at which it became due. Its `target` is the key of its flow: a set of tasks that share a queue and limits.
     pub(crate) fn queue_due(&self, group: &Group, runs: impl Iterator<Item = (Queued, u64)>) -> Result<(), StoreError> {
         let mut runs: Vec<_> = runs.map(|(run, due_ms)| QueuedRun::new(run, due_ms)).collect();
         // The window holds the group's next timers in memory, and counts each run as taken until it is released.
@@ -80,7 +85,7 @@ impl Dispatcher {
         }
         runs.retain(|queued| !deleted.contains(&queued.run));
 
-        let flows_over_limit = admit_flows(window, &flows);
+        let flows_over_limit = count_flows_and_list_excess(window, &flows);
         self.push(&runs, &flows);
         self.start_allowed();
 
@@ -90,9 +95,7 @@ impl Dispatcher {
             let is_of_group = |queued: &QueuedRun| queued.run.group == group.id();
             let unstarted = self.0.queues.lock().withdraw(flow, is_of_group);
             for QueuedRun { run, .. } in unstarted {
-                let schedule_reload = |window: &mut Window| window.drop_waiting(&run.ticket(), namespace);
-                window.with(schedule_reload);
-                release_unstarted(window, &run, now_ms);
+                drop_until_reloaded(window, &run, namespace, now_ms);
             }
         }
 
@@ -115,7 +118,8 @@ impl Dispatcher {
         })
     }
 
-    /// Appends each run to the queue of its flow. `flows` must have an entry for each of those flows.
+    /// Appends each run to the queue of its flow (a set of tasks that share limits), whose key is the run's `target`.
+    /// `flows` must have an entry for each of those flows.
     fn push(&self, runs: &[QueuedRun], flows: &BTreeMap<Target, FlowFacts>) {
         let mut queues = self.0.queues.lock();
         let mut throttled = 0;
@@ -125,10 +129,12 @@ impl Dispatcher {
             let facts = &flows[&flow];
             queues.push_for(flow, &facts.owner, queued);
 
+            // Each handler of an application's timers has its own flow, under a parent whose limits they all share.
             if let Some(parent_flow) = facts.parent_flow {
                 queues.inherit_limits(flow, parent_flow);
             }
-            if queues.needs_permit(flow) {
+            let waits_for_limiter = queues.needs_permit(flow);
+            if waits_for_limiter {
                 throttled += 1;
             }
         }
@@ -147,7 +153,10 @@ impl Dispatcher {
 
 /// Counts each flow towards its namespace's limit on flows in the window. Returns those beyond the limit, each with its
 /// namespace.
-fn admit_flows<'f>(window: &GroupWindow, flows: &'f BTreeMap<Target, FlowFacts>) -> Vec<(Target, &'f Arc<str>)> {
+fn count_flows_and_list_excess<'f>(
+    window: &GroupWindow,
+    flows: &'f BTreeMap<Target, FlowFacts>,
+) -> Vec<(Target, &'f Arc<str>)> {
     let mut over_limit = Vec::new();
     window.with(|window| {
         for (flow, facts) in flows {
@@ -164,9 +173,17 @@ fn release_unstarted(window: &GroupWindow, run: &Queued, now_ms: u64) {
     window.released(&run.ticket(), Next::Nothing, now_ms);
 }
 
-/// Reads the run's task to describe its flow (the tasks with which it shares a queue). The flow's requests count
-/// towards the fair shares of a namespace and a host, and may also obey the limits of a parent flow. Returns `None` if
-/// the task was deleted.
+/// Drops a run from memory, and has the window read it from disk again later.
+fn drop_until_reloaded(window: &GroupWindow, run: &Queued, namespace: &Arc<str>, now_ms: u64) {
+    window.with(|window| window.drop_waiting(&run.ticket(), namespace));
+    release_unstarted(window, run, now_ms);
+}
+
+/// Reads the run's task to describe its flow: the tasks that share the queue with the key `run.target`. Returns `None`
+/// if the task was deleted.
+///
+/// The flow's namespace and host are needed because the node divides its concurrent requests fairly among those. A flow
+/// named `timers-HASH:HANDLER` also obeys the limits of its parent, `timers-HASH`.
 fn read_facts(group: &Group, run: &Queued) -> Result<Option<FlowFacts>, StoreError> {
     let Some(task) = group.store().task(run.key)? else {
         return Ok(None);

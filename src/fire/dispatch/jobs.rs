@@ -30,23 +30,26 @@ impl Dispatcher {
         attempt: DueAttempt,
         now_ms: u64,
     ) -> Option<Box<ReportTo>> {
-        let terms = task.job?;
-        let run_key = attempt.fire;
+        let time_limits = task.job?;
+        let task_key = run.key;
+        let run_within_task = attempt.fire;
         // A run's id is derived from a revision of its task, and can survive later edits.
-        let edits_since_run_id = task.state.revision - task.state.id_revision(run_key);
+        let edits_since_run_id = task.state.revision - task.state.id_revision(run_within_task);
 
         // The ticket is signed into the report URL, so that a report identifies its attempt.
         let ticket = JobTicket {
-            key: run.key,
+            key: task_key,
             revision: task.state.revision,
             edits: edits_since_run_id,
-            fire: run_key,
+            fire: run_within_task,
             attempt: attempt.attempt,
+            // A report may arrive before the job's start is recorded, and must then advance the schedule itself: from
+            // the due time `expected_ms`, past any `skipped` ones, to `next_due_ms`.
             expected_ms: attempt.expected_ms,
             skipped: attempt.skipped,
             next_due_ms: attempt.next_due_ms,
-            terms,
-            expire_ms: now_ms.saturating_add(task.timeout_ms + terms.timeout_ms + REPORT_LATE_MS_MAX),
+            terms: time_limits,
+            expire_ms: now_ms.saturating_add(task.timeout_ms + time_limits.timeout_ms + REPORT_LATE_MS_MAX),
         };
 
         // Any node may receive the report, and older releases cannot read a token that contains the namespace.
@@ -141,6 +144,22 @@ impl Dispatcher {
             );
         }
     }
+
+    /// Publishes the outcomes that a job's report has recorded at `at_ms`: the missed due times that its run replaces,
+    /// and the run's own outcome if it has an `end_reason`.
+    fn publish_skips_and_outcome(&self, group: &Group, ticket: &JobTicket, at_ms: u64, end_reason: Option<Reason>) {
+        if self.0.events.is_heard() {
+            let first_skipped_ms = ticket.expected_ms;
+            self.tell(group, (ticket.key, ticket.fire), first_skipped_ms, (at_ms, end_reason));
+        }
+    }
+
+    /// Publishes the run's outcome to any event subscribers, if the run has ended at `at_ms` for `end_reason`.
+    fn publish_outcome(&self, group: &Group, task: TaskKey, run: FireKey, at_ms: u64, end_reason: Option<Reason>) {
+        if self.0.events.is_heard() {
+            self.tell(group, (task, run), run.due_ms, (at_ms, end_reason));
+        }
+    }
 }
 
 impl JobHost for Dispatcher {
@@ -186,23 +205,11 @@ impl JobHost for Dispatcher {
 
     /// Follows up on a committed job operation: frees live output, counts failures, and publishes the run's events.
     fn recorded(&self, group: &Group, op: &JobOp) {
-        // A run may replace missed due times, from `first_skipped_ms` up to its own. This publishes those as skipped,
-        // and the run's own outcome, successful or not, if it has an `end_reason`.
-        let publish = |task_key, run, first_skipped_ms, at_ms, end_reason| {
-            let has_subscribers = self.0.events.is_heard();
-            if has_subscribers {
-                self.tell(group, (task_key, run), first_skipped_ms, (at_ms, end_reason));
-            }
-        };
-        let publish_without_skips = |task_key, run: FireKey, at_ms, end_reason| {
-            publish(task_key, run, run.due_ms, at_ms, end_reason);
-        };
-
         match op {
-            // If the receiver's 202 was not recorded yet, this heartbeat has recorded the job's acceptance, and with it
-            // the skipping of earlier due times. So publish the task's events here too.
+            // A heartbeat can overtake the receiver's 202 response. The heartbeat then records the job's start, which
+            // skips the missed due times that the run replaces.
             JobOp::Heartbeat { ticket, report } if skips_due_times(ticket) => {
-                publish(ticket.key, ticket.fire, ticket.expected_ms, report.at_ms, None);
+                self.publish_skips_and_outcome(group, ticket, report.at_ms, None);
             }
             JobOp::Finish { ticket, report, ending } => {
                 self.0.live_outputs.forget(ticket.key, ticket.fire);
@@ -212,7 +219,7 @@ impl JobHost for Dispatcher {
                     let will_rerun = ending.retry_ms.is_some();
                     self.note_failed(group, ticket.key, ticket.fire, Reason::JobFailed, will_rerun);
                 }
-                publish(ticket.key, ticket.fire, ticket.expected_ms, report.at_ms, reason);
+                self.publish_skips_and_outcome(group, ticket, report.at_ms, reason);
             }
             JobOp::TimeOut {
                 job,
@@ -224,19 +231,20 @@ impl JobHost for Dispatcher {
 
                 let will_rerun = ending.retry_ms.is_some();
                 self.note_failed(group, job.key, job.fire, *reason, will_rerun);
-                publish_without_skips(job.key, job.fire, *at_ms, Some(*reason));
+                self.publish_outcome(group, job.key, job.fire, *at_ms, Some(*reason));
             }
             JobOp::Cancel { key, fires, stamp, .. } => {
                 for fire in fires {
                     self.0.live_outputs.forget(*key, *fire);
-                    publish_without_skips(*key, *fire, stamp.at_ms, Some(Reason::Cancelled));
+                    self.publish_outcome(group, *key, *fire, stamp.at_ms, Some(Reason::Cancelled));
                 }
             }
             // A report that arrived late may have ended a run that was waiting to be rerun, so publish the run's
             // events.
             JobOp::Late { key, attempt, report } => {
-                publish_without_skips(*key, attempt.fire, report.at_ms, reason_of(report));
+                self.publish_outcome(group, *key, attempt.fire, report.at_ms, reason_of(report));
             }
+            // These end no run. The events of `Accept`, the 202 response, are published where attempts are recorded.
             JobOp::Accept { .. } | JobOp::Heartbeat { .. } | JobOp::Extend { .. } => {}
         }
     }

@@ -18,7 +18,8 @@ use crate::outbox::TICK;
 use crate::window::Next;
 use xcron_cluster::raft::{FireGuard, Group};
 use xcron_core::apply::{DueEntry, TimerKind};
-use xcron_core::op::EncodedOps;
+use xcron_core::op::{EncodedOps, Reply};
+use xcron_types::id::GroupId;
 
 /// The time in `NextStep::Defer` that makes a task due again without any delay.
 pub(super) const AT_ONCE: u64 = 0;
@@ -47,6 +48,13 @@ pub(super) struct PendingOutcome {
     record: Settled,
     next_step: NextStep,
     _at_most_once_guard: Option<FireGuard>,
+}
+
+impl PendingOutcome {
+    /// One operation records the attempt. A second may park the run, that is, list it for an early retry.
+    fn log_operation_count(&self) -> usize {
+        1 + usize::from(self.record.parked.is_some())
+    }
 }
 
 impl Dispatcher {
@@ -89,12 +97,12 @@ impl Dispatcher {
             return;
         };
 
-        let run = active.run;
-        let ended_ms = record.settle.at_ms;
+        let group = active.run.group;
         let outcome = PendingOutcome {
             active,
             record,
             next_step: report.next_step,
+            // An at-most-once run cannot be repeated, so this guard makes a stopping node wait for the write.
             _at_most_once_guard: report.claim,
         };
 
@@ -102,32 +110,43 @@ impl Dispatcher {
         let mut outbox = self.0.outbox.lock();
         if report.may_wait && pressure > Pressure::Calm && outbox.has_room() {
             let has_backlog = pressure == Pressure::Backlog;
-            // Let the scheduler hand out the flow's next run meanwhile. With a backlog, it waits until it can hand out
-            // many at once.
-            let window = parts.windows.of(run.group);
-            window.set_aside(&run.ticket(), has_backlog, ended_ms);
+            self.make_room_for_next_run(&outcome, has_backlog);
 
-            let needs_writer = outbox.hold(run.group, outcome, has_backlog, parts.clock.monotonic());
+            let needs_writer = outbox.push_delayed(group, outcome, has_backlog, parts.clock.monotonic());
             if needs_writer {
-                tokio::spawn(self.clone().write_held());
+                tokio::spawn(self.clone().write_delayed());
             }
-            return;
+        } else {
+            let needs_writer = outbox.push_immediate(group, outcome);
+            if needs_writer {
+                self.spawn_immediate_writer(group);
+            }
         }
+    }
 
-        // Outcomes that arrive before the writer starts share its log entry.
-        let needs_writer = outbox.push(run.group, outcome);
-        if needs_writer {
-            let dispatcher = self.clone();
-            tokio::spawn(async move {
-                let ready = dispatcher.0.outbox.lock().take_ready(run.group);
-                dispatcher.write(ready).await;
-            });
-        }
+    /// Tells the in-memory schedule of the run's group that the request has ended, so that another run can take its
+    /// place in the queue. The task itself stays busy until its outcome is written. With a backlog, the queue is
+    /// refilled only once it has room for many runs.
+    fn make_room_for_next_run(&self, outcome: &PendingOutcome, has_backlog: bool) {
+        let run = outcome.active.run;
+        let ended_ms = outcome.record.settle.at_ms;
+        let window = self.0.parts.windows.of(run.group);
+        window.set_aside(&run.ticket(), has_backlog, ended_ms);
+    }
+
+    /// Writes the group's outcomes that may not be delayed. All that arrive before the writer starts are written
+    /// together.
+    fn spawn_immediate_writer(&self, group: GroupId) {
+        let dispatcher = self.clone();
+        tokio::spawn(async move {
+            let ready = dispatcher.0.outbox.lock().take_ready(group);
+            dispatcher.write(ready).await;
+        });
     }
 
     /// Writes the run outcomes that were held back during a burst to the Raft log, as the outbox (their buffer)
     /// releases them. Returns when none are left.
-    async fn write_held(self) {
+    async fn write_delayed(self) {
         let mut tick = pin!(tokio::time::sleep(TICK));
         loop {
             // Wake at each tick, and whenever a finished write makes room for another.
@@ -135,6 +154,7 @@ impl Dispatcher {
                 biased;
                 () = &mut tick => {
                     tick.set(tokio::time::sleep(TICK));
+                    // A client, a leadership transfer or shutdown may be waiting for some of the outcomes.
                     self.expedite_awaited_outcomes();
                 }
                 () = self.0.written.notified() => {}
@@ -152,7 +172,7 @@ impl Dispatcher {
                 });
             }
 
-            if !outbox.keep_ticking_unless_empty() {
+            if outbox.stop_ticking_if_empty() {
                 return;
             }
         }
@@ -164,7 +184,7 @@ impl Dispatcher {
         let groups: Vec<Group> = {
             let outbox = self.0.outbox.lock();
             outbox
-                .groups()
+                .oldest_of_each_group()
                 .map(|(_, outcome)| outcome.active.group.clone())
                 .collect()
         };
@@ -174,13 +194,14 @@ impl Dispatcher {
         for group in &groups {
             // A client that waits for an outcome sets a flag on the group's in-memory schedule, its window.
             let has_waiting_client = self.0.parts.windows.of(group.id()).take_awaited();
+            // A leader may not start runs while it transfers its leadership, or after its lease has expired.
             let may_lose_leadership = || !group.may_fire();
             if has_waiting_client || is_stopping || may_lose_leadership() {
                 awaited.push(group.id());
             }
         }
 
-        self.0.outbox.lock().tick(awaited.into_iter());
+        self.0.outbox.lock().tick_and_expedite(awaited.into_iter());
     }
 
     /// Writes run outcomes of one Raft group to its log, publishes them to event subscribers, and hands their tasks
@@ -192,7 +213,7 @@ impl Dispatcher {
             // Responses are left out while some node's release cannot read them.
             let may_store_responses = self.0.parts.nodes.may_record(&group);
 
-            // Fill one log entry with outcomes from the same term of leadership.
+            // Fill one log entry with outcomes from the same term of leadership. The first always fits.
             let mut ops = EncodedOps::default();
             let mut outcomes_in_entry = 0;
             for outcome in &outcomes {
@@ -209,19 +230,24 @@ impl Dispatcher {
             let now_ms = self.0.parts.trusted_clock.best_ms();
             let mut reply_index = 0;
             for outcome in outcomes.drain(..outcomes_in_entry) {
+                let operation_count = outcome.log_operation_count();
                 let next_step = if let Some(replies) = &replies {
-                    self.note_reply(outcome.active.run, replies[reply_index]);
-                    self.tell_settled(&group, &outcome.record);
+                    self.check_reply_and_publish(&group, &outcome, replies[reply_index]);
                     outcome.next_step
                 } else {
                     NextStep::Requeue
                 };
 
-                // Parking a run is a second operation, with a reply of its own.
-                reply_index += 1 + usize::from(outcome.record.parked.is_some());
+                reply_index += operation_count;
                 self.release(outcome.active, next_step, now_ms);
             }
         }
+    }
+
+    /// Notes whether the state machine has accepted a committed outcome, and publishes the run's events to subscribers.
+    fn check_reply_and_publish(&self, group: &Group, outcome: &PendingOutcome, reply: Reply) {
+        self.note_reply(outcome.active.run, reply);
+        self.tell_settled(group, &outcome.record);
     }
 
     /// Returns the task to its Raft group's window (its in-memory timers). Translates the dispatcher's `next_step` into
@@ -230,6 +256,7 @@ impl Dispatcher {
         let run = active.run;
         let target = run.target;
         let is_result_notification = run.is_result;
+        // The timer only makes the dispatcher read the task again, so `Retry` serves for first attempts too.
         let kind = if is_result_notification {
             TimerKind::Result
         } else {
@@ -238,20 +265,23 @@ impl Dispatcher {
 
         let next_timer = match next_step {
             NextStep::Nothing => Next::Nothing,
-            NextStep::PutBack(entries) => Next::PutBack(entries),
+            // Nothing was due yet, so the task waits for its own timers again.
+            NextStep::PutBack(stored_timers) => Next::PutBack(stored_timers),
             // The task must be due at once, because only a due task wakes its group's loop.
             NextStep::Defer(AT_ONCE) => Next::Defer(now_ms, DueEntry { kind, target }),
+            // Wait at least a millisecond, so that a time in the past cannot cause a busy loop.
             NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
+            // The task could not proceed, or its receiver was busy: try again after a fixed pause.
             NextStep::Requeue | NextStep::Busy => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
         };
 
         let window = self.0.parts.windows.of(run.group);
         window.released(&run.ticket(), next_timer, now_ms);
-        self.stop_counting(active);
+        self.deactivate(active);
     }
 
     /// Stops counting a run as active, so that a shutdown or a leadership transfer no longer waits for it.
-    pub(super) fn stop_counting(&self, active: ActiveRun) {
+    pub(super) fn deactivate(&self, active: ActiveRun) {
         drop(active);
         if self.0.active.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.0.became_idle.notify_waiters();

@@ -33,25 +33,27 @@ impl Dispatcher {
     /// Builds the inputs for the adaptive limit on concurrent requests to a host: the attempt's priority, and which
     /// responses mean that the receiver is overloaded.
     ///
-    /// Several flows (queues of runs) may share the host. A `flow` with few requests in flight gets priority, so that
+    /// Several flows (queues of runs) may share the host. A flow with few requests in flight gets priority, so that
     /// it does not wait behind another's burst, unless its receiver has stopped responding.
-    pub(super) fn pacing(&self, flow: Target, task: &Fired) -> Pacing {
-        let overload_responses = self.busy_rule(flow, task);
+    pub(super) fn pacing(&self, flow_key: Target, task: &Fired) -> Pacing {
+        let overload_responses = self.busy_rule(flow_key, task);
 
         let queues = self.0.queues.lock();
-        let precedence = if queues.has_own_concurrency_limit(flow) {
+        let precedence = if queues.has_own_concurrency_limit(flow_key) {
             Precedence::Exempt
         } else {
-            let (_, in_flight) = queues.counts(flow);
-            if in_flight <= QUIET_FLOW_MAX && !queues.is_silent(flow) {
+            let (_, in_flight) = queues.counts(flow_key);
+            if in_flight <= QUIET_FLOW_MAX && !queues.is_silent(flow_key) {
                 Precedence::Priority
             } else {
                 Precedence::Normal
             }
         };
 
-        let mut pacing = Pacing::new(precedence, self.0.sending_nodes.load(Ordering::Relaxed));
-        pacing.flow = flow;
+        // The nodes divide the initial limit, so that a cluster starts no more requests than a single node would.
+        let sending_nodes = self.0.sending_nodes.load(Ordering::Relaxed);
+        let mut pacing = Pacing::new(precedence, sending_nodes);
+        pacing.flow = flow_key;
         pacing.busy = overload_responses;
         pacing
     }

@@ -7,7 +7,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Ended, Fired};
 use crate::recovery::{ROUND_INTERVAL_MS, Reception};
 use xcron_core::features::recovery::{park, route_of};
-use xcron_core::op::{AttemptResult, FireRef, Settle};
+use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::task::parked::{ParkedRun, is_unavailable, position_of};
 use xcron_storage::store::StoreError;
 
@@ -23,7 +23,7 @@ impl Dispatcher {
     pub(super) fn note_attempt_and_park(
         &self,
         task: &Fired,
-        ended: Ended,
+        attempt: Ended,
         record: &mut Settle,
     ) -> Option<Box<ParkedRun>> {
         if !task.retry.is_persistent() {
@@ -38,19 +38,18 @@ impl Dispatcher {
         };
         // A route groups the runs that probably recover together, and the position orders them by due time.
         let route = route_of(task.id.namespace(), &task.state, &task.url);
-        let FireRef {
-            key: task_key,
-            fire: run_key,
-            ..
-        } = record.of;
+        let attempted_run = &record.of;
+        let task_key = attempted_run.key;
+        let run_key = attempted_run.fire;
         let position = position_of(task_key, run_key);
         let was_parked = task.state.tracking.parked.iter().any(|run| run.fire == run_key);
         let has_second_chance = self.0.recovery.note_attempt(route, position, reception, was_parked);
 
-        let retry_delay_ms_min = ended.answer.persistent_rest_ms(ended.elapsed_ms);
-        let not_before_ms = ended.at_ms + retry_delay_ms_min;
+        // Even an early retry respects `Retry-After`, and gives a receiver that has timed out a pause.
+        let retry_delay_ms_min = attempt.answer.persistent_rest_ms(attempt.elapsed_ms);
+        let not_before_ms = attempt.at_ms + retry_delay_ms_min;
         if has_second_chance && let AttemptResult::Retry { at_ms } = &mut record.result {
-            let second_chance_ms = not_before_ms.max(ended.at_ms + SECOND_CHANCE_MS);
+            let second_chance_ms = not_before_ms.max(attempt.at_ms + SECOND_CHANCE_MS);
             *at_ms = second_chance_ms.min(*at_ms);
         }
 
@@ -92,11 +91,12 @@ impl Dispatcher {
         }
     }
 
-    /// Takes one step of recovery during an advance of the test clock that began at `advance_began_ms`. Returns the
-    /// time of the next step, which is the present time if runs may have been woken.
+    /// Takes one step towards retrying parked runs (failed runs whose next retry is far away) early, during an advance
+    /// of the test clock that began at `advance_began_ms`. A step either wakes a wave of runs whose receiver works
+    /// again, or starts a round that probes the failing receivers.
     ///
-    /// A step either wakes a wave of runs whose receiver works again, or starts a round that probes the failing
-    /// receivers. `None` means that no step is needed: no run is parked, or this node may not start attempts.
+    /// Returns the time of the next step, which is the present time if runs may have been woken. `None` means that no
+    /// step is needed: no run is parked, or this node may not start attempts.
     pub(crate) async fn recover_now(&self, advance_began_ms: u64) -> Result<Option<u64>, StoreError> {
         let Some(now_ms) = self.now_ms_if_runs_may_start() else {
             return Ok(None);
@@ -104,7 +104,7 @@ impl Dispatcher {
         if self.wake_waves(now_ms).await? {
             return Ok(Some(now_ms));
         }
-        let Some(last_round_ms) = self.0.recovery.last_round_ms().await? else {
+        let Some(last_round_ms) = self.0.recovery.last_round_ms_if_any_parked().await? else {
             return Ok(None);
         };
 

@@ -21,7 +21,7 @@ const SCAN_ROWS: usize = 4_096;
 const KEPT_MS: u64 = 60_000;
 /// How long after its due time a task that did not fit in the cache may still be prefetched, in milliseconds.
 const RESUMABLE_MS: u64 = KEPT_MS / 2;
-const SWEEP_EVERY: Duration = Duration::from_secs(10);
+const EXPIRE_EVERY: Duration = Duration::from_secs(10);
 /// Interval between prefetch rounds while some tasks do not fit in the cache.
 const RESUME_INTERVAL: Duration = Duration::from_millis(250);
 const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
@@ -32,16 +32,16 @@ struct ResumePoint {
     namespace: String,
     /// The time after which prefetching no longer resumes from this position. A burst that has freed no cache space by
     /// then is sent too slowly to benefit from prefetching.
-    until_ms: u64,
+    give_up_ms: u64,
 }
 
-/// State of one prefetch round for one group.
-struct PrefetchRound {
+/// The loading of one Raft group's tasks that are due between `now_ms` and `to_ms`.
+struct GroupPrefetch {
     group: Group,
     now_ms: u64,
     to_ms: u64,
     bytes_max: usize,
-    unfetched_timers: Option<ToPrepare>,
+    new_timers: Option<ToPrepare>,
     resume_point: Option<ResumePoint>,
     /// The namespace that each flow belongs to.
     flow_namespaces: BTreeMap<Target, String>,
@@ -54,7 +54,7 @@ impl Dispatcher {
         let parts = &self.0.parts;
         // The groups whose tasks did not all fit in the cache. They are tried again sooner, as sent runs free up space.
         let mut resume_points = BTreeMap::<GroupId, ResumePoint>::new();
-        let mut evicted_at = parts.clock.monotonic();
+        let mut expired_at = parts.clock.monotonic();
 
         loop {
             let next_second = until_next_second(parts.clock.as_ref());
@@ -65,28 +65,28 @@ impl Dispatcher {
             };
             tokio::time::sleep(pause).await;
 
-            if parts.clock.monotonic() >= evicted_at + SWEEP_EVERY {
-                evicted_at = parts.clock.monotonic();
+            if parts.clock.monotonic() >= expired_at + EXPIRE_EVERY {
+                expired_at = parts.clock.monotonic();
                 for group in parts.groups.with_tasks() {
                     group.store().expire_prepared(parts.trusted_clock.best_ms());
                 }
             }
 
-            let rounds = self.plan_rounds(std::mem::take(&mut resume_points));
-            if rounds.is_empty() {
+            let prefetches = self.plan_prefetches(std::mem::take(&mut resume_points));
+            if prefetches.is_empty() {
                 continue;
             }
 
-            match parts.groups.blocking().run(move || run_rounds(rounds)).await {
+            match parts.groups.blocking().run(move || run_prefetches(prefetches)).await {
                 Ok(unfinished) => resume_points = unfinished,
                 Err(fault) => return parts.failure.report(fault.to_string()),
             }
         }
     }
 
-    /// Plans which tasks to load into the cache before they are due: one round for each Raft group that may have new
-    /// tasks to load, or has an entry in `resume_points` because the cache was full.
-    fn plan_rounds(&self, mut resume_points: BTreeMap<GroupId, ResumePoint>) -> Vec<PrefetchRound> {
+    /// Plans which tasks to load into the cache before they are due. Covers each Raft group that may have new tasks to
+    /// load, or has an entry in `resume_points` because the cache was full.
+    fn plan_prefetches(&self, mut resume_points: BTreeMap<GroupId, ResumePoint>) -> Vec<GroupPrefetch> {
         let parts = &self.0.parts;
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
             return Vec::new();
@@ -97,41 +97,45 @@ impl Dispatcher {
         }
         let to_ms = now_ms + prefetch_ahead_ms;
 
-        let mut rounds = Vec::new();
+        let mut prefetches = Vec::new();
         for group in parts.groups.with_tasks() {
+            // Only a group's leader holds its timers in memory. They yield the part of the range that is still to be
+            // prefetched, or `None` if nothing is due in it.
             let timers = parts.windows.of(group.id());
-            let Some(unfetched_timers) = timers.with(|timers| timers.begin_prepare(now_ms, to_ms)) else {
-                // This node does not lead the group.
-                continue;
-            };
+            let if_leader = timers.with(|timers| timers.begin_prepare(now_ms, to_ms));
+            let Some(new_timers) = if_leader else { continue };
 
             let resume_point = resume_points
                 .remove(&group.id())
-                .filter(|point| now_ms < point.until_ms);
-            let may_have_new_tasks = unfetched_timers.is_some();
+                .filter(|point| now_ms < point.give_up_ms);
+            let may_have_new_tasks = new_timers.is_some();
             if may_have_new_tasks || resume_point.is_some() {
-                rounds.push(PrefetchRound {
+                prefetches.push(GroupPrefetch {
                     group,
                     now_ms,
                     to_ms,
                     bytes_max: self.0.prepared_bytes_max,
-                    unfetched_timers,
+                    new_timers,
                     resume_point,
                     flow_namespaces: BTreeMap::new(),
                 });
             }
         }
-        rounds
+        prefetches
     }
 }
 
-/// Runs the rounds with blocking disk reads. Returns where to resume in each group whose tasks did not all fit.
-fn run_rounds(rounds: Vec<PrefetchRound>) -> Result<BTreeMap<GroupId, ResumePoint>, StoreError> {
-    rounds.into_iter().filter_map(|round| round.run().transpose()).collect()
+/// Prefetches with blocking disk reads. Returns where to resume in each group whose tasks did not all fit.
+fn run_prefetches(prefetches: Vec<GroupPrefetch>) -> Result<BTreeMap<GroupId, ResumePoint>, StoreError> {
+    prefetches
+        .into_iter()
+        .filter_map(|prefetch| prefetch.run().transpose())
+        .collect()
 }
 
-impl PrefetchRound {
-    /// Runs the prefetch round with blocking disk reads. Returns where to resume if some tasks did not fit.
+impl GroupPrefetch {
+    /// Loads the group's upcoming tasks into the cache, with blocking disk reads. Returns where to resume if some tasks
+    /// did not fit, which the `prefetch_` methods note in `self.resume_point`.
     fn run(mut self) -> Result<Option<(GroupId, ResumePoint)>, StoreError> {
         // Resume an interrupted prefetch only when half of the namespace's cache space is free. Reading many tasks at
         // once is cheaper, because their rows share storage blocks.
@@ -143,8 +147,9 @@ impl PrefetchRound {
             }
         }
 
-        // Load the timers that were added to the range of earlier rounds, and then the range that is new.
-        if let Some(ToPrepare { from_ms, mut added }) = self.unfetched_timers.take() {
+        // Each prefetch looks a little further ahead, and the previous ones have covered the due times up to `from_ms`.
+        // Load the timers that have since been `added` before that time, and then all from that time on.
+        if let Some(ToPrepare { from_ms, mut added }) = self.new_timers.take() {
             added.retain(|(at_ms, ..)| *at_ms > self.now_ms);
             added.sort_unstable_by_key(|(at_ms, key, _)| (*at_ms, *key));
 
@@ -204,6 +209,7 @@ impl PrefetchRound {
     /// Loads the tasks of the sorted timer `entries` into the cache, as far as each namespace's share of it allows.
     /// Sets the resume point if a task does not fit. Returns whether any task was loaded.
     fn prefetch_entries(&mut self, entries: &[Due], only_namespace: Option<&str>) -> Result<bool, StoreError> {
+        // A timer names only its task's flow (the queue that its runs join), and each flow belongs to one namespace.
         self.learn_flow_namespaces(entries)?;
 
         let mut has_loaded = false;
@@ -227,7 +233,8 @@ impl PrefetchRound {
                 self.resume_point = Some(ResumePoint {
                     from: (due_ms, key),
                     namespace: namespace.to_owned(),
-                    until_ms: due_ms.max(self.now_ms).saturating_add(RESUMABLE_MS),
+                    // A burst that has freed no cache space by then is too slow to benefit from prefetching.
+                    give_up_ms: due_ms.max(self.now_ms).saturating_add(RESUMABLE_MS),
                 });
             }
         }

@@ -76,11 +76,12 @@ impl Dispatcher {
 
         // Placeholders and periods are computed from the whole task. Other tasks are spared the copy.
         let needs_whole_task = stored.definition.callback.is_template() || state.ledger.is_some();
-        let template = needs_whole_task.then(|| Box::new(stored.clone()));
+        let whole_task = needs_whole_task.then(|| Box::new(stored.clone()));
 
         let definition = stored.definition;
         let callback = &definition.callback;
-        let response_rules = Reading::of(callback, parts.capture);
+        let responses_kept_by_default = parts.capture;
+        let response_rules = Reading::of(callback, responses_kept_by_default);
         let content_type = if callback.body.is_empty() {
             None
         } else {
@@ -105,20 +106,21 @@ impl Dispatcher {
             body: Bytes::from(definition.callback.body),
             timeout_ms: definition.callback.timeout_ms,
             success: definition.callback.success,
+            // If the task repeats after a short fixed delay, the default backoff is capped at about that delay.
             retry: definition
                 .retry
                 .unwrap_or_else(|| parts.retry.for_fixed_delay(definition.schedule.fixed_delay_ms())),
             at_most_once: definition.delivery == Delivery::AtMostOnce,
             sign_with: definition.callback.sign_with.map(Into::into),
             on_result: definition.callback.on_result.map(|on_result| on_result.url.into()),
-            template,
+            template: whole_task,
             state,
         }))
     }
 
     /// Adds the periods (days, weeks or months to process) that have come due to the task's ledger, its record of which
     /// periods are done. Returns the step to take instead of an attempt, or `None` if the ledger needs no change.
-    async fn open_periods(&self, group: &Group, task: &Fired, now_ms: u64) -> Option<Step> {
+    async fn record_due_periods(&self, group: &Group, task: &Fired, now_ms: u64) -> Option<Step> {
         // After a restore from a backup, the old cluster may already have run some periods.
         let Ok(restore_marker) = RestoredLedgers::read(group.store().as_ref()) else {
             return Some(Step::retry_later());
@@ -135,6 +137,7 @@ impl Dispatcher {
             let permit = self.searches().turn(namespace).await;
             permit.run(move || open_due_periods(&stored, &state)).await?
         } else {
+            // Try on this thread first, and move to the blocking thread only if the search takes long.
             let input = (stored, &task.state);
             self.searches().patiently(namespace, input, open_due_periods).await?
         };
@@ -156,7 +159,8 @@ impl Dispatcher {
             return Step::SendNothing(AttemptReport::default());
         };
 
-        // Bring the task's state up to date before a run. A result notification does not depend on it. These paths are
+        // Bring the task's state up to date before a run. An update that has changed the state, or must be tried again,
+        // returns the step to take instead of an attempt. A result notification needs none of this. These paths are
         // rare, so their futures are boxed.
         if !run.is_result {
             if let Some(claim) = task.state.claimed() {
@@ -166,15 +170,17 @@ impl Dispatcher {
             }
 
             if task.state.extract.calendar.is_some()
-                && let Some(step) = Box::pin(self.follow_calendar(group, run, task, now_ms)).await
+                && let Some(step) = Box::pin(self.apply_calendar_changes(group, run, task, now_ms)).await
             {
                 return step;
             }
-            if task.state.pause.is_some() && Box::pin(self.resume(group, run, task, now_ms)).await {
+            // `resume` does nothing until the pause has reached its end time.
+            let has_resumed = task.state.pause.is_some() && Box::pin(self.resume(group, run, task, now_ms)).await;
+            if has_resumed {
                 return Step::ReloadTask;
             }
             if task.state.ledger.is_some()
-                && let Some(step) = Box::pin(self.open_periods(group, task, now_ms)).await
+                && let Some(step) = Box::pin(self.record_due_periods(group, task, now_ms)).await
             {
                 return step;
             }
@@ -233,22 +239,24 @@ impl Dispatcher {
         self.0.parts.windows.of(run.group).with(note_firing)?
     }
 
-    /// Returns the step for the first of the task's due attempts: normally that attempt, unless it must be held back.
+    /// Decides whether to make the first of the `due` attempts of the run's `task` now. If nothing is to be sent, the
+    /// result says what to record, and when to look at the task again.
     fn first_due_step(&self, group: &Group, run: Queued, task: &Fired, due: &DueNow) -> Step {
         let Some(&attempt) = due.attempts.first() else {
             // Nothing is due: the run must wait, the clock was set back, or another node has already recorded the
             // outcome.
-            let next_step = match due.waits_until_ms {
+            let revisit = match due.waits_until_ms {
                 Some(until_ms) => NextStep::Defer(until_ms),
                 // Wait for the task's stored timers again.
                 None => put_back(run, &task.state),
             };
-            return Step::SendNothing(AttemptReport::nothing(next_step));
+            return Step::SendNothing(AttemptReport::nothing(revisit));
         };
 
         if task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule {
             // A task with a ledger (a record of the days, weeks or months that it has processed) runs only for the
-            // periods in that ledger. So never send an ordinary scheduled run for it.
+            // periods in that ledger. This due time has not been turned into a period yet, which a later try does
+            // first.
             return Step::retry_later();
         }
         // The trusted clock does not follow a large jump of the system clock at once. Meanwhile the real time may be

@@ -40,12 +40,13 @@ fn attempt_op(attempt: &Settled, may_store_responses: bool) -> Op<'static> {
     let Settled {
         settle: outcome,
         captured,
-        job,
+        job: accepted_job,
         ..
     } = attempt;
 
-    // Tasks with `completion` can only be created once every node understands job operations.
-    if let Some(terms) = *job {
+    // The receiver has accepted a long job, whose time limits are `terms`. No older format is needed, because such
+    // tasks can only be created once every node understands job operations.
+    if let Some(terms) = *accepted_job {
         return Op::Job(Box::new(JobOp::Accept {
             settle: outcome.clone(),
             captured: captured.clone(),

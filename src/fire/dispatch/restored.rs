@@ -24,6 +24,8 @@ impl Dispatcher {
 
     /// Adds the header `xcron-restored-from`, with the backup's time, if this cluster was restored from a backup and
     /// the original cluster may already have sent or deleted any of the request's runs.
+    ///
+    /// `runs` has the task and the due attempt of each run in the HTTP `request`: one, or several for a batch.
     pub(super) fn with_restore_header<'t>(
         &self,
         mut request: Attempt,
@@ -48,7 +50,8 @@ impl Dispatcher {
     /// After a restore from a backup, fails an at-most-once task's next run if the old cluster may have sent it. Each
     /// such run gets its own failure, because skipping it as missed would wrongly suggest that it was never sent.
     ///
-    /// Returns the failure to record, or `None` if the task can proceed as usual.
+    /// The caller has checked that `task` is at-most-once. Returns the failure to record, or `None` if the task can
+    /// proceed as usual.
     pub(super) async fn missed_run_failure_after_restore(
         &self,
         group: &Group,
@@ -60,7 +63,8 @@ impl Dispatcher {
             return None;
         }
 
-        // Override the policy for missed runs, so that the search skips no due time.
+        // Treat every past due time as missed, as if this node had only just become able to send. Under the policy
+        // `All` without a time limit, the search then yields the oldest of them instead of skipping it.
         let mut rules = task.rules.clone();
         rules.misfire.policy = MisfirePolicy::All;
         rules.misfire.grace_ms = None;
@@ -94,23 +98,24 @@ impl Dispatcher {
         task: &Fired,
         attempt: DueAttempt,
     ) -> Option<AttemptReport> {
-        let result = self.withheld_result(task, attempt)?;
-        // Result notifications are never withheld, and a skipped run sends nothing anyway.
-        if run.is_result || attempt.skip.is_some() {
+        let failure_kind = self.failure_imposed_by_restore(task, attempt)?;
+        // A notification to the task's `on_result` URL is always sent, and a skipped run sends nothing anyway.
+        let is_notification = run.is_result;
+        if is_notification || attempt.skip.is_some() {
             return None;
         }
 
-        // The log record of a skipped run supplies the run's identity and times.
-        let template = self.skip(run, task, attempt, Reason::Unknown);
+        // `skip` only builds a log record, from which the failure borrows the run's identity and times.
+        let skip_record = self.skip(run, task, attempt, Reason::Unknown);
         let failure = Settle {
             attempt: attempt.attempt,
-            result: self.result_readable_by_all_nodes(group, result),
+            result: self.result_readable_by_all_nodes(group, failure_kind),
             // This flag means "may have been sent", here by the cluster from which the backup was taken.
             is_sent: true,
-            expire_ms: template
+            expire_ms: skip_record
                 .expire_ms
-                .max(template.at_ms + self.0.parts.failed_retention_ms),
-            ..template
+                .max(skip_record.at_ms + self.0.parts.failed_retention_ms),
+            ..skip_record
         };
 
         // The task may have further runs that are due.
@@ -129,7 +134,7 @@ impl Dispatcher {
 
     /// Returns the result that a restore imposes on the attempt, if any. A first attempt is judged by its scheduled
     /// time.
-    fn withheld_result(&self, task: &Fired, mut attempt: DueAttempt) -> Option<AttemptResult> {
+    fn failure_imposed_by_restore(&self, task: &Fired, mut attempt: DueAttempt) -> Option<AttemptResult> {
         let restored = self.0.restored.read();
         let restored = restored.as_ref()?;
 

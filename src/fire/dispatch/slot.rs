@@ -78,7 +78,7 @@ impl Dispatcher {
             .is_ok_and(|report| matches!(report.next_step, NextStep::Busy));
         if is_busy && self.queue_again(active.run) {
             self.finish(active.run);
-            self.stop_counting(active);
+            self.deactivate(active);
             return None;
         }
 

@@ -47,6 +47,14 @@ struct GroupRuns {
     runs: Vec<(Queued, DueAttempt)>,
 }
 
+/// The HTTP request of a batch, and the means to read its response.
+struct BatchRequest {
+    request: Attempt,
+    response_handling: Extras,
+    /// While reading the response, the sender notes here which runs the receiver rejects.
+    run_results: Option<Arc<Batched>>,
+}
+
 impl Member {
     pub(super) fn new(active: ActiveRun, task: Box<Fired>, attempt: DueAttempt, next_step: NextStep) -> Self {
         let id = task.state.run(attempt.fire).id(active.run.key);
@@ -87,16 +95,17 @@ impl Member {
 impl Dispatcher {
     /// Sends the members in one request, and returns each run's outcome and next step.
     ///
-    /// Every run is checked once more just before the request is written. If one fails that check, for example because
-    /// its task was deleted, the request is rebuilt without it. Runs that remain unsent are requeued. `permit_holder`
-    /// is the run whose concurrency permit the request uses.
+    /// Whether a run may still be sent is checked twice: before connecting, and just before the request is written. If
+    /// one fails the second check, for example because its task was deleted, the request is withdrawn and rebuilt
+    /// without it. Runs that remain unsent are requeued. `permit_holder` is the run whose concurrency permit the
+    /// request uses.
     pub(super) async fn send_batch(
         &self,
         permit_holder: Queued,
         mut members: Vec<Member>,
     ) -> Vec<(ActiveRun, AttemptReport)> {
         let parts = &self.0.parts;
-        let flow = permit_holder.target;
+        let queue_key = permit_holder.target;
         let mut reports = Vec::with_capacity(members.len());
         // The checks are made per Raft group, so keep each group's runs together.
         members.sort_by_key(|member| member.active.run.group);
@@ -104,37 +113,36 @@ impl Dispatcher {
         for _ in 0..BUILDS_MAX {
             let Some(first) = members.first() else { break };
             let is_ready = parts.deliver.is_ready_for(&first.task.id, &first.task.url).await;
-            let may_begin = is_ready && !self.0.is_stopping.load(Ordering::SeqCst);
+            let node_can_send = is_ready && !self.0.is_stopping.load(Ordering::SeqCst);
 
-            // Tasks may have changed during that wait.
-            reports.extend(self.remove_blocked(&mut members));
+            // Tasks may have changed during that wait. Remove their runs even if nothing can be sent, so that they are
+            // not requeued with the rest.
+            reports.extend(self.check_before_connecting(&mut members));
             let Some(first) = members.first() else { break };
             let Some(now_ms) = parts.trusted_clock.wall_ms() else {
                 break;
             };
-            if !may_begin {
+            if !node_can_send {
                 break;
             }
 
-            let (request, reading) = self.build_batch_request(&members, now_ms);
-            // While reading the response, the sender fills this shared list with the runs that the receiver rejects.
-            let run_results = reading.batch.clone();
-            let extras = Extras {
-                reading,
-                report_to: None,
-            };
+            let BatchRequest {
+                request,
+                response_handling,
+                run_results,
+            } = self.build_batch_request(&members, now_ms);
             let first_run = (&*first.task, first.attempt);
 
             let began = parts.clock.monotonic();
             let (pre_send_check, refusals) = self.build_pre_send_check(permit_holder, &members);
             let ((delivered, captured), connection_info) = self
-                .deliver(permit_holder, first_run, request, extras, pre_send_check)
+                .deliver(permit_holder, first_run, request, response_handling, pre_send_check)
                 .await;
 
             match delivered {
                 Delivered::Ended { answer, is_sent } => {
                     parts.metrics.batches.inc();
-                    if self.handle_too_large(flow, &members, answer) {
+                    if self.handle_too_large(queue_key, &members, answer) {
                         // Make the runs due again at once, so that they form smaller batches.
                         let due_again = |member: Member| member.unsent(NextStep::Defer(AT_ONCE));
                         reports.extend(members.into_iter().map(due_again));
@@ -144,7 +152,7 @@ impl Dispatcher {
                     // `count_request` updates the metrics, and returns the response together with its duration.
                     let run_count = members.len() as u64;
                     let response = (answer, is_sent, connection_info);
-                    let timed_response = self.count_request(flow, first_run, response, (began, now_ms), run_count);
+                    let timed_response = self.count_request(queue_key, first_run, response, (began, now_ms), run_count);
                     let run_results = run_results.as_deref();
                     for member in members {
                         reports.push(self.member_report(member, timed_response, run_results, captured.as_deref()));
@@ -152,9 +160,12 @@ impl Dispatcher {
                     return reports;
                 }
                 // Nothing was sent, so try again with the runs that passed the check.
-                Delivered::Withdrawn => self.remove_refused(&mut members, &refusals, connection_info, &mut reports),
-                Delivered::NotTried(limit) => {
-                    self.log_not_tried(limit);
+                Delivered::Withdrawn => {
+                    self.remove_failing_pre_send_check(&mut members, &refusals, connection_info, &mut reports);
+                }
+                // The obstacle is on this node, so no run has used up an attempt.
+                Delivered::NotTried(local_obstacle) => {
+                    self.log_not_tried(local_obstacle);
                     break;
                 }
             }
@@ -166,7 +177,7 @@ impl Dispatcher {
 
     /// Removes the runs that failed the pre-send check from `members`, and adds their next steps to `reports`. If the
     /// request was withdrawn before that check, `refusals` is empty and all runs are removed.
-    fn remove_refused(
+    fn remove_failing_pre_send_check(
         &self,
         members: &mut Vec<Member>,
         refusals: &Refusals,
@@ -186,7 +197,7 @@ impl Dispatcher {
     ///
     /// The same is checked again once the connection is open. That alone is not enough, because a failure to connect
     /// already counts as an attempt.
-    fn remove_blocked(&self, members: &mut Vec<Member>) -> Vec<(ActiveRun, AttemptReport)> {
+    fn check_before_connecting(&self, members: &mut Vec<Member>) -> Vec<(ActiveRun, AttemptReport)> {
         // `may_fire` checks the group's leader lease. The members are sorted by group, so remembering the latest result
         // avoids repeating that check.
         let mut last_lease_check = None;
@@ -199,8 +210,8 @@ impl Dispatcher {
             };
             last_lease_check = Some((run.group, may_fire));
 
-            let start_check = self.look(*run, member.attempt, || may_fire);
-            let Err(obstacle) = start_check else {
+            let permission_to_start = self.look(*run, member.attempt, || may_fire);
+            let Err(obstacle) = permission_to_start else {
                 return false;
             };
             member.next_step = obstacle.next_step(*run, &member.task.state);
@@ -208,7 +219,10 @@ impl Dispatcher {
         });
 
         blocked
-            .map(|member| (member.active, AttemptReport::nothing(member.next_step)))
+            .map(|member| {
+                let next_step_without_outcome = AttemptReport::nothing(member.next_step);
+                (member.active, next_step_without_outcome)
+            })
             .collect()
     }
 
@@ -235,8 +249,9 @@ impl Dispatcher {
         runs > 1
     }
 
-    /// Builds the batch request and the settings for reading its response. `members` must not be empty.
-    fn build_batch_request(&self, members: &[Member], now_ms: u64) -> (Attempt, Reading) {
+    /// Builds one HTTP request (an [`Attempt`]) for the due attempts of all `members`, of which there must be at least
+    /// one.
+    fn build_batch_request(&self, members: &[Member], now_ms: u64) -> BatchRequest {
         let mut batch_id = [0; 16];
         self.0.parts.entropy.fill(&mut batch_id);
 
@@ -249,14 +264,23 @@ impl Dispatcher {
             needs_own_connection: members.iter().any(Member::is_retry),
             ..first.task.request(first.active.run, first.attempt, now_ms)
         };
-        let reading = self.batch_reading(members);
+        let response_rules = self.combined_response_rules(members);
 
+        // After a restore from a backup, a header warns the receiver that it may have seen some of the runs before.
         let runs = members.iter().map(|member| (&*member.task, member.attempt));
-        (self.with_restore_header(request, runs), reading)
+        BatchRequest {
+            request: self.with_restore_header(request, runs),
+            run_results: response_rules.batch.clone(),
+            response_handling: Extras {
+                reading: response_rules,
+                // Only a long job needs a URL to report to.
+                report_to: None,
+            },
+        }
     }
 
     /// Combines the members' settings for reading the response.
-    fn batch_reading(&self, members: &[Member]) -> Reading {
+    fn combined_response_rules(&self, members: &[Member]) -> Reading {
         let mut secret_headers = Vec::new();
         for member in members {
             secret_headers.extend_from_slice(&member.task.reading.secret_headers);
@@ -271,6 +295,7 @@ impl Dispatcher {
                 .iter()
                 .any(|member| member.task.reading.capture != Capture::Never);
 
+        // The response may list the ids of failed runs, so its reader must know which runs the request contains.
         let runs = members
             .iter()
             .map(|member| (member.id, member.attempt.fire.trigger, member.attempt.run));
@@ -302,9 +327,11 @@ impl Dispatcher {
             // On a node that is short of file descriptors, a request holds a second permit until it has connected.
             let has_freed_permit = dispatcher.note_connected(permit_holder);
             if has_freed_permit {
+                // Start a queued run that was waiting for that permit.
                 dispatcher.start_allowed();
             }
 
+            // Collect one flag per member, in their order: `true` if the run must not be sent.
             let mut refused = shared_refusals.lock();
             *refused = groups
                 .iter()
@@ -388,10 +415,10 @@ impl Dispatcher {
 
         self.count_run(active.run.target, (&task, attempt), result);
 
-        let outcome = Settled {
-            captured,
-            ..self.settle(&active.group, active.run, &task, attempt, result)
-        };
+        // The task's retry policy decides whether the run has succeeded, will be retried, or has failed for good.
+        let log_record = self.settle(&active.group, active.run, &task, attempt, result);
+        let outcome = Settled { captured, ..log_record };
+        // The write may wait for the end of a burst only if nothing follows from it, as with a delivered one-shot.
         let may_delay_log_write = matches!(next_step, NextStep::Nothing) && task.may_wait(&outcome);
         let report = AttemptReport {
             may_wait: may_delay_log_write,
