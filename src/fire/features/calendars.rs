@@ -109,6 +109,7 @@ impl CalendarParts {
 impl Leader {
     /// Keeps the group's calendars, and the due times that depend on them, up to date until the store fails.
     async fn work(&self) -> Result<Infallible, StoreError> {
+        // The directory holds the cluster-wide settings, including the calendars. Each group stores copies of those.
         let mut settings_updates = self.parts.directory.clone();
         let mut sweeps = sweep::Sweeps::default();
         let mut warnings = expiry::ExpiryWarnings::default();
@@ -130,7 +131,7 @@ impl Leader {
                 continue;
             }
 
-            let expects_work = has_recent_change || sweeps.has_missed_tasks();
+            let expects_work = has_recent_change || sweeps.needs_another_scan();
             let interval = self.parts.poll_interval(expects_work);
             wait_for_change(&mut settings_updates, &settings, interval).await;
         }

@@ -41,7 +41,7 @@ const ROUNDS_PER_FULL_CHECK: u64 = 1_800;
 const TASKS_AT_ONCE: usize = 256;
 const QUESTIONS_AT_ONCE: usize = 16;
 /// Maximum number of parent queries that a node repeats per namespace and round. The rest wait for later rounds.
-const QUESTIONS_PER_ROUND: usize = 4_096;
+const QUESTIONS_PER_NAMESPACE: usize = 4_096;
 
 /// A time in the past, which schedules a task's recheck for the next polling round.
 const AT_ONCE_MS: u64 = 0;
@@ -195,15 +195,18 @@ impl Leader {
         answers
     }
 
-    /// Asks parent tasks again whether they have finished the dates that their children wait for, starting with the
-    /// least recently asked questions. Returns the answers, and the child tasks whose answer has changed.
+    /// Asks parent tasks again whether they have finished the periods (days, weeks or months of work) that their
+    /// children wait for, starting with the least recently asked questions. Returns the answers, and the child tasks
+    /// whose answer has changed.
     async fn poll_parents(&mut self, round: u64) -> (ParentAnswers, BTreeSet<TaskKey>) {
         let mut questions = Vec::new();
         for namespace_questions in self.watched.values_mut() {
             let mut oldest_first = Vec::from_iter(namespace_questions);
             oldest_first.sort_by_key(|(_, watched)| watched.last_asked_round);
-            let budget_of_group = self.group.part_of(QUESTIONS_PER_ROUND);
-            oldest_first.truncate(budget_of_group);
+            // Each namespace has a budget per round on this node, which is divided among the groups that the node
+            // leads.
+            let questions_max = self.group.part_of(QUESTIONS_PER_NAMESPACE);
+            oldest_first.truncate(questions_max);
 
             for (question, watched) in oldest_first {
                 watched.last_asked_round = round;
@@ -362,14 +365,14 @@ fn decide_periods(
     Ok(judged)
 }
 
-/// Returns all tasks in one of the group's internal indexes of tasks with periods, such as [`BLOCKED`]. Yields between
-/// pages.
-async fn tasks_in_index(store: &GroupStore, index: u64) -> Result<Vec<TaskKey>, StoreError> {
+/// Returns all tasks that the group's index of labels lists under `internal_label`, a reserved label hash such as
+/// [`BLOCKED`]. Yields between pages.
+async fn tasks_in_index(store: &GroupStore, internal_label: u64) -> Result<Vec<TaskKey>, StoreError> {
     let mut keys = Vec::new();
     let mut from = Vec::new();
 
-    // Read one extra row, at which the next page starts.
-    while let Some(page) = store.with_facet_bounded(Facet::Label(index), &from, TASKS_AT_ONCE + 1)? {
+    // Read one extra row, at which the next page starts. Labels are always indexed, so the store never returns `None`.
+    while let Some(page) = store.with_facet_bounded(Facet::Label(internal_label), &from, TASKS_AT_ONCE + 1)? {
         keys.extend(page.found.iter().take(TASKS_AT_ONCE).map(|(_, key)| *key));
 
         let extra_row = page.found.get(TASKS_AT_ONCE).map(|(position, _)| position.clone());

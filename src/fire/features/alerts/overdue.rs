@@ -91,7 +91,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
             search.expire_spot_check_findings();
         }
 
-        // A step needs a trusted clock, a pass that is not pausing, and the cluster settings.
+        // A step needs a trusted clock, a pass that is not pausing, and the cluster settings, which `context` holds.
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
             continue;
         };
@@ -111,11 +111,12 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
             }
         }
 
-        // Spot checks cover the tasks that the passes miss, or would reach too late.
+        // Check some tasks outside the passes. No index of unfinished work lists a recurring task that waits for a
+        // cancelled job to stop, and a slow pass would reach urgent tasks too late.
         let limit = search.tasks_per_step().div_ceil(SPOT_CHECK_DIVISOR);
         let mut keys = search.next_recurring_tasks(limit)?;
         if passes.iter().any(|(_, pass)| pass.is_slow(step_number)) {
-            search.add_priority_tasks(&mut keys, limit, &reporter)?;
+            search.add_oldest_and_alerting_tasks(&mut keys, limit, &reporter)?;
         }
         search.spot_check(keys, &mut reporter).await?;
 
@@ -223,9 +224,10 @@ impl<'l> Search<'l> {
         Ok(keys)
     }
 
-    /// Adds the tasks that should not wait for a slow pass: those that have been due longest, and the next tasks of the
-    /// namespaces that have an alert rule for overdue work. Each kind gets about `limit`.
-    fn add_priority_tasks(
+    /// Adds to `keys` the tasks to check for overdue work right away, while a backlog makes the full scan slow. These
+    /// are the tasks that have been due longest, and the next tasks of the namespaces that have an alert rule for
+    /// overdue work. Each kind gets about `limit`.
+    fn add_oldest_and_alerting_tasks(
         &mut self,
         keys: &mut Vec<TaskKey>,
         limit: usize,
@@ -266,10 +268,11 @@ impl<'l> Search<'l> {
     /// Sets the metric of overdue work to the total of all groups that this node leads.
     fn publish_metric(&self) {
         let parts = &self.leader.shared.parts;
-        let surveys = parts.router.surveys().groups.lock();
+        let findings_by_group = parts.router.surveys().groups.lock();
 
-        // Every group calls this. Summing all groups each time would be the largest cost of an idle node.
-        let own = surveys.get(&self.leader.group.id()).map_or(0, overdue_count);
+        // Summing all groups in every call would be the largest cost of an idle node. Skipping the sum is safe, because
+        // any group that does find overdue work makes its own call.
+        let own = findings_by_group.get(&self.leader.group.id()).map_or(0, overdue_count);
         if own == 0 && parts.metrics.work_overdue.get() == 0 {
             return;
         }
@@ -277,7 +280,7 @@ impl<'l> Search<'l> {
         parts
             .metrics
             .work_overdue
-            .set(surveys.values().map(overdue_count).sum::<u64>());
+            .set(findings_by_group.values().map(overdue_count).sum::<u64>());
     }
 }
 
@@ -339,10 +342,11 @@ impl<'g> Reporter<'g> {
             return Ok(Vec::new());
         };
         let assessment = task.assess(&self.context);
-        // The cost of the check grows with the task's unfinished runs and periods, and is charged to the search's
-        // budget.
-        self.unfinished_items_checked += assessment.owed_count();
+        // Count the effort, so that the caller can pause after expensive tasks.
+        let unfinished_runs_and_periods = assessment.owed_count();
+        self.unfinished_items_checked += unfinished_runs_and_periods;
 
+        // Several indexes may list the same task, but it must be reported only once.
         let is_first_visit = self.seen.insert(key);
         if is_first_visit {
             assessment.report(key, &self.rules, &mut self.report);
@@ -368,15 +372,15 @@ impl<'g> Reporter<'g> {
 /// overdue, if any.
 pub(crate) async fn report_now(
     groups: &Groups,
-    surveys: &Surveys,
+    health_checks: &Surveys,
     now_ms: u64,
     until_ms: u64,
 ) -> Result<Option<u64>, StoreError> {
     // There is no context until this node has loaded the cluster settings.
-    let Some(context) = surveys.overdue_context(now_ms) else {
+    let Some(context) = health_checks.overdue_context(now_ms) else {
         return Ok(None);
     };
-    let Some(context_after_jump) = surveys.overdue_context(until_ms) else {
+    let Some(context_after_jump) = health_checks.overdue_context(until_ms) else {
         return Ok(None);
     };
 
@@ -393,15 +397,16 @@ pub(crate) async fn report_now(
                 continue;
             };
 
-            // Assess the task at the time to which the test clock will jump. That covers the work that is unfinished
-            // now too, so most tasks need no second assessment.
+            // Assess the task as of the end of the jump. Work that is overdue now would still be overdue then, so this
+            // also tells whether the task needs a check at the present time.
             let after_jump = task.assess(&context_after_jump);
             // Only that assessment knows the runs that come due during the jump, whose deadlines count too.
             let first_deadline_ms = after_jump.next_report_ms(now_ms);
             next_ms = next_ms.into_iter().chain(first_deadline_ms).min();
             if after_jump.overdue_count() > 0 {
-                // Only raise the alerts. Findings for the health report are not needed here.
-                reporter.inspect(key, |_| false).await?;
+                // Assess the task at the present time, and report what is overdue already.
+                let wants_health_findings = |_: &SurveyedTask| false;
+                reporter.inspect(key, wants_health_findings).await?;
             }
         }
         reporter.propose().await;

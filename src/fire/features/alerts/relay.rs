@@ -61,7 +61,8 @@ impl<'l> Relay<'l> {
     }
 
     /// Updates the alert rules stored in this Raft group from the directory (the replicated cluster settings), and
-    /// removes obsolete rows. Returns whether the group or the directory has any rules.
+    /// removes the queued events and other rows that deleted rules have left. Returns whether the group or the
+    /// directory has any rules.
     pub async fn sync_rules(&mut self) -> Result<bool, StoreError> {
         let shared = &self.leader.shared;
         let mut stored = self.leader.rules()?;
@@ -73,7 +74,8 @@ impl<'l> Relay<'l> {
 
         if !shared.parts.router.supports_alerts() {
             let now = shared.parts.clock.monotonic();
-            if has_rules && shared.log_limit.line("release", now).is_some() {
+            let is_within_log_rate = || shared.log_limit.line("release", now).is_some();
+            if has_rules && is_within_log_rate() {
                 tracing::warn!("alerts are delayed while a node has an older release or sets downgrade_to");
             }
             return Ok(has_rules);
@@ -85,7 +87,7 @@ impl<'l> Relay<'l> {
         }
 
         let needs_tidying = self.tidied_version != Some(stored.version) && stored.rules == wanted.rules;
-        if needs_tidying && self.remove_obsolete_rows(&stored).await? {
+        if needs_tidying && self.remove_unneeded_alert_rows(&stored).await? {
             self.tidied_version = Some(stored.version);
         }
 
@@ -105,14 +107,14 @@ impl<'l> Relay<'l> {
             return;
         }
 
-        // If the group is ahead, this node's cluster settings are probably about to catch up.
-        let is_ahead = stored.version >= wanted.version;
-        if is_ahead && now < ahead_since + AHEAD_MAX {
+        // Unless `wanted` is strictly newer, this node's cluster settings are probably about to catch up.
+        let may_settings_lag = stored.version >= wanted.version;
+        if may_settings_lag && now < ahead_since + AHEAD_MAX {
             self.ahead_since = Some(ahead_since);
             return;
         }
 
-        let op = if is_ahead {
+        let op = if may_settings_lag {
             // The group's rules have stayed newer than this node's cluster settings, perhaps because a disaster
             // recovery rolled the settings back. Ask the settings' leader, and accept its rules even if their version
             // is lower. They cannot be stale, because they are read after `stored`.
@@ -121,6 +123,7 @@ impl<'l> Relay<'l> {
             };
             AlertOp::SetRules {
                 rules,
+                // Compare and swap. Without `replaces`, only a higher version is accepted.
                 replaces: Some(stored.version),
             }
         } else {
@@ -137,7 +140,7 @@ impl<'l> Relay<'l> {
     }
 
     /// Removes alert rows that `rules` no longer need. Returns whether every removal succeeded.
-    async fn remove_obsolete_rows(&self, rules: &RuleSet) -> Result<bool, StoreError> {
+    async fn remove_unneeded_alert_rows(&self, rules: &RuleSet) -> Result<bool, StoreError> {
         let store = self.leader.group.store();
 
         // A restore into a different number of groups leaves rule copies that belonged to the old groups.
@@ -147,9 +150,9 @@ impl<'l> Relay<'l> {
 
         // The sort keys (`order`) of these rows begin with the id of their rule.
         let outboxes = keys(alert_rows::<Outbox>(store, ALL_ROWS).await?);
-        let collected = keys(alert_rows::<Collected>(store, ALL_ROWS).await?);
+        let last_received_batches = keys(alert_rows::<Collected>(store, ALL_ROWS).await?);
         let sent = keys(alert_rows::<SentMessages>(store, ALL_ROWS).await?);
-        for row in outboxes.into_iter().chain(collected).chain(sent) {
+        for row in outboxes.into_iter().chain(last_received_batches).chain(sent) {
             let rule = row.order.first_chunk().and_then(|id| rules.get(RuleId(*id)));
             if rule.is_none() {
                 unneeded.push(row);
@@ -188,6 +191,7 @@ impl<'l> Relay<'l> {
             unneeded.push(row);
         }
 
+        // A removal takes effect only if the rules still have this version, because newer rules may need the row.
         let version = rules.version;
         let discards = unneeded
             .into_iter()
@@ -261,16 +265,18 @@ async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
 
 /// Forwards one batch of alert events from the outbox that a namespace's rules share to the Raft group that sends the
 /// namespace's messages. The batch stays in the outbox until that group has committed it.
-async fn forward_shared(leader: &Leader, row: AuxKey) -> Result<(), StoreError> {
+async fn forward_shared(leader: &Leader, outbox_key: AuxKey) -> Result<(), StoreError> {
     let parts = &leader.shared.parts;
 
-    // Sealing fixes a batch's events and number, so that the home group can recognise a repeated transfer.
+    // Sealing fixes a batch's events and number, so that the destination can recognise a repeated transfer.
     let read_sealed = || -> Result<_, StoreError> {
-        let outbox = leader.group.store().row::<SharedOutbox>(&row)?;
+        let outbox = leader.group.store().row::<SharedOutbox>(&outbox_key)?;
         Ok(outbox.and_then(|outbox| outbox.sealed))
     };
     if read_sealed()?.is_none() {
-        leader.propose(AlertOp::Shared(SharedOp::Seal(row.clone()))).await;
+        leader
+            .propose(AlertOp::Shared(SharedOp::Seal(outbox_key.clone())))
+            .await;
     }
     let Some((number, mut events)) = read_sealed()? else {
         return Ok(());
@@ -284,20 +290,20 @@ async fn forward_shared(leader: &Leader, row: AuxKey) -> Result<(), StoreError> 
         !rule_ids.is_empty()
     });
 
-    // The row's sort key is the name of its namespace.
-    let namespace = String::from_utf8_lossy(&row.order).into_owned();
+    // The outbox's key has two parts: `order` is the name of its namespace, and `home` assigns it to this group.
+    let namespace = String::from_utf8_lossy(&outbox_key.order).into_owned();
+    let source = outbox_key.home;
     let destination = parts.groups.group_of(home_of(&namespace));
     let collect = SharedOp::Collect {
         namespace,
-        // The key that assigns the outbox to this group also identifies it to the destination.
-        source: row.home,
+        source,
         number,
         events,
     };
 
     let is_collected = parts.router.propose_alert(destination, AlertOp::Shared(collect)).await == Ok(true);
     if is_collected {
-        let acknowledge = SharedOp::Acknowledge(row, number);
+        let acknowledge = SharedOp::Acknowledge(outbox_key, number);
         leader.propose(AlertOp::Shared(acknowledge)).await;
     }
     Ok(())

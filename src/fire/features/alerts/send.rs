@@ -14,7 +14,8 @@ use xcron_cluster::router::alerts::alert_rows;
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::channel::{Channel, NotSent};
-use xcron_core::features::alerts::rows::Mailbox;
+use xcron_core::features::alerts::message::AlertMessage;
+use xcron_core::features::alerts::rows::{Mailbox, SendFailure};
 use xcron_core::features::alerts::rules::GroupRule;
 use xcron_core::features::alerts::sending::{
     MessageEnd, Pacer, after_failure, failed, is_digest_due, is_failure_outdated, next_to_send,
@@ -22,6 +23,7 @@ use xcron_core::features::alerts::sending::{
 use xcron_core::features::alerts::shared::{EventInbox, SharedOp};
 use xcron_core::op::alert::AlertOp;
 use xcron_core::release::Feature;
+use xcron_outbound::channels::Receipt;
 use xcron_runtime::metrics::Held;
 use xcron_storage::store::StoreError;
 use xcron_types::limits::ALERT_MAILBOXES_PER_SECOND;
@@ -251,35 +253,36 @@ impl Sender<'_> {
         let at_ms = leader.shared.parts.trusted_clock.best_ms();
         let cluster_settings = leader.shared.directory();
 
-        // A mailbox without pending events has no message to delay.
+        // A message about overdue work is delayed while more such events arrive. Forget that delay for the mailboxes
+        // that no longer have pending events.
         self.message_delayed_since.retain(|key, _| {
             rows.iter()
-                .any(|(row, mailbox)| row == key && !mailbox.pending.is_empty())
+                .any(|(mailbox_key, mailbox)| mailbox_key == key && !mailbox.pending.is_empty())
         });
 
         let mut proposals = Vec::new();
-        for (row, mailbox) in &rows {
-            let Some(cluster_settings) = &cluster_settings else {
-                break;
-            };
-            if !cluster_state_allows_sending(cluster_settings, mailbox) {
-                continue;
-            }
+        // Nothing is composed until this node has loaded the cluster settings.
+        if let Some(cluster_settings) = &cluster_settings {
+            for (mailbox_key, mailbox) in &rows {
+                if !cluster_state_allows_sending(cluster_settings, mailbox) {
+                    continue;
+                }
 
-            if let Some(op) = op_to_clear_outdated_failure(cluster_settings, mailbox, at_ms) {
-                proposals.push(leader.propose(op));
-            }
+                if let Some(op) = op_to_clear_outdated_failure(cluster_settings, mailbox, at_ms) {
+                    proposals.push(leader.propose(op));
+                }
 
-            if let Some(rule) = mailbox.id.rule_in(&rules)
-                && self.is_message_due(cluster_settings, rule, row, mailbox, at_ms)
-            {
-                let mailbox = mailbox.id.clone();
-                proposals.push(leader.propose(AlertOp::Compose { mailbox, at_ms }));
+                if let Some(rule) = mailbox.id.rule_in(&rules)
+                    && self.is_message_due(cluster_settings, rule, mailbox_key, mailbox, at_ms)
+                {
+                    let mailbox = mailbox.id.clone();
+                    proposals.push(leader.propose(AlertOp::Compose { mailbox, at_ms }));
+                }
             }
         }
 
-        let has_changed = join_all(proposals).await.contains(&true);
-        if has_changed {
+        let is_any_committed = join_all(proposals).await.contains(&true);
+        if is_any_committed {
             rows = alert_rows(store, ALL_ROWS).await?;
         }
 
@@ -332,21 +335,42 @@ fn op_to_clear_outdated_failure(cluster_settings: &Directory, mailbox: &Mailbox,
     })
 }
 
-/// Makes one attempt to send the mailbox's message, and records its result.
+/// Makes one attempt to send the next message of the mailbox (one rule's outgoing queue for one channel), and writes
+/// the result to the Raft log.
 async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Mailbox) {
     let parts = &leader.shared.parts;
     let _guard = parts.failure.on_panic("sending an alert");
     let Some(message) = &mailbox.message else { return };
-    let rule = message.rule.as_str();
 
     let result = parts.messenger.send_with_receipt(&channel_key, &channel, message).await;
     let at_ms = parts.trusted_clock.best_ms();
     let label = if result.is_ok() { "sent" } else { "failed" };
     parts.metrics.alert_messages.inc(label);
 
-    // `Close` ends a message that was not fully delivered, and came with the feature `Charging`. While some node lacks
-    // that, a message either counts as sent or is retried.
-    let may_close = parts.router.supports(Feature::Charging);
+    let op = op_for_send_result(&leader, &channel_key, &channel, &mailbox, message, result, at_ms);
+    leader.propose(op).await;
+}
+
+/// Whether every node can read [`AlertOp::Close`], which was released together with the feature `Charging`.
+fn all_nodes_support_close(leader: &Leader) -> bool {
+    leader.shared.parts.router.supports(Feature::Charging)
+}
+
+/// Returns the operation that records the `result` of sending `message`, the next in the outgoing queue `mailbox`. Also
+/// logs failures and recoveries for the operator.
+fn op_for_send_result(
+    leader: &Leader,
+    channel_key: &str,
+    channel: &Channel,
+    mailbox: &Mailbox,
+    message: &AlertMessage,
+    result: Result<Receipt, NotSent>,
+    at_ms: u64,
+) -> AlertOp {
+    let rule = message.rule.as_str();
+
+    // `Close` ends a message that was not fully delivered. Without it, a message either counts as sent or is retried.
+    let may_close = all_nodes_support_close(leader);
     let close = |ending| AlertOp::Close {
         mailbox: mailbox.id.clone(),
         message: Some(message.id),
@@ -354,7 +378,7 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
         ending,
     };
 
-    let op = match result {
+    match result {
         Ok(receipt) if may_close && receipt.is_partial => {
             let reply = receipt.reply;
             tracing::warn!(
@@ -364,7 +388,7 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
                 "the mail server refused some recipients of an alert"
             );
             let previous_failure = None;
-            let failure = failed(previous_failure, &channel, NotSent::transient(reply), at_ms);
+            let failure = failed(previous_failure, channel, NotSent::transient(reply), at_ms);
             close(MessageEnd::Partly(failure))
         }
         Ok(_) => {
@@ -379,10 +403,9 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
         }
         Err(error) => {
             // There is an `ending` if the message should be given up instead of retried.
-            let (failure, ending) = after_failure(&mailbox, &channel, error, at_ms);
-            let cause = failure.cause.as_str();
-
+            let (failure, ending) = after_failure(mailbox, channel, error, at_ms);
             if may_close && let Some(ending) = ending {
+                let cause = failure.cause.as_str();
                 tracing::warn!(
                     channel = channel_key,
                     rule,
@@ -391,17 +414,7 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
                 );
                 close(ending)
             } else {
-                // Log ever more rarely while the channel keeps failing.
-                let attempts = failure.attempts;
-                if attempts.is_power_of_two() {
-                    tracing::warn!(
-                        channel = channel_key,
-                        rule,
-                        attempts,
-                        cause,
-                        "cannot send an alert; retrying"
-                    );
-                }
+                log_retry(channel_key, rule, &failure);
                 AlertOp::NotSent {
                     mailbox: mailbox.id.clone(),
                     message: message.id,
@@ -409,7 +422,20 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
                 }
             }
         }
-    };
+    }
+}
 
-    leader.propose(op).await;
+/// Logs that a message will be retried, ever more rarely while its channel keeps failing.
+fn log_retry(channel_key: &str, rule: &str, failure: &SendFailure) {
+    let attempts = failure.attempts;
+    let cause = failure.cause.as_str();
+    if attempts.is_power_of_two() {
+        tracing::warn!(
+            channel = channel_key,
+            rule,
+            attempts,
+            cause,
+            "cannot send an alert; retrying"
+        );
+    }
 }

@@ -37,7 +37,7 @@ const PAUSE_DIVISOR: u64 = 20;
 const TASKS_AT_ONCE: usize = 32;
 
 /// One page of candidate tasks, and the position of the next page (`None` at the end of the index).
-type CandidatePage<P> = Result<(Vec<TaskKey>, Option<P>), StoreError>;
+type CandidatePage<P> = (Vec<TaskKey>, Option<P>);
 
 /// Progress of the repeated scan of one index. `P` is a position in that index.
 struct Pass<P> {
@@ -57,7 +57,7 @@ impl<P> Pass<P> {
 
     /// Returns whether to scan another page now. `threshold_ms` is the condition's shortest duration in any rule, or
     /// `None` if no rule uses it.
-    fn is_due(&mut self, threshold_ms: Option<u64>, now_ms: u64) -> bool {
+    fn should_read_page(&mut self, threshold_ms: Option<u64>, now_ms: u64) -> bool {
         let Some(threshold_ms) = threshold_ms else {
             self.next = None;
             return false;
@@ -74,9 +74,9 @@ impl<P> Pass<P> {
         &mut self,
         threshold_ms: Option<u64>,
         now_ms: u64,
-        read: impl FnOnce(Option<P>) -> CandidatePage<P>,
+        read: impl FnOnce(Option<P>) -> Result<CandidatePage<P>, StoreError>,
     ) -> Result<Vec<TaskKey>, StoreError> {
-        if !self.is_due(threshold_ms, now_ms) {
+        if !self.should_read_page(threshold_ms, now_ms) {
             return Ok(Vec::new());
         }
 
@@ -100,10 +100,14 @@ impl Pass<()> {
 }
 
 /// Checks one page of candidate tasks for each time-based alert condition every second, until the store fails.
+///
+/// Each condition has an index that is scanned in repeated passes. The shorter the condition's threshold in any rule,
+/// the shorter the pause between passes, so that "late by 20 s" is noticed sooner than "late by an hour".
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let shared = &leader.shared;
     let store = leader.group.store();
-    let mut due_pass = Pass::<()>::new();
+    // This pass needs no position of its own, because `late_runs` keeps it.
+    let mut late_pass = Pass::<()>::new();
     let mut running_pass = Pass::new();
     let mut recurring_pass = Pass::new();
     let mut late_runs = late::LateRuns::default();
@@ -114,6 +118,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 
         let are_callbacks_allowed = shared.are_callbacks_allowed();
         let Some(now_ms) = shared.parts.trusted_clock.wall_ms() else {
+            // The clock is not trusted at the moment.
             continue;
         };
         if !are_callbacks_allowed {
@@ -127,15 +132,15 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         let mut candidates = BTreeSet::new();
 
         let late_ms = rules.shortest_ms(|when| when.late_ms);
-        if due_pass.is_due(late_ms, now_ms) {
+        if late_pass.should_read_page(late_ms, now_ms) {
             let namespaces = namespaces_with(&rules, |when| when.late_ms);
             let due_before_ms = now_ms.saturating_sub(late_ms.unwrap_or(0));
             candidates.extend(
                 late_runs
-                    .step(store, &namespaces, due_before_ms, tasks_per_step)
+                    .next_candidates(store, &namespaces, due_before_ms, tasks_per_step)
                     .await?,
             );
-            due_pass.note_step(late_runs.has_more(), now_ms);
+            late_pass.note_step(late_runs.has_more(), now_ms);
         }
 
         // The `late` condition needs a scan of running jobs too, because a job that started late no longer has a past
@@ -149,7 +154,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         candidates.extend(recurring_pass.next_page_if_due(no_success_ms, now_ms, read_recurring)?);
 
         // One namespace's backlog can make those scans long, so meanwhile each namespace also scans its own tasks.
-        if due_pass.is_unfinished() || running_pass.is_unfinished() || recurring_pass.is_unfinished() {
+        if late_pass.is_unfinished() || running_pass.is_unfinished() || recurring_pass.is_unfinished() {
             let namespaces = namespaces_with(&rules, |when| {
                 when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)
             });
@@ -189,17 +194,20 @@ async fn raise_alerts(
 
 /// Each namespace's resume position in a scan of its own tasks by id.
 #[derive(Default)]
-pub(super) struct NamespaceScans(BTreeMap<String, Vec<u8>>);
+pub(super) struct NamespaceScans {
+    resume_positions: BTreeMap<String, Vec<u8>>,
+}
 
 impl NamespaceScans {
-    /// Returns the next page of each namespace's tasks. The namespaces share `limit` equally.
+    /// Returns the next page of each namespace's tasks, starting over after its last page. The namespaces share `limit`
+    /// equally.
     pub(super) fn next_pages(
         &mut self,
         store: &GroupStore,
         namespaces: &BTreeSet<&str>,
         limit: usize,
     ) -> Result<Vec<TaskKey>, StoreError> {
-        let positions = std::mem::take(&mut self.0);
+        let positions = std::mem::take(&mut self.resume_positions);
         let share = limit.div_ceil(namespaces.len().max(1));
 
         let mut keys = Vec::new();
@@ -213,8 +221,9 @@ impl NamespaceScans {
             keys.extend(page.found.iter().take(share).map(|(_, key)| *key));
 
             let extra_row = page.found.get(share).map(|(position, _)| position.clone());
+            // The store may also have stopped early, after skipping too many deleted rows.
             if let Some(next) = extra_row.or(page.stopped_at) {
-                self.0.insert(namespace.to_owned(), next);
+                self.resume_positions.insert(namespace.to_owned(), next);
             }
         }
         Ok(keys)
@@ -223,13 +232,15 @@ impl NamespaceScans {
 
 /// Reads up to `limit` tasks that the secondary index lists under the key `facet`, such as "has a running job". Starts
 /// at `from`, or else at the beginning.
+///
+/// Returns their keys, and the position of the next page if there is one.
 pub(super) fn read_index_page(
     store: &GroupStore,
     facet: Facet,
     from: Option<Vec<u8>>,
     limit: usize,
-) -> CandidatePage<Vec<u8>> {
-    // The store returns `None` only for the key of a very common callback host, which alert scans never ask for.
+) -> Result<CandidatePage<Vec<u8>>, StoreError> {
+    // `None` means that the key has too many tasks to be indexed, which never applies to the keys used for alerts.
     let Some(rows) = store.with_facet_bounded(facet, &from.unwrap_or_default(), limit + 1)? else {
         return Ok((Vec::new(), None));
     };
@@ -261,10 +272,12 @@ fn alert_op_for(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> R
         !unreported_conditions.is_empty()
     };
     if read_task_if_any_rule(store, key, rules, has_new_alert)?.is_some() {
+        // Each replica repeats the check under the same circumstances when it applies this, and raises the alerts.
         return Ok(Some(AlertOp::Inspect(key, circumstances)));
     }
 
-    alert_op_for_sparse_schedule(leader, rules, key, &state, at_ms)
+    // That check misses a task that runs less often than its work requires, such as a daily export run weekly.
+    alert_op_if_scheduled_too_rarely(leader, rules, key, &state, at_ms)
 }
 
 fn has_request_in_flight(leader: &Leader, key: TaskKey) -> bool {
@@ -275,7 +288,7 @@ fn has_request_in_flight(leader: &Leader, key: TaskKey) -> bool {
 /// Checks `no_success_for` on a task whose schedule an edit has made coarser than the periods that it processes, such
 /// as a daily export that now runs weekly. The usual check waits for the next due time, but here that wait is the
 /// fault.
-fn alert_op_for_sparse_schedule(
+fn alert_op_if_scheduled_too_rarely(
     leader: &Leader,
     rules: &RuleSet,
     key: TaskKey,

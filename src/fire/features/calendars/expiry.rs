@@ -27,6 +27,9 @@ pub(super) struct ExpiryWarnings {
 
 impl ExpiryWarnings {
     /// Raises the calendar's expiry alert if it is due, and some task of the leader's group uses the calendar.
+    ///
+    /// A calendar expires at its `valid_until`. Without that date, it expires before a year for which nobody has
+    /// entered holidays yet.
     pub(super) async fn warn(&mut self, leader: &Leader, copy: &CalendarCopy, now_ms: u64) -> Result<(), StoreError> {
         let is_due = now_ms >= copy.warned_ms + REMINDER_MS && runs_out_after(&copy.calendar.days, now_ms).is_some();
         if !is_due {
@@ -44,7 +47,8 @@ impl ExpiryWarnings {
             return Ok(());
         }
 
-        // Search at most once an hour, unless the calendar or the alert rules have changed.
+        // The alert goes to the rules that match a task using the calendar. Finding such tasks is expensive, so search
+        // at most once an hour, unless the calendar or the rules have changed.
         let alert_rules = stored_alert_rules(store)?;
         if !self.try_start_search(calendar_version, alert_rules.version, now_ms) {
             return Ok(());
@@ -88,7 +92,8 @@ impl ExpiryWarnings {
     }
 }
 
-/// For each rule of the namespace, finds the first pending task that uses the calendar and matches the rule.
+/// For each of the namespace's alert `rules`, finds the first pending task that uses the calendar and matches the rule.
+/// Rules select tasks and not calendars, so a warning about the calendar reaches a rule through such a task.
 async fn matching_tasks(
     leader: &Leader,
     namespace: &str,
@@ -113,7 +118,7 @@ async fn matching_tasks(
                 continue;
             };
 
-            // One task is enough for a rule, so keep only the rules that are still unmatched.
+            // Each rule needs the warning only once, so keep only the rules that are still unmatched.
             let unmatched_before = rules.len();
             rules.retain(|rule| !rule.matches(key, &state));
             if rules.len() < unmatched_before {

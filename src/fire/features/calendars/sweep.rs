@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::features::calendars::{Leader, version_of};
+use crate::features::calendars::{CalendarParts, Leader, version_of};
 use xcron_core::apply::View;
 use xcron_core::features::calendars::{CalendarCopy, CalendarId, catch_up};
 use xcron_core::features::periods::due::review;
 use xcron_core::features::periods::ledger::RestoredLedgers;
 use xcron_core::flow::parts_of;
+use xcron_core::op::Op;
 use xcron_core::op::calendar::{CalendarOp, Move, SeenCalendar};
 use xcron_core::task::{Task, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
@@ -21,7 +22,7 @@ const TASKS_AT_ONCE: usize = 8;
 #[derive(Default)]
 pub(super) struct Sweeps {
     resume_positions: BTreeMap<CalendarId, Vec<u8>>,
-    has_missed_tasks: bool,
+    needs_another_scan: bool,
 }
 
 impl Sweeps {
@@ -33,7 +34,7 @@ impl Sweeps {
     ) -> Result<bool, StoreError> {
         let store = leader.group.store();
         let mut positions = std::mem::take(&mut self.resume_positions);
-        self.has_missed_tasks = false;
+        self.needs_another_scan = false;
 
         for (calendar_key, copy) in calendars {
             let version = version_of(copy);
@@ -62,7 +63,9 @@ impl Sweeps {
             if let Some(next) = next {
                 self.resume_positions.insert(version.id, next);
             } else {
-                self.has_missed_tasks |= has_outdated_tasks(store, version)?;
+                // Tasks that changed during the scan may still be outdated. The caller polls sooner if this is set, but
+                // does not continue at once as it does for an unfinished scan.
+                self.needs_another_scan |= has_outdated_tasks(store, version)?;
             }
         }
 
@@ -70,8 +73,8 @@ impl Sweeps {
     }
 
     /// Returns whether a finished scan left outdated tasks, because they changed during the scan.
-    pub(super) fn has_missed_tasks(&self) -> bool {
-        self.has_missed_tasks
+    pub(super) fn needs_another_scan(&self) -> bool {
+        self.needs_another_scan
     }
 }
 
@@ -84,7 +87,6 @@ pub(super) fn has_outdated_tasks(store: &GroupStore, version: SeenCalendar) -> R
 /// the task is up to date, or has changed meanwhile. Any change to the task's periods is committed here.
 async fn plan_reschedule(leader: &Leader, version: SeenCalendar, key: TaskKey) -> Result<Option<Move>, StoreError> {
     let store = leader.group.store();
-    let parts = &leader.parts;
 
     let Some(state) = store.state(key)? else {
         return Ok(None);
@@ -95,19 +97,35 @@ async fn plan_reschedule(leader: &Leader, version: SeenCalendar, key: TaskKey) -
         return Ok(None);
     }
     let Some(task) = store.task(key)? else { return Ok(None) };
-    if task.revision != state.revision || state.extract.calendar != Some(version.id) {
+    let was_edited_between_reads = task.revision != state.revision;
+    let still_uses_calendar = state.extract.calendar == Some(version.id);
+    if was_edited_between_reads || !still_uses_calendar {
         return Ok(None);
     }
 
-    // The calendar may also decide which periods (days, weeks or months) the task must process, so update its record of
-    // them.
-    if state.ledger.is_some() {
-        let restored = RestoredLedgers::read(store.as_ref())?;
-        if let Some(op) = review(&task, &state, restored, parts.trusted_clock.best_ms()) {
-            leader.group.commit(op).await;
-        }
+    // The calendar may also decide which periods (days, weeks or months) the task must process.
+    if let Some(op) = op_to_update_periods(leader, &task, &state)? {
+        leader.group.commit(op).await;
     }
 
+    Ok(recompute_due_time(&leader.parts, key, &task, &state).await)
+}
+
+/// Returns the operation that updates the task's ledger (its record of periods), if it has one that is outdated.
+fn op_to_update_periods(leader: &Leader, task: &Task, state: &TaskState) -> Result<Option<Op<'static>>, StoreError> {
+    if state.ledger.is_none() {
+        return Ok(None);
+    }
+
+    // After a restore from a backup, the update must allow for periods that the old cluster may have run.
+    let last_restore = RestoredLedgers::read(leader.group.store().as_ref())?;
+    Ok(review(task, state, last_restore, leader.parts.trusted_clock.best_ms()))
+}
+
+/// Computes the task's next due time under the present version of its calendar, on a blocking thread if that takes
+/// long. Returns `None` if the task needs no update.
+async fn recompute_due_time(parts: &CalendarParts, key: TaskKey, task: &Task, state: &TaskState) -> Option<Move> {
+    // If the calendar leaves no further run, the task ends and is kept until `expire_ms`.
     let retention_ms = task.definition.retention_ms.unwrap_or(parts.retention_ms);
     let expire_ms = parts.trusted_clock.best_ms() + retention_ms;
     let reschedule = move |task: &Task, state: &TaskState| {
@@ -117,7 +135,6 @@ async fn plan_reschedule(leader: &Leader, version: SeenCalendar, key: TaskKey) -
         catch_up(key, &timetable, state, expire_ms)
     };
 
-    // The search for the next due time moves to a blocking thread if it takes long.
     let namespace = task.id.namespace();
-    Ok(parts.searches.patiently(namespace, (&task, &state), reschedule).await)
+    parts.searches.patiently(namespace, (task, state), reschedule).await
 }

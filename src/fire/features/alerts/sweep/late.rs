@@ -34,9 +34,12 @@ impl LateRuns {
         self.next.is_some() || !self.quota_reached_at.is_empty()
     }
 
-    /// Continues the scan, and returns up to about `limit` tasks that were due before `before_ms` and belong to the
-    /// `watching` namespaces, those with a `late` alert rule.
-    pub(super) async fn step(
+    /// Returns up to about `limit` more tasks that were due before `before_ms` and belong to the `watching` namespaces,
+    /// those with a `late` alert rule.
+    ///
+    /// One pass over the stored timers may take many calls. Each namespace gets an equal quota of a call's `limit`. A
+    /// namespace that exceeds it sits out the rest of the pass, and continues from that timer in the next pass.
+    pub(super) async fn next_candidates(
         &mut self,
         store: &GroupStore,
         watching: &BTreeSet<&str>,
@@ -62,7 +65,7 @@ impl LateRuns {
                 break;
             };
 
-            // Read one extra entry, at which the next scan starts.
+            // Read one extra entry, at which the next page starts.
             let page = store.dues_bounded(from, before_ms, ROWS_AT_ONCE + 1)?;
             let extra_entry = page.found.get(ROWS_AT_ONCE).map(|(at_ms, key, _)| (*at_ms, *key));
             self.next = extra_entry.or(page.stopped_at);
@@ -73,8 +76,8 @@ impl LateRuns {
                     continue;
                 }
 
-                // A timer names only its flow (its task's queue), so read one task of each new flow to learn the
-                // namespace.
+                // A timer's `target` is the key of its flow (its task's queue). The namespace is not stored with it, so
+                // read one task of each new flow.
                 let flow = entry.target;
                 if let Entry::Vacant(owner) = self.flow_namespaces.entry(flow) {
                     cost_in_rows += ALERT_SWEEP_ROWS_PER_TASK;
