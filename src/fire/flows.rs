@@ -240,7 +240,7 @@ impl Keeper {
     fn answered(&mut self, target: Target, grant: Option<Grant>) {
         let now_us = self.now_us();
         if let Some(flow) = self.flows.get_mut(&target) {
-            flow.answered(grant, now_us);
+            flow.apply_limiter_response(grant, now_us);
         }
     }
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::backlog::{Backlog, Cohort};
-use self::index::{ListedRoute, RouteLister};
+use self::index::{RouteLister, RouteWithParkedRuns};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_core::apply::View;
 use xcron_core::op::tracking::TrackingOp;
@@ -63,11 +63,10 @@ struct LastRound {
 }
 
 impl LastRound {
-    /// Records the start of a round. Returns whether this node has become the leader of any group since the last one.
-    fn start_next(&mut self, leaderships: BTreeSet<(GroupId, u64)>, now_ms: u64) -> bool {
+    /// Stores the groups that this node leads now. Returns whether it has gained any since the last round.
+    fn update_and_detect_new_groups(&mut self, leaderships: BTreeSet<(GroupId, u64)>) -> bool {
         let has_new_groups = !leaderships.is_subset(&self.leaderships);
         self.leaderships = leaderships;
-        self.at_ms = now_ms;
         has_new_groups
     }
 }
@@ -110,7 +109,7 @@ impl Recovery {
     }
 
     /// The wall time of the last round, or `None` if no run is parked, so that no further round is needed.
-    pub(crate) async fn last_round_ms(&self) -> Result<Option<u64>, StoreError> {
+    pub(crate) async fn last_round_ms_if_any_parked(&self) -> Result<Option<u64>, StoreError> {
         for group in self.led_groups() {
             if index::first_from(&group, Route::default()).await?.is_some() {
                 return Ok(Some(self.last_round.lock().await.at_ms));
@@ -122,8 +121,9 @@ impl Recovery {
     /// Tests whether failing receivers work again, by making single parked runs (runs whose next retry is far away) due
     /// now as probes.
     ///
-    /// Runs are grouped by route: one flow, one host and similar paths. Each route has two cohorts, which are probed
-    /// separately: the runs that have failed although the receiver worked, and all others.
+    /// Runs are grouped by route: one flow, one host and similar paths. Runs that have failed while others of their
+    /// route succeeded may be broken themselves, and say little about the receiver. So they form a second cohort, which
+    /// is probed separately.
     pub(crate) async fn round(&self, now_ms: u64) -> Result<(), StoreError> {
         let groups = self.led_groups();
         let leaderships = groups
@@ -132,11 +132,13 @@ impl Recovery {
             .collect();
 
         let mut last_round = self.last_round.lock().await;
-        let has_new_groups = last_round.start_next(leaderships, now_ms);
+        last_round.at_ms = now_ms;
+        let has_new_groups = last_round.update_and_detect_new_groups(leaderships);
         let routes_with_parked_runs = last_round.lister.list(&groups).await?;
         self.update_watched_routes(&routes_with_parked_runs);
 
         for route in self.watched_routes() {
+            // A run that was woken earlier yields no result if it has since been deleted, paused or moved away.
             self.stop_awaiting_abandoned_runs(&route).await?;
             let mut backlog = route.backlog.lock();
             if has_new_groups {
@@ -182,13 +184,16 @@ impl Recovery {
         Ok(has_advanced)
     }
 
-    /// Keeps recovery state for the `listed` routes (receiver endpoints), which have runs waiting for a distant retry.
-    /// Drops the state of other routes, except for a bounded number per namespace whose early retries are under way.
-    fn update_watched_routes(&self, listed: &[ListedRoute]) {
+    /// Updates which routes (receiver endpoints) are watched, so that their failed runs can be retried ahead of their
+    /// backoff once the receiver works again.
+    ///
+    /// The `current` routes, which have such runs, are all watched. Any other route is forgotten, unless its early
+    /// retries are still under way. A namespace keeps only a bounded number of those.
+    fn update_watched_routes(&self, current: &[RouteWithParkedRuns]) {
         let mut routes = self.routes.lock();
-        let mut unlisted = std::mem::take(&mut *routes);
-        for &ListedRoute { route, flow, .. } in listed {
-            let watched = unlisted.remove(&route).unwrap_or_else(|| {
+        let mut previous = std::mem::take(&mut *routes);
+        for &RouteWithParkedRuns { route, flow, .. } in current {
+            let watched = previous.remove(&route).unwrap_or_else(|| {
                 let backlog = Mutex::default();
                 Arc::new(WatchedRoute { route, flow, backlog })
             });
@@ -196,7 +201,7 @@ impl Recovery {
         }
 
         let mut kept_by_namespace = BTreeMap::<u64, usize>::new();
-        for (route, watched) in unlisted {
+        for (route, watched) in previous {
             let is_under_way = watched.backlog.lock().has_early_retries_under_way();
             let kept = kept_by_namespace.entry(route.namespace).or_default();
             if is_under_way && *kept < index::ROUTES_PER_NAMESPACE_MAX {
@@ -234,26 +239,27 @@ impl Recovery {
         Ok(live.is_some_and(|live| live.attempts == run.attempts && !state.must_stay(live)))
     }
 
-    /// Chooses one waiting run of a route (a receiver endpoint) to retry early, as a test of whether the other runs of
-    /// its `cohort` would succeed now. `None` if the cohort needs no test or has no suitable run.
+    /// Chooses one of a receiver endpoint's parked runs (failed runs whose next retry is far away) to retry now, as a
+    /// test of whether the other runs of its `cohort` would succeed. `None` if the cohort needs no test or has no
+    /// suitable run.
     ///
     /// Runs that failed while others succeeded form a separate cohort, because they may need a fix of their own.
     async fn choose_probe(
         &self,
-        listed: &ListedRoute,
+        endpoint: &RouteWithParkedRuns,
         cohort: Cohort,
         now_ms: u64,
     ) -> Result<Option<ParkedRun>, StoreError> {
-        let Some(recovery_state) = self.watched_route(listed.route) else {
+        let Some(recovery_state) = self.watched_route(endpoint.route) else {
             return Ok(None);
         };
 
-        // Some runs always fail, so the preferred range of the index varies: it starts at the oldest run, at the
-        // newest, or in between, sometimes at a random offset.
+        // An index lists the parked runs by due time. Some runs always fail, so vary where to look first: at the oldest
+        // run, at the newest, or in between, sometimes at a random offset.
         let random_offset = (u128::from(self.entropy.next_u64()) << 64) | u128::from(self.entropy.next_u64());
         let ranges_by_preference = recovery_state.backlog.lock().probe_scans(cohort, random_offset);
         for range in ranges_by_preference {
-            let candidates = index::read(&listed.groups, listed.route, &range, PROBE_CANDIDATES).await?;
+            let candidates = index::read(&endpoint.groups, endpoint.route, &range, PROBE_CANDIDATES).await?;
             let probe = recovery_state.backlog.lock().pick_probe(cohort, &candidates, now_ms);
             if probe.is_some() {
                 return Ok(probe);
@@ -278,8 +284,10 @@ impl Recovery {
         futures_util::future::join_all(commits).await;
     }
 
-    /// Wakes the runs, that is, brings their retries forward to `at_ms`, with one log entry. The recovery state of each
-    /// run's route (its receiver endpoint) awaits that retry's result, and is corrected if the run was not woken.
+    /// Wakes failed runs that wait for a distant retry: brings their retries forward to `at_ms`, with one log entry.
+    ///
+    /// The caller has already noted that it awaits the results of those retries. For each run that could not be woken,
+    /// this removes the note, because no result will come.
     async fn wake_in_group(&self, group: GroupId, runs: &[ParkedRun], at_ms: u64) {
         let mut ops = EncodedOps::default();
         for &run in runs {
@@ -299,7 +307,7 @@ impl Recovery {
             let mut backlog = recovery_state.backlog.lock();
             backlog.stop_awaiting(run);
             if reply.is_none() {
-                // The entry may not have been committed, so a later sweep must return to this run.
+                // The entry may not have been committed, so make sure that the run is considered again later.
                 backlog.note_overlooked_runs();
             }
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::Metrics;
 use crate::flows::expected::UpcomingRuns;
-use crate::flows::followers::{LimitedQueue, Stage, share, uncleared_load};
+use crate::flows::followers::{LimitedQueue, Stage, demand_on_earlier_limit, share};
 use crate::flows::{Ledgers, Pass};
 use crate::queues::TargetLoad;
 use xcron_core::flow::{Ask, Grant, Pace, Rate, TELL_US};
@@ -42,7 +42,7 @@ pub(super) struct Flow {
     next_request_us: u64,
     /// When to ask for more after an answer that gave all that was asked for. The limiter's own time is for those who
     /// got less.
-    early_request_from_us: Option<u64>,
+    new_demand_allowed_at_us: Option<u64>,
     last_request: SentRequest,
     pub(super) upcoming_runs: UpcomingRuns,
     /// The number of runs that are due so soon that their slots must be requested now.
@@ -71,6 +71,14 @@ pub(super) struct Flow {
     round_robin_index: usize,
 }
 
+/// The slots that the queues under one limit want and hold.
+struct Demand {
+    total: TargetLoad,
+    wanted_by_queue: Vec<usize>,
+    /// The earliest due time among the queues that want slots, or `u64::MAX` if none does.
+    oldest_due_ms: u64,
+}
+
 /// A request to the limiter.
 #[derive(Clone, Copy, Debug, Default)]
 struct SentRequest {
@@ -87,17 +95,20 @@ struct RateSlots {
 }
 
 impl RateSlots {
-    /// Returns the slots with which a node bridges an election of the limiter's group. The node leads `led_groups`, at
-    /// least one, of `all_groups`.
+    /// Returns the slots (times at which one run each may start) that a node grants itself while the cluster's rate
+    /// limiter does not respond, presumably because the limiter's node has died.
     ///
-    /// For example, at 100 runs a second on three nodes, each survivor gets 40 slots that are 20 ms apart.
+    /// The node's share of `rate` follows from the Raft groups that it leads: `led_groups`, at least one, of
+    /// `all_groups`. For example, at 100 runs a second on three nodes, each of the two survivors starts a run every 20
+    /// ms.
     fn self_granted(rate: Rate, led_groups: usize, all_groups: usize, now_us: u64) -> Self {
         // The surviving nodes share the whole rate, and the limiter's node is assumed to have led about as many groups
         // as this one.
         let surviving_groups = all_groups.saturating_sub(led_groups).max(led_groups);
         let node_interval_us = rate.interval_us().saturating_mul(surviving_groups as u64) / led_groups as u64;
 
-        // The limiter may only be slow, so the possible excess is bounded in terms of the whole flow's rate.
+        // If the limiter is in fact alive, it still grants the whole rate to others, and these slots come on top. So
+        // take only as many as the rate allows in a short time.
         let slot_count = SELF_GRANT_SPAN_US / rate.interval_us();
         // Make up for the time already spent waiting for the limiter.
         let waiting_since_us = now_us - SELF_GRANT_AFTER_US;
@@ -135,8 +146,9 @@ impl RateSlots {
 }
 
 impl Flow {
-    /// Creates a flow that holds no slots yet, and may ask its limiter at once. A `pace` of `None` means that it is
-    /// paused.
+    /// Creates this node's state for a flow: a set of tasks that share the limits in `pace`, which is `None` while the
+    /// flow is paused. The node has no slots (permissions to start one run each) yet, and may ask the cluster's limiter
+    /// for some at once.
     pub(super) fn new(name: &str, pace: Option<Pace>, metrics: &Metrics) -> Self {
         Self {
             name: name.to_owned(),
@@ -145,7 +157,7 @@ impl Flow {
             pace,
             granted_slots: VecDeque::new(),
             next_request_us: 0,
-            early_request_from_us: None,
+            new_demand_allowed_at_us: None,
             last_request: SentRequest::default(),
             upcoming_runs: UpcomingRuns::default(),
             runs_due_soon: 0,
@@ -158,7 +170,8 @@ impl Flow {
             self_granted_slots: RateSlots::default(),
             may_self_grant_from_us: 0,
             last_slot_used_us: None,
-            // A run may be under several limits, and the flow's name decides when this one is applied.
+            // A run may be under several limits, which apply from the narrowest to the widest. The name shows which
+            // this is: `timers-HASH:HANDLER` comes first, then `timers-HASH`, then any other.
             stage: Stage::of(name),
             waiting_for_later_limit: BTreeMap::new(),
             round_robin_index: 0,
@@ -184,59 +197,73 @@ impl Flow {
     /// limit.
     ///
     /// A queue's runs may have to clear several limits in turn, such as their handler's and then their host's.
-    /// `flow_key` identifies this one. A queue's last limit sets its `permits`, the runs that may start. An earlier
-    /// limit sets its `ready`, the runs that go on to the next limit.
+    /// `limit_key` identifies this one. The cluster's `limiter` grants the slots, and `pass` is the current iteration
+    /// of the loop over all limits.
     pub(super) fn apply(
         &mut self,
-        flow_key: Target,
+        limit_key: Target,
         queues: &mut [&mut LimitedQueue],
         limiter: &dyn Ledgers,
-        round: &mut Pass<'_>,
+        pass: &mut Pass<'_>,
     ) {
         self.update_gauges(queues);
-        let is_last_limit_of = |queue: &LimitedQueue| queue.limits.last() == Some(&flow_key);
 
-        // Add up how many slots the queues want and hold. Runs that cleared this limit in an earlier round already have
-        // theirs, but lose them if the flow is paused.
+        let demand = self.collect_demand(limit_key, queues);
+        let available_slots = self.take_and_request_slots(limit_key, &demand, limiter, pass);
+        let slots_by_queue = share(available_slots, &demand.wanted_by_queue, &mut self.round_robin_index);
+
+        for (queue, slots) in queues.iter_mut().zip(slots_by_queue) {
+            if queue.is_last_limit(limit_key) {
+                // These runs may start.
+                queue.permits = slots;
+            } else {
+                // These runs are ready for the queue's next limit, and keep their slots while they wait for it.
+                queue.ready += slots as usize;
+                let queue_key = queue.flow;
+                self.waiting_for_later_limit.insert(queue_key, queue.ready);
+            }
+        }
+    }
+
+    /// Adds up how many slots (permissions to start one run each) the queues want and hold under the limit `limit_key`.
+    ///
+    /// A queue's runs clear several limits in turn, and `queue.ready` counts those that have cleared all so far. This
+    /// lowers it to the runs that have cleared this limit too, because they got a slot earlier and have waited for a
+    /// later limit since. A pause takes such slots away.
+    fn collect_demand(&mut self, limit_key: Target, queues: &mut [&mut LimitedQueue]) -> Demand {
         let is_paused = self.pace.is_none();
-        let cleared_earlier = std::mem::take(&mut self.waiting_for_later_limit);
-        let mut total = TargetLoad { wanting: 0, held: 0 };
-        let mut wanted_by_queue = Vec::new();
-        let mut oldest_due_ms = u64::MAX;
-        for queue in queues.iter_mut() {
+        let cleared_by_queue = std::mem::take(&mut self.waiting_for_later_limit);
+        let mut demand = Demand {
+            total: TargetLoad { wanting: 0, held: 0 },
+            wanted_by_queue: Vec::new(),
+            oldest_due_ms: u64::MAX,
+        };
+
+        for queue in queues {
             let arriving_runs = queue.ready;
-            let mut demand = TargetLoad {
+            let mut load = TargetLoad {
                 wanting: arriving_runs,
                 ..queue.load
             };
             let mut already_cleared = 0;
-            if !is_last_limit_of(queue) && !is_paused {
-                // Some of those runs may have been deleted since.
-                already_cleared = cleared_earlier
+            if !queue.is_last_limit(limit_key) && !is_paused {
+                // Some of the cleared runs may have been deleted since.
+                already_cleared = cleared_by_queue
                     .get(&queue.flow)
                     .map_or(0, |runs| arriving_runs.min(*runs));
-                demand = uncleared_load(demand, already_cleared, self.pace);
+                // Cleared runs hold a slot instead of wanting one, and a rate lets only a few clear in advance.
+                load = demand_on_earlier_limit(load, already_cleared, self.pace);
             }
             queue.ready = already_cleared;
 
-            total.wanting += demand.wanting;
-            total.held += demand.held;
-            wanted_by_queue.push(demand.wanting);
-            if demand.wanting > 0 {
-                oldest_due_ms = oldest_due_ms.min(queue.oldest_due_ms);
+            demand.total.wanting += load.wanting;
+            demand.total.held += load.held;
+            demand.wanted_by_queue.push(load.wanting);
+            if load.wanting > 0 {
+                demand.oldest_due_ms = demand.oldest_due_ms.min(queue.oldest_due_ms);
             }
         }
-
-        let available_slots = self.take_and_request_slots(flow_key, total, oldest_due_ms, limiter, round);
-        let slots_by_queue = share(available_slots, &wanted_by_queue, &mut self.round_robin_index);
-        for (queue, slots) in queues.iter_mut().zip(slots_by_queue) {
-            if is_last_limit_of(queue) {
-                queue.permits = slots;
-            } else {
-                queue.ready += slots as usize;
-                self.waiting_for_later_limit.insert(queue.flow, queue.ready);
-            }
-        }
+        demand
     }
 
     fn update_gauges(&self, queues: &[&mut LimitedQueue]) {
@@ -255,26 +282,24 @@ impl Flow {
 
     /// Takes the slots whose time has come, and asks the limiter for more. Returns how many runs may start.
     ///
-    /// A slot is the permission to start one run. The limiter, which may be on another node, grants them for the whole
-    /// cluster. `round` is the current iteration of the loop over all limited flows, and collects their requests and
-    /// their next wake-up time.
+    /// A slot lets one run start at a given time, and stays occupied until that run's work ends. The `limiter`, which
+    /// may be on another node, grants slots for the whole cluster. `pass` is the current iteration of the loop over all
+    /// limited flows, and collects their requests and their next wake-up time.
     fn take_and_request_slots(
         &mut self,
         flow_key: Target,
-        load: TargetLoad,
-        oldest_due_ms: u64,
+        demand: &Demand,
         limiter: &dyn Ledgers,
-        round: &mut Pass<'_>,
+        pass: &mut Pass<'_>,
     ) -> u32 {
         let Some(pace) = self.pace else {
             // The flow is paused.
             return 0;
         };
-        let now_us = round.now_us;
-        let (led_groups, all_groups) = round.led;
-        let waiting_runs = load.wanting;
+        let now_us = pass.now_us;
+        let waiting_runs = demand.total.wanting;
         // A long job keeps its slot after its request has ended.
-        let occupied_slots = load.held + self.running_jobs;
+        let occupied_slots = demand.total.held + self.running_jobs;
 
         let granted = if self.saves_slots_for_upcoming_runs(waiting_runs) {
             0
@@ -282,18 +307,21 @@ impl Flow {
             self.take_due_slots(now_us)
         };
         self.upcoming_runs.note_begun(granted as usize);
-        // While the limiter's response is late, this node grants itself a few slots.
+        // To bridge a short silence of the limiter, this node grants itself a few slots. Its share of the rate follows
+        // from its share of the Raft groups.
+        let (led_groups, all_groups) = pass.led;
         let self_granted = self.take_self_granted_slots(pace, led_groups, all_groups, now_us);
 
         if let Some(request) = self.next_request(waiting_runs, occupied_slots, granted, now_us) {
             self.note_request_sent(request, occupied_slots + granted as usize, now_us);
-            let response = limiter.ask_by_age(flow_key, request, pace, oldest_due_ms);
-            round.asking.push(Box::pin(async move { (flow_key, response.await) }));
+            // The due time lets the limiter favour the node whose runs have waited longest.
+            let response = limiter.ask_by_age(flow_key, request, pace, demand.oldest_due_ms);
+            pass.asking.push(Box::pin(async move { (flow_key, response.await) }));
         } else if self.is_limiter_unreachable(now_us) && waiting_runs > 0 {
-            self.continue_without_limiter(pace, led_groups, all_groups, now_us);
+            self.schedule_slot_during_long_outage(pace, led_groups, all_groups, now_us);
         }
         let wake_up_us = self.next_wake_up_us(waiting_runs, occupied_slots, now_us);
-        round.next_us = round.next_us.min(wake_up_us);
+        pass.next_us = pass.next_us.min(wake_up_us);
 
         // Self-granted slots may exceed the rate, so they lapse unless the granted ones leave runs waiting.
         if waiting_runs > granted as usize {
@@ -314,7 +342,7 @@ impl Flow {
             wanted_slots: request.wanted,
             sent_us: now_us,
         };
-        self.early_request_from_us = None;
+        self.new_demand_allowed_at_us = None;
         self.oldest_unanswered_request_us.get_or_insert(now_us);
         self.slots_known_to_limiter = occupied_slots;
         self.jobs_known_to_limiter = self.running_jobs;
@@ -322,7 +350,7 @@ impl Flow {
 
     /// Schedules one slot at a time at this node's share of the rate, during an outage that is longer than an election.
     /// Adds none while a long job is running, because jobs would pile up beyond the concurrency limit.
-    fn continue_without_limiter(&mut self, pace: Pace, led_groups: usize, all_groups: usize, now_us: u64) {
+    fn schedule_slot_during_long_outage(&mut self, pace: Pace, led_groups: usize, all_groups: usize, now_us: u64) {
         if self.granted_slots.is_empty() && self.running_jobs == 0 {
             self.self_granted_slots.left = 0;
             self.granted_slots
@@ -330,34 +358,44 @@ impl Flow {
         }
     }
 
-    /// Returns when the flow next needs attention even if nothing else happens, or `u64::MAX` for never. That is when a
-    /// slot (a permission to start one run) comes due, or when it is time for a request to the cluster's limiter.
+    /// Returns when the flow next needs attention even if nothing else happens, or `u64::MAX` for never.
     fn next_wake_up_us(&self, waiting_runs: usize, occupied_slots: usize, now_us: u64) -> u64 {
-        let next_granted_slot_us = if self.saves_slots_for_upcoming_runs(waiting_runs) {
+        let slot_us = self.next_slot_time_us(waiting_runs);
+        let request_us = self.next_request_time_us(waiting_runs, occupied_slots, now_us);
+        slot_us.into_iter().chain(request_us).min().unwrap_or(u64::MAX)
+    }
+
+    /// When the next slot (a permission to start one run) comes due, whether the limiter or this node grants it.
+    fn next_slot_time_us(&self, waiting_runs: usize) -> Option<u64> {
+        let granted_us = if self.saves_slots_for_upcoming_runs(waiting_runs) {
             None
         } else {
             self.granted_slots.front().map(|slots| slots.next_us)
         };
-        let must_ask = !self.has_request_in_flight && self.has_anything_to_report(waiting_runs, occupied_slots);
+        granted_us.into_iter().chain(self.next_self_granted_slot_us()).min()
+    }
 
-        let times = [
-            next_granted_slot_us,
-            self.upcoming_runs.next_us(),
-            self.early_request_from_us.filter(|at_us| *at_us > now_us),
-            self.next_self_granted_slot_us(),
-            must_ask.then_some(self.next_request_us),
-        ];
-        times.into_iter().flatten().min().unwrap_or(u64::MAX)
+    /// When this node may next have a reason to send the limiter a request.
+    fn next_request_time_us(&self, waiting_runs: usize, occupied_slots: usize, now_us: u64) -> Option<u64> {
+        let for_upcoming_runs = self.upcoming_runs.next_us();
+        let for_new_demand = self.new_demand_allowed_at_us.filter(|at_us| *at_us > now_us);
+        let needs_renewal = !self.has_request_in_flight && self.needs_periodic_requests(waiting_runs, occupied_slots);
+        let for_renewal = needs_renewal.then_some(self.next_request_us);
+
+        [for_upcoming_runs, for_new_demand, for_renewal]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Whether this node wants slots, holds some, or has yet to tell the limiter that it has freed its last ones.
-    fn has_anything_to_report(&self, wanted_slots: usize, held_slots: usize) -> bool {
+    fn needs_periodic_requests(&self, wanted_slots: usize, held_slots: usize) -> bool {
         wanted_slots > 0 || held_slots > 0 || self.slots_known_to_limiter > 0
     }
 
     /// Applies the limiter's response to a request for slots (permissions to start one run each). `None` means that the
     /// request has failed.
-    pub(super) fn answered(&mut self, grant: Option<Grant>, now_us: u64) {
+    pub(super) fn apply_limiter_response(&mut self, grant: Option<Grant>, now_us: u64) {
         self.has_request_in_flight = false;
         let Some(grant) = grant else {
             self.next_request_us = now_us + RETRY_AFTER_US;
@@ -376,6 +414,7 @@ impl Flow {
         let round_trip_us = now_us.saturating_sub(self.last_request.sent_us);
         self.upcoming_runs.note_round_trip(round_trip_us);
 
+        // The limiter counts these slots as held by this node, until a later request reports that they are free.
         self.slots_known_to_limiter += grant.count as usize;
         if grant.count > 0 {
             self.granted_slots.push_back(RateSlots {
@@ -392,7 +431,7 @@ impl Flow {
 
         // A node that got all it asked for may ask again soon. Others wait for the time that the limiter has set.
         let is_satisfied = grant.count >= self.last_request.wanted_slots;
-        self.early_request_from_us = is_satisfied.then_some(now_us + REQUEST_GAP_US_MIN);
+        self.new_demand_allowed_at_us = is_satisfied.then_some(now_us + REQUEST_GAP_US_MIN);
     }
 
     /// Takes the slots whose time has come.
@@ -427,8 +466,10 @@ impl Flow {
         // Jobs taken over from another leader raise `held` without a grant, so the limiter must hear of new jobs at
         // once.
         let has_new_jobs = self.running_jobs > self.jobs_known_to_limiter;
-        let has_new_demand = wanted > 0 && self.early_request_from_us.is_some_and(|at_us| now_us >= at_us);
-        let is_renewal_due = self.has_anything_to_report(wanted, held) && now_us >= self.next_request_us;
+        // A node whose last request was granted in full may ask for more before its periodic renewal. For any other
+        // node, this time is `None`.
+        let has_new_demand = wanted > 0 && self.new_demand_allowed_at_us.is_some_and(|at_us| now_us >= at_us);
+        let is_renewal_due = self.needs_periodic_requests(wanted, held) && now_us >= self.next_request_us;
         if !(has_freed_slots || has_new_jobs || has_new_demand || is_renewal_due) {
             return None;
         }
@@ -451,8 +492,9 @@ impl Flow {
         begins_us.filter(|begins_us| *begins_us >= self.may_self_grant_from_us)
     }
 
-    /// Takes the due slots among the few that this node grants itself while the limiter's response is late, as during
-    /// an election. Starts a new series of them if none is left and one is due.
+    /// Returns how many runs may start now without the consent of the cluster's limiter. When the limiter's response is
+    /// late, as during an election, this node grants itself a short series of evenly spaced start times (slots), at
+    /// most once per [`SELF_GRANT_EVERY_US`].
     fn take_self_granted_slots(&mut self, pace: Pace, led_groups: usize, all_groups: usize, now_us: u64) -> u32 {
         if self.next_self_granted_slot_us().is_none_or(|at_us| now_us < at_us) {
             return 0;
@@ -460,6 +502,8 @@ impl Flow {
 
         let starts_series = self.self_granted_slots.left == 0;
         if starts_series {
+            // Start the cooldown even if no slots can be granted below. Otherwise the series would stay due, and wake
+            // the caller's loop without pause.
             self.may_self_grant_from_us = now_us + SELF_GRANT_EVERY_US;
         }
 

@@ -32,6 +32,12 @@ pub(crate) struct LimitedQueue {
     pub(crate) permits: u32,
 }
 
+impl LimitedQueue {
+    pub(super) fn is_last_limit(&self, limit_key: Target) -> bool {
+        self.limits.last() == Some(&limit_key)
+    }
+}
+
 /// The order in which limits are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
@@ -52,7 +58,7 @@ impl Stage {
 }
 
 /// The load that a limit before the last must judge, while `cleared` of a queue's waiting runs have passed it.
-pub(super) fn uncleared_load(load: TargetLoad, cleared: usize, pace: Option<Pace>) -> TargetLoad {
+pub(super) fn demand_on_earlier_limit(load: TargetLoad, cleared: usize, pace: Option<Pace>) -> TargetLoad {
     let mut wanting = load.wanting;
     if let Some(rate) = pace.and_then(|pace| pace.rate) {
         let cleared_max = (CLEARED_AHEAD_US / rate.interval_us()).max(1);
@@ -111,7 +117,7 @@ mod tests {
             concurrency: None,
         };
         assert_eq!(
-            uncleared_load(backlog, 4, Some(pace)),
+            demand_on_earlier_limit(backlog, 4, Some(pace)),
             TargetLoad { wanting: 6, held: 4 }
         );
     }

@@ -14,18 +14,20 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Sets the flows that have a `concurrency`.
     pub(crate) fn set_explicit(&mut self, flows: BTreeSet<K>) {
         let followers = self.followers.keys();
-        let before: Vec<_> = followers.map(|flow| (*flow, self.has_concurrency(*flow))).collect();
+        let before: Vec<_> = followers
+            .map(|flow| (*flow, self.has_configured_concurrency(*flow)))
+            .collect();
         self.explicit = flows;
 
         for (flow, had_concurrency) in before {
-            if self.has_concurrency(flow) != had_concurrency {
+            if self.has_configured_concurrency(flow) != had_concurrency {
                 self.restart_estimate(flow);
             }
         }
     }
 
     pub(super) fn restart_estimate(&mut self, follower: K) {
-        let capacity = if self.has_concurrency(follower) {
+        let capacity = if self.has_configured_concurrency(follower) {
             None
         } else {
             Some(Capacity::default())
@@ -34,14 +36,14 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     }
 
     /// Whether the flow, or the flow `timers-HASH` above it, has a `concurrency`.
-    fn has_concurrency(&self, flow: K) -> bool {
+    fn has_configured_concurrency(&self, flow: K) -> bool {
         let parents = self.followers.get(&flow);
         self.explicit.contains(&flow) || parents.is_some_and(|parents| self.explicit.contains(&parents.timers))
     }
 
     /// Whether a `concurrency` or the flow's own estimate replaces the adaptive limit of the flow's target.
     pub(crate) fn has_own_concurrency_limit(&self, flow: K) -> bool {
-        if self.needs_permit(flow) && self.has_concurrency(flow) {
+        if self.needs_permit(flow) && self.has_configured_concurrency(flow) {
             return true;
         }
         let Some(parents) = self.followers.get(&flow) else {
@@ -62,9 +64,10 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         if !is_busy && self.capacity(flow).is_none() {
             return Duration::ZERO;
         }
-        if !is_busy && self.has_concurrency(flow) {
-            // The flow's explicit `concurrency` allows this many requests even if they queue, so ignore the time that
-            // the request spent in transit.
+        if !is_busy && self.has_configured_concurrency(flow) {
+            // A timeout, or a long `transit` (time spent outside the receiver's handler), suggests that requests queue
+            // there, and normally lowers the estimate. The user has chosen this concurrency, however, so treat
+            // everything but a busy response as prompt.
             signal = LoadSignal::Served { transit: None };
         }
 

@@ -44,9 +44,27 @@ pub(super) struct Capacity {
     /// The number of busy responses in a row at the lowest limit.
     pub(super) busy_streak: u32,
     quickest_transit: Option<Duration>,
-    /// Raises are earned over time, and those earned up to this time have been used. `None` in the state "starting".
-    raises_spent_until: Option<Duration>,
+    /// Limits how often the limit is raised. `None` in the state "starting".
+    raise_tokens: Option<TokenBucket>,
     responses_since_raise: u32,
+}
+
+/// A bucket that gains one token per `interval`, and so holds `(now - empty_at) / interval` of them.
+#[derive(Clone, Copy, Debug)]
+struct TokenBucket {
+    empty_at: Duration,
+}
+
+impl TokenBucket {
+    fn has_token(self, interval: Duration, now: Duration) -> bool {
+        now >= self.empty_at + interval
+    }
+
+    /// Spends one token, or as much of one as there is. Keeps at most [`SAVED_RAISES_MAX`] others.
+    fn spend(&mut self, interval: Duration, now: Duration) {
+        let oldest_token_at = now.saturating_sub(interval * SAVED_RAISES_MAX);
+        self.empty_at = (self.empty_at + interval).clamp(oldest_token_at, now);
+    }
 }
 
 impl Default for Capacity {
@@ -61,7 +79,7 @@ impl Capacity {
             limit,
             busy_streak: 0,
             quickest_transit: None,
-            raises_spent_until: None,
+            raise_tokens: None,
             responses_since_raise: 0,
         }
     }
@@ -122,26 +140,23 @@ impl Capacity {
 
     fn lower(&mut self, in_flight: usize, lowest: usize, now: Duration) {
         self.limit = self.limit.min(in_flight).saturating_sub(1).max(lowest);
-        self.raises_spent_until.get_or_insert(now);
+        self.raise_tokens.get_or_insert(TokenBucket { empty_at: now });
     }
 
     /// Raises the limit by one after a prompt response.
     ///
-    /// Once the limit has had to be lowered, which sets `raises_spent_until`, each raise may cost a busy response.
-    /// Raises then come from a token bucket that gains one per interval, and more slowly the more nodes send. A series
-    /// of [`RAISE_AFTER_RESPONSES`] prompt responses also earns one.
+    /// At first, every such response raises it. Once the limit has had to be lowered, the receiver is near its
+    /// capacity, and would probably reject one more request. A raise then needs either one of the tokens that accrue
+    /// over time, more slowly the more nodes send, or [`RAISE_AFTER_RESPONSES`] prompt responses.
     fn raise(&mut self, node_count: usize, now: Duration) {
-        if let Some(spent_until) = &mut self.raises_spent_until {
+        if let Some(tokens) = &mut self.raise_tokens {
             let interval = RAISE_EVERY * u32::try_from(node_count).unwrap_or(1);
             self.responses_since_raise += 1;
-            let has_token = now >= *spent_until + interval;
-            if !has_token && self.responses_since_raise < RAISE_AFTER_RESPONSES {
+            if !tokens.has_token(interval, now) && self.responses_since_raise < RAISE_AFTER_RESPONSES {
                 return;
             }
 
-            // Spend one token, and drop those that overflow the bucket.
-            let oldest_token_at = now.saturating_sub(interval * SAVED_RAISES_MAX);
-            *spent_until = (*spent_until + interval).clamp(oldest_token_at, now);
+            tokens.spend(interval, now);
             self.responses_since_raise = 0;
         }
         self.limit += 1;

@@ -68,6 +68,9 @@ impl<K: Copy + Ord + Hash> Share<K> {
     ///
     /// The queues have two levels: hosts wait within the namespace, and flows within their host. Each level has one
     /// queue per health and priority, sorted by permits held and then by round-robin position (`turn`).
+    ///
+    /// Health says how reliably a flow's receiver responds. Permits are counted by health, because less reliable flows
+    /// have a lower cap.
     pub(super) fn update(&mut self, host_key: K, flow: K, before: Standing, after: Standing) {
         let host = self.hosts.entry(host_key).or_insert_with(|| Host {
             permits: Default::default(),
@@ -76,7 +79,7 @@ impl<K: Copy + Ord + Hash> Share<K> {
         });
 
         // The host's sort key is about to change, so take it out of the wait queues first.
-        for (health, priority) in host.wait_queues() {
+        for (health, priority) in host.nonempty_queue_indexes() {
             self.wait_queues[health][priority].remove(&(host.permits[health], host.turn, host_key));
         }
 
@@ -101,11 +104,11 @@ impl<K: Copy + Ord + Hash> Share<K> {
             host.turn = after.turn;
         }
 
-        for (health, priority) in host.wait_queues() {
+        for (health, priority) in host.nonempty_queue_indexes() {
             self.wait_queues[health][priority].insert((host.permits[health], host.turn, host_key));
         }
 
-        let is_idle = host.wait_queues().next().is_none() && host.permits == [0; Health::ALL.len()];
+        let is_idle = host.nonempty_queue_indexes().next().is_none() && host.permits == [0; Health::ALL.len()];
         if is_idle {
             self.hosts.remove(&host_key);
         }
@@ -118,22 +121,21 @@ impl<K: Copy + Ord + Hash> Share<K> {
         }
     }
 
-    /// Picks the next flow to receive `cost` permits, given `free` permits on the node. `None` if no flow qualifies.
+    /// Picks which of this namespace's flows (queues of runs) gets the next `cost` concurrency permits, given `free`
+    /// permits on the node. `None` if no flow qualifies.
     ///
-    /// The host that holds the fewest permits wins, and within it the flow that holds the fewest. Flows whose targets
-    /// respond less reliably have lower caps, so that hanging requests cannot take every permit.
+    /// The host that holds the fewest permits wins, and within it the flow that holds the fewest. Flows are classed by
+    /// how reliably their receiver responds, from `Health::Answers` (reliably) down to `Health::Silent`. Worse levels
+    /// have lower caps, so that hanging requests cannot take every permit.
     pub(super) fn next(&self, free: usize, cost: usize) -> Option<K> {
-        // The namespace may hold three quarters of the permits that other namespaces leave.
-        let namespace_max = ((self.permits() + free) * TAKEN_PER_FREE).div_ceil(TAKEN_PER_FREE + 1);
+        let namespace_max = self.namespace_permits_max(free);
         let mut available = usize::MAX;
         let mut best = None;
 
         for health in Health::ALL {
-            // The cap for a health level also counts the permits held at all worse levels.
-            let level = health as usize;
-            let used: usize = self.permits[level..].iter().sum();
-            let cap = permit_cap(health, namespace_max).max(cost);
-            available = available.min(cap.saturating_sub(used));
+            // The levels go from best to worst, and each cap covers all worse levels too. So a flow must fit under
+            // every cap so far.
+            available = available.min(self.room_under_cap(health, namespace_max, cost));
             if available < cost {
                 break;
             }
@@ -146,12 +148,14 @@ impl<K: Copy + Ord + Hash> Share<K> {
             let lowest_priority = usize::from(is_scarce);
 
             // The queues are sorted by permits held, so only the first flow of the first host can win.
+            let level = health as usize;
             for priority in lowest_priority..2 {
                 let Some(&(host_permits, host_turn, host)) = self.wait_queues[level][priority].first() else {
                     continue;
                 };
                 let &(flow_permits, flow_turn, flow) = self.hosts[&host].flows[level][priority].first()?;
 
+                // Even without competition, no single flow or host may take all that is available.
                 let may_take = leaves_enough_for_others(health, flow_permits, host_permits, available);
                 let rank = (host_permits, host_turn, flow_permits, flow_turn, flow);
                 if may_take && best.is_none_or(|best| rank < best) {
@@ -162,11 +166,24 @@ impl<K: Copy + Ord + Hash> Share<K> {
 
         best.map(|(.., flow)| flow)
     }
+
+    /// The namespace may hold three quarters of the permits that other namespaces leave: its own and the `free` ones.
+    fn namespace_permits_max(&self, free: usize) -> usize {
+        ((self.permits() + free) * TAKEN_PER_FREE).div_ceil(TAKEN_PER_FREE + 1)
+    }
+
+    /// How many more permits fit under the cap for flows of this `health` or worse. The cap is at least `cost`, so that
+    /// one request is always possible.
+    fn room_under_cap(&self, health: Health, namespace_max: usize, cost: usize) -> usize {
+        let used: usize = self.permits[health as usize..].iter().sum();
+        let cap = permit_cap(health, namespace_max).max(cost);
+        cap.saturating_sub(used)
+    }
 }
 
 impl<K> Host<K> {
     /// Returns the `(health, priority)` indexes of the queues in which this host has waiting flows.
-    fn wait_queues(&self) -> impl Iterator<Item = (usize, usize)> {
+    fn nonempty_queue_indexes(&self) -> impl Iterator<Item = (usize, usize)> {
         let all = (0..Health::ALL.len()).flat_map(|health| [(health, 0), (health, 1)]);
         all.filter(|(health, priority)| !self.flows[*health][*priority].is_empty())
     }

@@ -22,9 +22,15 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
 
         // Only the flow's own limit may be holding its items back, so that exactly one can start.
-        let queue = self.targets.get_mut(&flow)?;
-        let namespace = self.spaces.get_mut(&queue.owner.namespace)?;
-        let has_quota = namespace.allowance != Allowance::default();
+        let Self {
+            targets: flow_queues,
+            spaces: namespaces,
+            ..
+        } = self;
+        let queue = flow_queues.get_mut(&flow)?;
+        let namespace = namespaces.get_mut(&queue.owner.namespace)?;
+        let unlimited = Allowance::default();
+        let has_quota = namespace.allowance != unlimited;
         if !queue.is_responsive_and_at_limit() || has_quota {
             return None;
         }

@@ -57,7 +57,7 @@ struct CohortState {
     /// The woken runs whose results are awaited, by position.
     woken: BTreeMap<DueOrder, ParkedRun>,
     /// The position of a run that has succeeded in this round without being woken.
-    unprompted_success: Option<DueOrder>,
+    ordinary_success: Option<DueOrder>,
     /// Whether a woken run has had a result in this round.
     had_result_this_round: bool,
     probes: Probes,
@@ -66,8 +66,8 @@ struct CohortState {
 /// The state of this node's probes and sweeps for one route's parked runs.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The frontier between the cohorts.
-    first_untried: DueOrder,
+    /// The frontier between the cohorts: runs before this position are suspects, and the others are untried.
+    suspects_end: DueOrder,
     /// Whether a sweep may have passed runs without waking them, so that the frontier is wrong.
     has_overlooked_runs: bool,
     /// How many sweeps in a row have run out of credit, as happens while the receiver flaps.
@@ -76,22 +76,24 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Acts on the results of the last round, for each of the two cohorts into which the waiting runs are divided. A
-    /// success starts a sweep, which retries the cohort's runs early, oldest first.
+    /// Starts, advances or ends the sweeps (early retries of the waiting runs), given the results of the last round.
     pub(super) fn begin_round(&mut self) {
         self.start_over_if_runs_were_overlooked();
 
         for cohort in Cohort::ALL {
-            // A sweep that can wake no more runs normally waits for its outstanding results. After a whole round
-            // without any, those requests may be hanging.
-            let is_stalled = !std::mem::take(&mut self.state(cohort).had_result_this_round);
-            if is_stalled {
-                self.move_on_if_scan_is_exhausted(cohort);
-            }
-
-            if let Some(position) = self.state(cohort).unprompted_success.take() {
+            self.unblock_stalled_sweep(cohort);
+            if let Some(position) = self.state(cohort).ordinary_success.take() {
                 self.start_sweep(cohort, position, Evidence::OrdinarySuccess);
             }
+        }
+    }
+
+    /// Lets a sweep that can wake no more runs stop waiting for its outstanding results, after a whole round without
+    /// any. Those requests may be hanging.
+    fn unblock_stalled_sweep(&mut self, cohort: Cohort) {
+        let had_result = std::mem::take(&mut self.state(cohort).had_result_this_round);
+        if !had_result {
+            self.switch_range_or_end_sweep_if_exhausted(cohort);
         }
     }
 
@@ -99,7 +101,7 @@ impl Backlog {
     fn start_over_if_runs_were_overlooked(&mut self) {
         if self.has_overlooked_runs && !self.is_sweeping() {
             self.has_overlooked_runs = false;
-            self.first_untried = 0;
+            self.suspects_end = 0;
         }
     }
 
@@ -128,7 +130,7 @@ impl Backlog {
     /// Returns where to read the next wave, and its size. `queued` runs wait for the limits of the route's flow.
     pub(super) fn next_wave(&mut self, cohort: Cohort, queued: usize) -> Option<(Scan, usize)> {
         if self.state(cohort).woken.is_empty() {
-            self.move_on_if_scan_is_exhausted(cohort);
+            self.switch_range_or_end_sweep_if_exhausted(cohort);
         }
 
         let state = self.state(cohort);
@@ -137,10 +139,11 @@ impl Backlog {
         (size > 0).then(|| (sweep.scan.clone(), size))
     }
 
-    /// Records that the caller is about to wake `runs`, the next wave of a sweep (an early retry of a cohort's runs,
-    /// one range after another). An empty wave means that the current range is finished.
+    /// Records that the caller is about to retry `runs` ahead of their backoff.
     ///
-    /// Waking a run costs credit, which only successes earn back, so a sweep stops if the receiver keeps failing.
+    /// A sweep scans a `cohort` of failed runs by due time, and `runs` are the next page of that scan, or empty at its
+    /// end. There are two cohorts: the runs that are untried since the receiver recovered, and the older suspects,
+    /// which have had that try.
     pub(super) fn record_wave(&mut self, cohort: Cohort, runs: &[ParkedRun], now_ms: u64) {
         let state = &mut self.cohorts[cohort as usize];
         let Some(sweep) = &mut state.sweep else { return };
@@ -149,10 +152,11 @@ impl Backlog {
         };
 
         sweep.scan.advance_past(last.position());
-        // Only the first range starts at the oldest untried run, and so leaves none behind it.
-        let marks_runs_as_tried = cohort == Cohort::Untried && sweep.is_first_scan;
-        if marks_runs_as_tried {
-            self.first_untried = sweep.scan.positions.start;
+        // These runs are getting their try, so move the frontier between the cohorts past them. Only a sweep's first
+        // scan may do so: later scans jump ahead, and would turn the runs in between into suspects.
+        let moves_frontier = cohort == Cohort::Untried && sweep.is_first_scan;
+        if moves_frontier {
+            self.suspects_end = sweep.scan.positions.start;
         }
 
         for run in runs {
@@ -161,10 +165,10 @@ impl Backlog {
                 state.woken.insert(run.position(), *run);
             }
 
-            // A run that must wait, as for `Retry-After`, cannot earn its credit back in time. So it is free, but only
-            // the one time that it is marked as tried. Otherwise sweeps could wake it without bound.
-            let is_free = !starts_now && marks_runs_as_tried;
-            if is_free {
+            // Each retry costs credit that only successes earn back, so a sweep stops if the receiver keeps failing. A
+            // run that cannot start yet, as after `Retry-After`, would repay too late. So it is exempt as it crosses
+            // the frontier, but not when later sweeps wake it again.
+            if moves_frontier && !starts_now {
                 sweep.note_deferred();
             } else {
                 sweep.spend_credit();
@@ -183,13 +187,14 @@ impl Backlog {
             }
         }
 
-        // The run was not woken early, but its success suggests that parked runs may work too. The suspects have
-        // already failed while others succeeded, so for them only the success of another suspect is a good sign.
+        // The run was not retried early, but its success is a good sign for the failed runs that are untried since the
+        // outage. The older runs, before `suspects_end`, have already failed while others succeeded. For those
+        // suspects, only the success of another suspect is a good sign.
         if reception == Reception::Success {
-            self.state(Cohort::Untried).unprompted_success = Some(position);
-            let is_suspect = was_parked && position < self.first_untried;
+            self.state(Cohort::Untried).ordinary_success = Some(position);
+            let is_suspect = was_parked && position < self.suspects_end;
             if is_suspect {
-                self.state(Cohort::Suspects).unprompted_success = Some(position);
+                self.state(Cohort::Suspects).ordinary_success = Some(position);
             }
         }
         false
@@ -254,12 +259,14 @@ impl Backlog {
         let state = self.state(cohort);
         if state.sweep.is_none() {
             let mut sweep = Sweep::new(positions, success_position, credit);
+            // A probe is an early retry of one of the waiting runs, so it speaks for them. The other kind of evidence,
+            // the success of an ordinary run, leaves open whether they work again.
             sweep.has_seen_recovery = evidence == Evidence::Probe;
             state.sweep = Some(sweep);
         }
     }
 
-    fn move_on_if_scan_is_exhausted(&mut self, cohort: Cohort) {
+    fn switch_range_or_end_sweep_if_exhausted(&mut self, cohort: Cohort) {
         let Some(mut sweep) = self.state(cohort).sweep.take_if(|sweep| sweep.is_exhausted()) else {
             return;
         };
@@ -276,27 +283,28 @@ impl Backlog {
     /// A sweep pays for each retry with credit, which successes earn. If none is left, the receiver has relapsed.
     /// Otherwise the rest is spent on the suspects: older runs, which have failed before although the receiver worked.
     fn finish_recovery(&mut self, sweep: &Sweep) {
-        // The failures after the last success may be a new outage. Those runs have had no fair try, so count them as
-        // untried again.
+        // Runs are ordered by due time, with the suspects first. The failures after the last success may be a new
+        // outage, and no fault of those runs, so end the suspects before them.
         if let Some(position) = sweep.oldest_failure_since_success {
-            self.first_untried = self.first_untried.min(position);
+            self.suspects_end = self.suspects_end.min(position);
         }
 
         if sweep.spare_credit() == 0 {
+            // Each relapse in a row halves the credit with which the next such sweep starts.
             self.relapses = RELAPSES_MAX.min(self.relapses + 1);
             return;
         }
         self.relapses = 0;
 
-        // A receiver that flaps can leave good runs among the suspects.
+        // Some suspects may have failed only because the receiver was briefly down again, so give them another try.
         let follow_up = sweep.follow_up_on_older_runs();
         self.state(Cohort::Suspects).sweep.get_or_insert(follow_up);
     }
 
     fn positions(&self, cohort: Cohort) -> Range<DueOrder> {
         match cohort {
-            Cohort::Untried => self.first_untried..DueOrder::MAX,
-            Cohort::Suspects => 0..self.first_untried,
+            Cohort::Untried => self.suspects_end..DueOrder::MAX,
+            Cohort::Suspects => 0..self.suspects_end,
         }
     }
 

@@ -13,7 +13,7 @@ use xcron_storage::store::StoreError;
 pub(super) const ROUTES_PER_NAMESPACE_MAX: usize = 256;
 
 /// A route that has parked runs.
-pub(super) struct ListedRoute {
+pub(super) struct RouteWithParkedRuns {
     pub(super) route: Route,
     pub(super) flow: Target,
     /// The groups in which the route has parked runs.
@@ -31,7 +31,7 @@ impl RouteLister {
     /// Lists the routes (receiver endpoints) for which any of the Raft groups has runs that wait for a distant retry. A
     /// namespace with too many routes gets one page of them, in the order of their hashes, and the next call continues
     /// with the following page.
-    pub(super) async fn list(&mut self, groups: &[Group]) -> Result<Vec<ListedRoute>, StoreError> {
+    pub(super) async fn list(&mut self, groups: &[Group]) -> Result<Vec<RouteWithParkedRuns>, StoreError> {
         let mut namespaces = BTreeMap::new();
         for group in groups {
             self.add_routes_of(group, &mut namespaces).await?;
@@ -59,7 +59,7 @@ impl RouteLister {
     async fn add_routes_of(
         &self,
         group: &Group,
-        namespaces: &mut BTreeMap<u64, BTreeMap<u64, ListedRoute>>,
+        namespaces: &mut BTreeMap<u64, BTreeMap<u64, RouteWithParkedRuns>>,
     ) -> Result<(), StoreError> {
         let mut next = Some(Route::default());
         while let Some(from) = next
@@ -73,7 +73,7 @@ impl RouteLister {
             }
 
             let routes = namespaces.entry(route.namespace).or_default();
-            let listed = routes.entry(route.number).or_insert_with(|| ListedRoute {
+            let listed = routes.entry(route.number).or_insert_with(|| RouteWithParkedRuns {
                 route,
                 flow,
                 groups: Vec::new(),
@@ -101,8 +101,9 @@ pub(super) async fn first_from(group: &Group, from: Route) -> Result<Option<Park
     Ok(read_group(group, order.sort_key(from, 0), &end, 1).await?.pop())
 }
 
-/// Reads a route's parked runs from all `groups`, and returns the first `limit` in the order of `scan`. There may be
-/// fewer, but the result is empty only if the scan has no runs left.
+/// Reads a route's parked runs (failed runs whose next retry is far away) from all `groups`, and returns the first
+/// `limit` in the order of `scan`: oldest or newest first. There may be fewer, but the result is empty only if the scan
+/// has no runs left.
 pub(super) async fn read(
     groups: &[Group],
     route: Route,
@@ -113,16 +114,11 @@ pub(super) async fn read(
         return Ok(Vec::new());
     }
 
-    // Compute the keys of the first and last position. A newest-first scan reverses their order.
-    let mut bounds =
-        [scan.positions.start, scan.positions.end - 1].map(|position| scan.order.sort_key(route, position));
-    bounds.sort_unstable();
-    let [first, mut end] = bounds;
-    // A stored key ends with the 16 bytes of its task's key, so 17 maximal bytes sort after all of them.
-    end.extend([u8::MAX; 17]);
+    let (first, end) = index_key_range(route, scan);
 
-    // Runs are spread evenly over the groups, so each group is asked for little more than its share.
+    // Runs are spread about evenly over the groups. To allow for chance, ask each for twice its share and a few more.
     let limit_per_group = limit.min(2 * limit / groups.len() + 4);
+    // The run with the lowest rank comes first in the scan, whichever its direction.
     let rank = |run: &ParkedRun| scan.order.rank(run.position());
     let mut complete_to_rank = u128::MAX;
     let mut runs = Vec::new();
@@ -141,7 +137,21 @@ pub(super) async fn read(
     Ok(runs)
 }
 
-/// Reads up to `limit` parked runs of one group, between the index keys `from` and `end`.
+/// Returns the index keys between which the runs of a nonempty `scan` are stored.
+fn index_key_range(route: Route, scan: &Scan) -> (Vec<u8>, Vec<u8>) {
+    let oldest_and_newest = [scan.positions.start, scan.positions.end - 1];
+    let mut bounds = oldest_and_newest.map(|position| scan.order.sort_key(route, position));
+    // The keys of a newest-first scan sort the other way round.
+    bounds.sort_unstable();
+
+    // A stored key ends with the 16 bytes of its task's key, so 17 maximal bytes sort after all of them.
+    let [first, mut end] = bounds;
+    end.extend([u8::MAX; 17]);
+    (first, end)
+}
+
+/// Reads up to `limit` entries, between the keys `from` and `end`, from one group's index of parked runs (failed runs
+/// whose next retry is far away).
 async fn read_group(group: &Group, mut from: Vec<u8>, end: &[u8], limit: usize) -> Result<Vec<ParkedRun>, StoreError> {
     let mut runs = Vec::new();
     loop {

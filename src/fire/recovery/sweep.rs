@@ -50,9 +50,9 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    /// Starts a sweep, which wakes the parked runs at `positions` from the oldest on, because the run at
-    /// `success_position` has shown that the receiver works. `credit` is the number of runs that it may wake without a
-    /// further success.
+    /// Starts a sweep, which retries failed runs ahead of their backoff, from the oldest on. `positions` is their range
+    /// by due time, and the run at `success_position` has suggested that the receiver works. `credit` is the number of
+    /// runs that the sweep may retry without a further success.
     pub(super) fn new(positions: Range<DueOrder>, success_position: DueOrder, credit: usize) -> Self {
         let middle = success_position.clamp(positions.start, positions.end);
         Self {
@@ -66,6 +66,7 @@ impl Sweep {
             is_first_scan: true,
             credit,
             successes: 0,
+            // The success may have been that of a new run, which proves nothing about the failed ones.
             has_seen_recovery: false,
             second_chances: 0,
             unavailable_streak: 0,
@@ -101,9 +102,12 @@ impl Sweep {
         self.next_wave_bonus += 2;
     }
 
-    /// Records the result of a woken run, whose place by due time is `position`. A success earns credit to wake more
-    /// runs, and makes room for two in the next wave, so that waves double. A failure makes room for only one. A
-    /// receiver that stays unavailable loses all credit.
+    /// Adjusts how fast failed runs are retried ahead of their backoff, given the result of one such retry. `position`
+    /// is that run's place by due time.
+    ///
+    /// Retries go out in waves, under two limits. `credit` bounds their total: successes earn more, and a receiver that
+    /// stays unavailable loses all. `next_wave_bonus` sizes the next wave within that total: a success makes room for
+    /// two runs, so that waves double, and a failure for one.
     pub(super) fn note_result(&mut self, position: DueOrder, reception: Reception) {
         if reception == Reception::Unavailable {
             self.unavailable_streak += 1;
@@ -148,12 +152,14 @@ impl Sweep {
     /// Moves on to the next range of runs to retry early, after the current one has run out of runs or of credit (the
     /// number of retries allowed without another success). Returns `false` if no range is left.
     ///
-    /// The first range starts with the oldest run. The fallbacks lie on either side of a run that has succeeded.
+    /// The first range starts with the oldest runs, which may be ones that always fail. The fallbacks lie on either
+    /// side of a run that has succeeded, because runs of a similar age are likely to succeed too.
     pub(super) fn fall_back(&mut self) -> bool {
         if self.is_first_scan {
-            // Leave out the runs that the first scan has already woken.
+            // A scan's range shrinks as it advances. Leave out the runs that the first scan has already passed.
+            let first_unvisited = self.scan.positions.start;
             for fallback in &mut self.fallbacks {
-                fallback.positions.start = fallback.positions.start.max(self.scan.positions.start);
+                fallback.positions.start = fallback.positions.start.max(first_unvisited);
             }
             self.fallbacks.retain(|fallback| !fallback.positions.is_empty());
         }

@@ -24,8 +24,8 @@ const LANES_MIN: usize = 16;
 const ENTRIES_PER_LANE: usize = 4;
 /// Runs are dropped from memory when their namespace has too many flows waiting. At this interval, in milliseconds, a
 /// few are reloaded even though the namespace still has no room, because their targets may be healthy.
-const PROBE_MS: u64 = 1_000;
-const PROBE_ROWS: usize = 16;
+const FORCED_RELOAD_MS: u64 = 1_000;
+const RELOAD_ROWS_MIN: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct LaneShares {
@@ -34,7 +34,7 @@ pub(super) struct LaneShares {
     lanes: FairShare<Arc<str>>,
     dropped: BTreeMap<Arc<str>, DroppedRuns>,
     /// When runs that were dropped from memory were last reloaded, for any namespace. The time is kept after a
-    /// namespace's reload ends, so that runs which are dropped again also wait for `PROBE_MS`.
+    /// namespace's reload ends, so that runs which are dropped again also wait for `FORCED_RELOAD_MS`.
     last_reload_ms: u64,
 }
 
@@ -161,14 +161,15 @@ impl Window {
     /// (timer queues, one per flow). Returns the namespace that has waited longest, and the range of the due index that
     /// the caller must read and pass to `end_dropped`. `None` if no reload is due.
     pub fn begin_dropped(&mut self, now_ms: u64) -> Option<(Arc<str>, Refill)> {
-        // A namespace without room still reloads a few runs now and then, because their targets may be healthy.
+        // A namespace without free lanes still reloads a few runs now and then. Its lanes may all be stuck on hanging
+        // receivers, while a dropped run for a healthy receiver could start at once, without waiting in a lane.
         let candidates = self.lane_shares.dropped.iter().filter_map(|(namespace, dropped)| {
-            let room = self.lane_shares.room(namespace, self.entries_max);
-            let is_due = room.is_some() || now_ms.abs_diff(dropped.last_reload_ms) >= PROBE_MS;
-            is_due.then(|| (dropped.last_reload_ms, namespace.clone(), room))
+            let free_lanes = self.lane_shares.room(namespace, self.entries_max);
+            let is_due = free_lanes.is_some() || now_ms.abs_diff(dropped.last_reload_ms) >= FORCED_RELOAD_MS;
+            is_due.then(|| (dropped.last_reload_ms, namespace.clone(), free_lanes))
         });
         // The tuples sort by the time of the last reload.
-        let (_, namespace, room) = candidates.min()?;
+        let (_, namespace, free_lanes) = candidates.min()?;
 
         let dropped = self.lane_shares.dropped.get_mut(&namespace)?;
         dropped.last_reload_ms = now_ms;
@@ -186,7 +187,8 @@ impl Window {
         let refill = Refill {
             from,
             to_ms,
-            limit: room.unwrap_or(0).clamp(PROBE_ROWS, super::scan::ROWS_MAX),
+            // Each row that is read may need a lane of its own.
+            limit: free_lanes.unwrap_or(0).clamp(RELOAD_ROWS_MIN, super::scan::ROWS_MAX),
             stopped_at: None,
         };
         Some((namespace, refill))
@@ -200,22 +202,24 @@ impl Window {
             return;
         };
 
-        // Runs that were dropped during the current pass need another one.
+        // Advance the current pass over the stored timers, or end it after its last page.
         reload.current_pass = next_page_start(&refill, entries).map(|position| (position, refill.to_ms));
-        if reload.current_pass.is_none() && reload.next_pass_from.is_none() {
+        let were_more_dropped_meanwhile = reload.next_pass_from.is_some();
+        if reload.current_pass.is_none() && !were_more_dropped_meanwhile {
             self.lane_shares.dropped.remove(namespace);
         }
 
-        // Put the timers back into memory. The read cannot select only dropped ones, so some may be in use.
+        // Put the timers back into memory. The read also returns timers that were never dropped, so skip those that are
+        // already being handled.
         for &(at_ms, key, entry) in entries {
-            if !self.is_timer_in_use(Work::of(key, entry), at_ms) {
+            if !self.is_dispatched_or_waiting_for_task(Work::of(key, entry), at_ms) {
                 self.hold((at_ms, key), entry);
             }
         }
     }
 
     /// Whether the dispatcher has the timer that is due at `at_ms`, or that timer waits for its task to be released.
-    fn is_timer_in_use(&self, work: Work, at_ms: u64) -> bool {
+    fn is_dispatched_or_waiting_for_task(&self, work: Work, at_ms: u64) -> bool {
         let Some(busy) = self.busy.get(&work) else {
             return false;
         };
