@@ -67,8 +67,8 @@ struct Follower {
 
 #[derive(Default)]
 struct Progress {
-    /// The id of the cluster being backed up. Empty until `Follower::admit` has checked that this cluster may write to
-    /// the backup location.
+    /// The id of the cluster being backed up. Empty until `Follower::adopt_cluster` has checked that this cluster may
+    /// write to the backup location.
     cluster: String,
     /// How far the cluster's Raft logs have got, as `(epoch, position)`. The epoch counts how often the log positions
     /// have gone backwards, as when disks are reset to a snapshot. The position is the sum of all Raft groups' log
@@ -136,17 +136,16 @@ pub async fn run(
     loop {
         let next_poll = follower.clock.monotonic() + INTERVAL;
 
-        // Read the key file again, so that a key can be rotated without a restart. Not before the first batch, with
-        // which `step` checks the initial keys against the existing backups.
-        let are_initial_keys_accepted = !follower.progress.cluster.is_empty();
-        if are_initial_keys_accepted {
-            let keys = if is_reloadable {
+        // Read the key file again, so that a key can be rotated without a restart. The initial keys stay until `step`
+        // has accepted the cluster, which includes checking those keys against the existing backups.
+        if follower.progress.has_accepted_cluster() {
+            let keys_or_error = if is_reloadable {
                 key_file.read()
             } else {
-                // A pipe cannot be read twice. Adopting the same keys again still reports a guessable one.
+                // A pipe cannot be read twice. The update is still needed, because it also warns of a guessable key.
                 Ok(follower.keys.clone())
             };
-            follower.adopt_keys(keys);
+            follower.update_keys_or_report(keys_or_error);
         }
 
         match read_log(&follower.client, &follower.progress.request()).await {
@@ -184,7 +183,7 @@ async fn result_of(task: BackgroundTask) -> anyhow::Result<()> {
 impl Follower {
     /// Switches to the keys just read from the key file. If the file is unusable, reports a problem and keeps the
     /// previous keys, so that the backup continues.
-    fn adopt_keys(&mut self, keys: anyhow::Result<Vec<BackupKey>>) {
+    fn update_keys_or_report(&mut self, keys: anyhow::Result<Vec<BackupKey>>) {
         if let Err(error) = keys.and_then(|keys| self.replace_keys(keys)) {
             let problem = format!("the previous key stays in use: {error:#}");
             self.problems.set(Work::Key, problem);
@@ -222,7 +221,9 @@ impl Follower {
                 .any(|slice| slice.digest.is_none() && !slice.entries.is_empty());
             self.save(batch).await?;
         } else {
-            match self.admit(&batch).await {
+            match self.adopt_cluster(&batch).await {
+                // `progress` now names this cluster. Discard the batch, and fetch the next at once: that request asks
+                // for the entries after the end of the resumed backup, if there is one.
                 Ok(()) => return Ok(true),
                 Err(error) if is_fatal(&error) => return Err(error),
                 Err(error) => {
@@ -239,7 +240,7 @@ impl Follower {
     /// Checks that the cluster that sent `batch` may write to the backup location, and that the encryption key is
     /// acceptable. If possible, resumes appending to that cluster's latest series (a full snapshot and the log that
     /// follows it).
-    async fn admit(&mut self, batch: &LogRead) -> anyhow::Result<()> {
+    async fn adopt_cluster(&mut self, batch: &LogRead) -> anyhow::Result<()> {
         self.progress.end_series().await;
         self.progress = Progress::default();
 
@@ -310,12 +311,13 @@ impl Follower {
             return Ok(());
         }
 
-        // Log files are numbered from 1. The first names the release that began the series, and the next file must link
-        // to the checksum of the last.
+        // Each log file holds one batch of entries, and they are numbered from 1. The first names the release that
+        // began the series, and a new file must link to the checksum of the last.
+        let log_file_count = series.length;
         let Some(LogObject { read: first_batch, .. }) = location.intact_log_object(1).await? else {
             return Ok(());
         };
-        let Some(last_file) = location.intact_log_object(series.length).await? else {
+        let Some(last_file) = location.intact_log_object(log_file_count).await? else {
             return Ok(());
         };
 
@@ -324,7 +326,7 @@ impl Follower {
             location: location.clone(),
             start: series.start.clone(),
             release: first_batch.release,
-            length: series.length,
+            log_file_count,
             last_checksum: last_file.checksum,
         });
         self.progress.last_batch = Some(last_file.read);
@@ -343,13 +345,14 @@ impl Follower {
 
         match self.end_damaged_series().await {
             Ok(()) => self.problems.clear(Work::ReadBack),
+            // A second process writes to the same backup, so this one must stop. Other errors may be temporary.
             Err(error) if FailureKind::of(&error) == FailureKind::Conflict => return Err(error),
             Err(error) => {
                 let problem = format!("cannot read the backup back: {error:#}");
                 self.problems.set(Work::ReadBack, problem);
             }
         }
-        self.collect_background_work().await;
+        self.handle_finished_snapshot_and_pruning().await;
 
         // A series can begin only with a batch that reaches the end of every group's log.
         if batch.is_whole() {
@@ -362,7 +365,7 @@ impl Follower {
             }
         }
 
-        // While a new base is being written, both series get the batch: only the old one can be restored so far.
+        // While a new snapshot is being written, both series get the batch: only the old one can be restored so far.
         if let Some(series) = &mut self.progress.restorable {
             series.append(&batch, &self.client, &mut self.problems).await?;
         }
@@ -431,7 +434,7 @@ impl Follower {
             location,
             start,
             release: first_batch.release,
-            length: 0,
+            log_file_count: 0,
             // Each log file includes its predecessor's checksum, which is all zeros for the first.
             last_checksum: ChainLink::default(),
         };
@@ -441,7 +444,7 @@ impl Follower {
 
     /// Handles finished background tasks. When a new full snapshot is complete, it replaces the previous one as the
     /// backup that receives log entries, and the deletion of old backups starts.
-    async fn collect_background_work(&mut self) {
+    async fn handle_finished_snapshot_and_pruning(&mut self) {
         if let Some(pruning) = self.progress.pruning.take_if(|task| task.is_finished()) {
             match result_of(pruning).await {
                 Ok(()) => self.problems.clear(Work::Prune),
@@ -484,8 +487,12 @@ impl Follower {
         series.discard();
     }
 
-    /// Stops appending to any series (a full snapshot and its log) whose files are missing or damaged, so that a new
-    /// snapshot is taken. Reads back the last log file on every call, and lists all files once per `CHECK_INTERVAL`.
+    /// Stops appending to any series (a full snapshot, or base, and its log) whose files are missing or damaged, so
+    /// that a new snapshot is taken. Reads back the last log file on every call, and lists all files once per
+    /// `CHECK_INTERVAL`.
+    ///
+    /// Two series can be open at once: a new one whose snapshot is still being written, and the previous, restorable
+    /// one.
     async fn end_damaged_series(&mut self) -> anyhow::Result<()> {
         if let Some((series, _)) = &self.progress.awaiting_snapshot
             && !series.is_last_log_file_intact().await?
@@ -500,7 +507,7 @@ impl Follower {
         };
         let mut is_intact = series.is_last_log_file_intact().await?;
         if is_intact && self.is_due(self.progress.files_checked_at, CHECK_INTERVAL) {
-            is_intact = !series.location.lacks_files(series.length).await?;
+            is_intact = !series.location.lacks_files(series.log_file_count).await?;
             self.progress.files_checked_at = Some(self.clock.monotonic());
         }
 
@@ -546,6 +553,10 @@ async fn save_snapshot(client: Client, location: Location, start: SeriesStart) -
 }
 
 impl Progress {
+    fn has_accepted_cluster(&self) -> bool {
+        !self.cluster.is_empty()
+    }
+
     /// Stops appending log entries to any series (a full snapshot and its log). A series whose snapshot is still
     /// unfinished is deleted.
     async fn end_series(&mut self) {

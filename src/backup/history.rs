@@ -29,12 +29,12 @@ struct Summary {
     lineage: Lineage,
     /// Whether the cluster's runs were on hold (`--hold-firing`) when its latest base snapshot was taken.
     are_runs_on_hold: bool,
-    log_ends: Vec<Tip>,
+    open_log_ends: Vec<Tip>,
     /// The number of tasks in the cluster's latest base snapshot. `None` if there is no usable snapshot.
     tasks: Option<u64>,
     /// When the cluster last wrote to its backup. The time is by the cluster's clock if the last log file can be
     /// decoded, and otherwise by the backup store's clock.
-    ended_ms: u64,
+    last_write_ms: u64,
     /// When the backup store received the oldest base snapshot, by the store's clock. `last_stored_ms` uses the same
     /// clock.
     first_stored_ms: u64,
@@ -44,6 +44,8 @@ struct Summary {
 impl Summary {
     /// Summarises one cluster's backups: when they begin and end, and which clusters it was restored from. `histories`
     /// lists each cluster's backup series (a snapshot and its log), latest first.
+    ///
+    /// The `*_stored_ms` times are by the backup store's clock. `last_write_ms` prefers the cluster's own.
     async fn read(cluster: &str, histories: &Histories) -> anyhow::Result<Self> {
         let history = &histories[cluster];
         let latest = &history[0];
@@ -56,8 +58,9 @@ impl Summary {
 
         let mut summary = Self {
             cluster: cluster.to_owned(),
-            log_ends: tips(history).collect(),
-            ended_ms: latest.end.map_or(last_stored_ms, |end| end.at_ms),
+            // While a new snapshot is being written, both its log and the previous one grow.
+            open_log_ends: tips(history).collect(),
+            last_write_ms: latest.end.map_or(last_stored_ms, |end| end.at_ms),
             first_stored_ms: first_stored_ms.unwrap_or(0),
             last_stored_ms,
             ..Self::default()
@@ -93,27 +96,39 @@ impl Summary {
         let Lineage {
             seen,
             ancestors,
-            since_ms,
+            since_ms: restored_at_ms,
             ..
         } = &self.lineage;
 
-        // A cluster that was restored to an earlier point in time, and whose runs are still on hold, may exist only for
-        // inspection. Its backups must not supersede those of the original cluster, which contain later writes.
+        // A cluster that was restored to an earlier point in time may exist only for inspection, as long as no operator
+        // has let it run its tasks. Its backups must not supersede those of the original cluster, which contain later
+        // writes.
         if self.lineage.is_rewound && self.are_runs_on_hold {
             return false;
         }
 
-        // If the restore recorded where the backups of `other` ended (`seen`), they must still end there (`log_ends`).
+        // If the restore recorded where the backups of `other` ended (`seen`), they must still end there.
         if seen.iter().any(|(cluster, ..)| *cluster == other.cluster) {
-            return other.log_ends.iter().all(|end| seen.contains(end));
+            return other.open_log_ends.iter().all(|end| seen.contains(end));
         }
 
-        // This cluster has no record of where the backups of `other` ended. That happens after a recovery, a restore
-        // from a single backup, or a restore by release 0.3.0. Compare times instead: both the clusters' clocks and the
-        // backup store's clock must show that `other` stopped first.
+        // This cluster has no record of where the backups of `other` ended: it was rebuilt from a surviving node's
+        // disk, restored from a single backup, or restored by release 0.3.0. Compare times instead: both the clusters'
+        // clocks and the backup store's clock must show that `other` stopped first.
         ancestors.contains(&other.cluster)
-            && other.ended_ms <= *since_ms
+            && other.last_write_ms <= *restored_at_ms
             && other.last_stored_ms <= self.first_stored_ms
+    }
+
+    /// Whether this cluster already existed at `at_ms`, judging by the time of its restore or by any of its snapshots.
+    /// Those times may come from different clocks. A snapshot without an end time counts as early enough.
+    fn existed_at(&self, at_ms: u64, histories: &Histories) -> bool {
+        if self.lineage.since_ms <= at_ms {
+            return true;
+        }
+
+        readable_snapshots(&histories[&self.cluster])
+            .any(|(_, manifest)| manifest.details.ended_ms.is_none_or(|ended_ms| ended_ms <= at_ms))
     }
 
     /// Describes this cluster as one line of a list, which starts with a line break.
@@ -127,7 +142,7 @@ impl Summary {
             None => String::new(),
         };
 
-        let last_write = rfc3339_ms(self.ended_ms);
+        let last_write = rfc3339_ms(self.last_write_ms);
         format!("\n  {}  last write {last_write}, {base}{origin}", self.cluster)
     }
 }
@@ -152,8 +167,10 @@ pub fn directory_in(part: &BackupPart) -> anyhow::Result<Directory> {
 /// Determines which clusters `cluster` was restored or recovered from. `directory` is that cluster's replicated
 /// settings as of `at_ms`, which record its origin.
 pub(crate) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histories: &Histories) -> Lineage {
-    // After a recovery, the record still names the previous cluster. `held_by` then makes that the nearest ancestor.
-    let mut lineage = directory.lineage().held_by(cluster, at_ms);
+    // A cluster that was rebuilt from a surviving node's disk has a new id, but its record still has the old one.
+    // `held_by` returns the record with `cluster` as its owner, and any previous owner as the nearest ancestor.
+    let recorded_lineage = directory.lineage();
+    let mut lineage = recorded_lineage.held_by(cluster, at_ms);
 
     // A restore by release 0.3.0 recorded only fingerprints of the old cluster's secret, so find ancestors by those.
     if let Some(restored) = directory.restored()
@@ -209,11 +226,7 @@ pub async fn choose(
     // long as exactly one cluster is the latest.
     while let [latest] = not_superseded(&candidates)[..] {
         let cluster = latest.cluster.clone();
-        // The cluster can be used if it already existed at `until_ms`, or has a snapshot that had ended by then.
-        let covers_time = latest.lineage.since_ms <= until_ms
-            || readable_snapshots(&histories[&cluster])
-                .any(|(_, manifest)| manifest.details.ended_ms <= Some(until_ms));
-        if covers_time || candidates.len() == 1 {
+        if latest.existed_at(until_ms, histories) || candidates.len() == 1 {
             return Ok(cluster);
         }
 
@@ -275,8 +288,8 @@ mod tests {
     fn original(length: u64) -> Summary {
         Summary {
             cluster: "a".into(),
-            log_ends: vec![("a".into(), 1, length)],
-            ended_ms: 100,
+            open_log_ends: vec![("a".into(), 1, length)],
+            last_write_ms: 100,
             last_stored_ms: 100,
             ..Summary::default()
         }
@@ -297,7 +310,7 @@ mod tests {
     #[test]
     fn a_history_is_replaced_unless_it_has_grown_whatever_the_clocks_say() {
         for clock_ms in [0, 1_000] {
-            let new = restored("b", &original(5).log_ends, clock_ms, clock_ms);
+            let new = restored("b", &original(5).open_log_ends, clock_ms, clock_ms);
             assert!(new.replaces(&original(5)) && !new.replaces(&original(6)) && !original(6).replaces(&new));
         }
     }
@@ -310,13 +323,13 @@ mod tests {
 
     #[test]
     fn two_restores_that_did_not_see_each_other_both_remain() {
-        let [first, second] = ["b", "c"].map(|cluster| restored(cluster, &original(5).log_ends, 200, 200));
+        let [first, second] = ["b", "c"].map(|cluster| restored(cluster, &original(5).open_log_ends, 200, 200));
         assert_eq!(not_superseded(&[original(5), first, second]).len(), 2);
     }
 
     #[test]
     fn a_recovery_adds_an_ancestor_and_the_stored_text_is_frozen() {
-        let recovered = restored("b", &original(5).log_ends, 7, 7)
+        let recovered = restored("b", &original(5).open_log_ends, 7, 7)
             .lineage
             .held_by("c", 9)
             .held_by("c", 11);

@@ -16,7 +16,7 @@ use xcron_runtime::entropy::{Entropy, SystemEntropy};
 
 /// The directories that the systemd unit `scripts/deploy/xcron-follow.service` hides from `xcron backup follow`, or
 /// makes read-only. A backup location inside one of them would not work.
-const PROTECTED: [&str; 8] = [
+const UNWRITABLE_UNDER_SYSTEMD: [&str; 8] = [
     "/boot",
     "/efi",
     "/etc",
@@ -36,8 +36,11 @@ pub async fn check_unused(location: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs [`probe`] in a child process with the backup service's user, group and environment, because `xcron setup`
-/// itself may have more permissions.
+/// Checks that the backup follower (`xcron backup follow`, which systemd runs as `xcron-follow.service`) can use the
+/// backup location.
+///
+/// Runs [`probe`] in a child process with the follower's user, group and environment, because `xcron setup` itself may
+/// have more permissions.
 pub fn probe_as_service(
     variables: &BTreeMap<String, String>,
     user: u32,
@@ -45,13 +48,13 @@ pub fn probe_as_service(
     uses_systemd: bool,
 ) -> anyhow::Result<()> {
     let location = variables.get("BACKUP_LOCATION").context("the backup has no location")?;
-    let is_protected = PROTECTED
+    let is_blocked_by_sandbox = UNWRITABLE_UNDER_SYSTEMD
         .iter()
         .any(|directory| Path::new(location).starts_with(directory));
     ensure!(
-        !(uses_systemd && is_protected),
+        !(uses_systemd && is_blocked_by_sandbox),
         "xcron-follow.service may not write to {location}: choose a directory outside {}",
-        PROTECTED.join(", ")
+        UNWRITABLE_UNDER_SYSTEMD.join(", ")
     );
 
     let output = Command::new(std::env::current_exe()?)

@@ -111,6 +111,12 @@ impl BackupSeries {
         self.finished_ms.is_some()
     }
 
+    /// Whether the directory holds any evidence of a backup, beyond its name.
+    fn has_backup_files(&self) -> bool {
+        let has_log_files = self.length > 0;
+        self.names_its_cluster() || self.has_finished_snapshot() || has_log_files
+    }
+
     fn has_readable_snapshot(&self) -> bool {
         self.manifest.is_some()
     }
@@ -217,9 +223,8 @@ pub async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Result<Histo
     for name in names(root).await? {
         let series = BackupSeries::inspect(root.child(&name)?, keys).await?;
 
-        // Skip a single (non-continuous) backup whose directory happens to be named like a series.
-        let has_content = series.names_its_cluster() || series.has_finished_snapshot() || series.length > 0;
-        if has_content && !series.is_single_backup() {
+        // A single (non-continuous) backup may be in a directory that happens to be named like a series.
+        if series.has_backup_files() && !series.is_single_backup() {
             all_series.push(series);
         }
     }
@@ -313,7 +318,8 @@ pub(crate) async fn prune(
             ));
             false
         } else {
-            // The snapshot is unfinished. Delete it only if it is abandoned, and cannot be that of another cluster.
+            // The snapshot is unfinished, so delete it once it is abandoned. If its files name no cluster, `survey` has
+            // only guessed the owner, which is trusted only if no other cluster has backups here.
             let belongs_to_this_cluster = series.names_its_cluster() || histories.len() == 1;
             belongs_to_this_cluster && series.start.began_ms.abs_diff(current.began_ms) > ABANDONED_MS
         };

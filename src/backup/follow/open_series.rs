@@ -21,7 +21,7 @@ pub(super) struct OpenSeries {
     pub(super) location: Location,
     pub(super) start: SeriesStart,
     pub(super) release: u16,
-    pub(super) length: u64,
+    pub(super) log_file_count: u64,
     pub(super) last_checksum: ChainLink,
 }
 
@@ -37,9 +37,11 @@ impl OpenSeries {
     ) -> anyhow::Result<()> {
         // Each log file includes the checksum of the one before it, so the files form a chain.
         let (checksum, plaintext) = LogObject::encode(&self.last_checksum, batch);
-        let name = log_name(self.length + 1);
+        let name = log_name(self.log_file_count + 1);
         let file = Bytes::from(self.location.encrypt(plaintext)?);
 
+        // `put_new` never overwrites. It succeeds if an identical file exists, as after a write whose response was
+        // lost.
         while let Err(error) = self.location.put_new(&name, &file).await {
             if let Ok(Some(existing)) = self.location.read(&name).await
                 && existing != file
@@ -54,7 +56,7 @@ impl OpenSeries {
         }
 
         problems.clear(Work::Write);
-        self.length += 1;
+        self.log_file_count += 1;
         self.last_checksum = checksum;
         Ok(())
     }
@@ -62,7 +64,7 @@ impl OpenSeries {
     /// Whether the log file that was written last can be read back intact. Fails if a second `xcron backup follow`
     /// process has overwritten it, which is possible on stores without conditional writes.
     pub(super) async fn is_last_log_file_intact(&self) -> anyhow::Result<bool> {
-        match self.location.intact_log_object(self.length).await? {
+        match self.location.intact_log_object(self.log_file_count).await? {
             Some(last) if last.checksum != self.last_checksum => Err(self.conflict()),
             last => Ok(last.is_some()),
         }
