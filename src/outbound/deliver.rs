@@ -43,6 +43,7 @@ mod endpoint;
 mod failure;
 mod headers;
 mod limiter;
+mod link;
 mod names;
 mod outbound;
 mod pool;

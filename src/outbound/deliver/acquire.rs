@@ -12,9 +12,10 @@ use xcron_types::limits::TARGET_QUEUE_MS_MAX;
 
 use crate::deliver::clients::Clients;
 use crate::deliver::connection::Connection;
-use crate::deliver::endpoint::{Endpoint, Link, Permit, Probe, RequestSlot};
+use crate::deliver::endpoint::{Endpoint, Permit, Probe, RequestSlot};
 use crate::deliver::failure::{Failure, Fault};
 use crate::deliver::limiter::{Outcome, RequestClass};
+use crate::deliver::link::Link;
 use crate::deliver::site::Site;
 
 /// Delay before the first reuse of a connection to a target. A server that silently closes after each response has
@@ -40,11 +41,12 @@ impl Acquiring<'_> {
     /// Waits for a connection, and for a permit under the target's concurrency limit. Returns `None` if the wait times
     /// out because the target is still busy with this node's other requests.
     ///
-    /// The target's queue hands out slots, each of which tells the attempt its next step: send, connect or probe. An
-    /// `initial_slot` that the caller already holds is used before queueing.
+    /// The target's queue hands out slots, each of which tells the attempt its next step: send, connect or probe. A
+    /// probe is an empty connection that tests whether the target could serve one more request. An `initial_slot` that
+    /// the caller already holds is used before queueing.
     pub(super) async fn run(self, mut initial_slot: Option<RequestSlot>) -> Result<Option<(Link, Permit)>, Failure> {
         let mut stalls = 0;
-        let mut waiting_since = self.clients.now();
+        let mut deadline_extended_at = self.clients.now();
         let mut queue_timeout = pin!(sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX)));
 
         loop {
@@ -65,10 +67,11 @@ impl Acquiring<'_> {
                 sleep(FIRST_REUSE_DELAY).await;
             }
 
-            // The time in this node's queue does not count against the receiver.
+            // The time spent so far does not count against the receiver, whether it went into queueing, a probe or a
+            // stalled handshake.
             let now = self.clients.now();
-            *self.deadline += now.saturating_sub(waiting_since);
-            waiting_since = now;
+            *self.deadline += now.saturating_sub(deadline_extended_at);
+            deadline_extended_at = now;
 
             match slot {
                 RequestSlot::ProbeForFreeWorker(probe) => self.probe_for_free_worker(probe).await,

@@ -12,9 +12,10 @@ use tokio::time::{Sleep, sleep, timeout};
 
 use crate::deliver::clients::Clients;
 use crate::deliver::connection::Connection;
-use crate::deliver::endpoint::{Endpoint, Link, PendingConnection, Reservation};
+use crate::deliver::endpoint::{Endpoint, PendingConnection};
 use crate::deliver::failure::Failure;
 use crate::deliver::limiter::{InFlightLimits, RequestClass};
+use crate::deliver::link::{Link, Reservation};
 use crate::deliver::site::Site;
 use xcron_types::id::TaskId;
 
@@ -65,49 +66,56 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
         endpoint: &endpoint,
         expected,
         attempts_due_at: clients.now() + expected.due_in,
-        blocking_time_max: SAFETY_MARGIN,
+        close_unused_after: SAFETY_MARGIN,
     };
 
+    let longest_lead = expected.ahead_max;
+    preconnector.sleep_until_due_in(longest_lead).await;
+
     // `is_ready` fills the DNS cache, so that the lookup does not inflate the measured connect time.
-    preconnector.sleep_until_due_in(expected.ahead_max).await;
     clients.is_ready(&expected.url, namespace).await;
 
     let (mut connect_time, is_known_reachable) = endpoint.connect_time();
-    let may_test = preconnector.may_open_test_connection();
-    let stays_untested = !is_known_reachable && !may_test;
-
-    // An untested receiver may accept only one connection, as `nc -l` does. Keep that one open for longer, because
-    // closing it before a slightly late attempt would fail the run.
-    if stays_untested && expected.connections == 1 {
-        preconnector.blocking_time_max = UNUSED_TIMEOUT;
+    let test = preconnector.claim_test(is_known_reachable);
+    match test {
+        TargetTest::Reachability | TargetTest::Parallelism => connect_time = preconnector.test_connection(test).await?,
+        // The receiver may accept only one connection in its life, as `nc -l` does. Keep that one open for longer,
+        // because closing it before a slightly late attempt would fail the run.
+        TargetTest::TooRisky if expected.connections == 1 => preconnector.close_unused_after = UNUSED_TIMEOUT,
+        TargetTest::TooRisky | TargetTest::NotNeeded => {}
     }
 
-    let tests_parallelism = site.has_tls() && endpoint.claim_parallelism_test();
-    let tests_reachability = may_test && !is_known_reachable;
-    if tests_parallelism || tests_reachability {
-        connect_time = preconnector.test_connection(tests_parallelism).await?;
-    }
-
-    let limits = endpoint.limits(RequestClass::ORDINARY);
+    // Open the connections that may safely sit idle, with time to spare.
+    let request_limits = endpoint.limits(RequestClass::ORDINARY);
     let early_count = endpoint.tolerated_idle_connections().min(expected.connections);
     if early_count > 0 {
-        let lead = early_lead_time(early_count, limits.current, connect_time);
+        let at_once = request_limits.current;
+        let lead = early_lead_time(early_count, at_once, connect_time);
         preconnector.sleep_until_due_in(lead).await;
-        preconnector
-            .open_up_to(early_count, limits.current, connect_time)
-            .await?;
+        preconnector.open_up_to(early_count, at_once, connect_time).await?;
     }
 
-    // Open the rest at the last moment. Without TLS, no more are added to early ones. An untested target may be slow
-    // to connect to, so it is assumed to benefit.
-    let total_count = preconnector.connections_max(limits).min(expected.connections);
-    let needs_more = early_count == 0 || (site.has_tls() && early_count < total_count);
-    let may_save_time = connect_time > DISPATCH_DELAY_MAX || stays_untested;
-    if needs_more && may_save_time {
+    // Open the rest at the last moment, unless connecting is known to take hardly any time.
+    let total_count = preconnector.connections_max(request_limits).min(expected.connections);
+    let may_save_time = connect_time > DISPATCH_DELAY_MAX || test == TargetTest::TooRisky;
+    if may_save_time && preconnector.should_open_more(early_count, total_count) {
         preconnector.open_just_in_time(total_count, connect_time).await?;
     }
-
     Ok(())
+}
+
+/// How a target is tested before connections are opened for its attempts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TargetTest {
+    /// The target is known to be reachable.
+    NotNeeded,
+    /// The target stays untested, because a test could use up the only connection that it accepts.
+    TooRisky,
+    /// One connection shows whether the target is reachable.
+    Reachability,
+    /// A second connection also shows whether the target accepts one while the first is idle. Requests that are sent
+    /// one at a time never reveal that.
+    Parallelism,
 }
 
 /// How long before the due time to start opening `count` connections, `at_once` at a time, so that all are ready with
@@ -120,6 +128,14 @@ fn early_lead_time(count: usize, at_once: usize, connect_time: Duration) -> Dura
     (SPARE_ROUNDS + rounds) * connect_time + SAFETY_MARGIN + HANDSHAKE_COST * handshakes
 }
 
+/// A connection that is about to be opened in advance.
+struct PlannedConnection {
+    /// Makes an attempt wait for this connection instead of opening its own.
+    placeholder: PendingConnection,
+    /// Counts the socket against the pool's limit while it connects.
+    handshake_reservation: Reservation,
+}
+
 struct Preconnector<'a> {
     clients: &'a Clients,
     site: &'a Site,
@@ -128,7 +144,7 @@ struct Preconnector<'a> {
     attempts_due_at: Duration,
     /// How long after the due time an unused connection stays open, if it might be occupying a worker that the target
     /// needs.
-    blocking_time_max: Duration,
+    close_unused_after: Duration,
 }
 
 impl Preconnector<'_> {
@@ -147,6 +163,29 @@ impl Preconnector<'_> {
     fn sleep_until_due_in(&self, lead: Duration) -> Sleep {
         let lead = lead.min(self.expected.ahead_max);
         sleep(self.attempts_due_at.saturating_sub(self.clients.now() + lead))
+    }
+
+    /// Chooses how to test the target. If a test of parallelism is due, only one caller gets it.
+    fn claim_test(&self, is_known_reachable: bool) -> TargetTest {
+        let may_test = self.may_open_test_connection();
+
+        // Only a TLS handshake proves that the server has accepted a connection. The kernel completes a TCP handshake
+        // by itself.
+        if self.site.has_tls() && self.endpoint.claim_parallelism_test() {
+            TargetTest::Parallelism
+        } else if is_known_reachable {
+            TargetTest::NotNeeded
+        } else if may_test {
+            TargetTest::Reachability
+        } else {
+            TargetTest::TooRisky
+        }
+    }
+
+    /// Whether to open connections at the last moment, after `early_count` of `total_count` were opened early. Early
+    /// connections are supplemented only with TLS, where a handshake shows that the server has room for another.
+    fn should_open_more(&self, early_count: usize, total_count: usize) -> bool {
+        early_count == 0 || (self.site.has_tls() && early_count < total_count)
     }
 
     /// Whether a connection may be opened only to test the target. That would use up a receiver such as `nc -l`, which
@@ -174,7 +213,7 @@ impl Preconnector<'_> {
         self.sleep_until_due_in(lead).await;
 
         let close_unused = async {
-            let close_at = self.attempts_due_at + self.blocking_time_max;
+            let close_at = self.attempts_due_at + self.close_unused_after;
             sleep(close_at.saturating_sub(self.clients.now())).await;
             self.endpoint.close_expired();
             Ok(())
@@ -193,22 +232,32 @@ impl Preconnector<'_> {
         };
 
         let planned = self.reserve_missing_connections(count);
-        let handshakes = stream::iter(planned).map(|(pending, reservation)| async move {
-            let began = self.clients.now();
-            let connection = self.open_one().await?;
-            drop(reservation);
-
-            // The start was timed for the slowest of `count` competing handshakes, so this one may be done early.
-            let took = self.clients.now().saturating_sub(began);
-            let allowed_earliness = took + self.tls_contention_delay(count);
-            self.pool_or_close(Some(pending), connection, allowed_earliness);
-            Ok(())
-        });
+        let handshakes = stream::iter(planned).map(|connection| self.open_planned(connection, count));
         let opening = handshakes.buffer_unordered(at_once.max(1)).collect::<Vec<_>>();
 
         let time_limit = until_due + self.lateness_max(count, connect_time);
         let results = timeout(time_limit, opening).await.unwrap_or_default();
         results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
+    }
+
+    /// Opens one of `count` connections for the upcoming attempts, and hands it to them. If it is ready much too early,
+    /// it may be closed instead, because an idle connection can block a small server.
+    async fn open_planned(&self, planned: PlannedConnection, count: usize) -> Result<(), Failure> {
+        let PlannedConnection {
+            placeholder,
+            handshake_reservation,
+        } = planned;
+
+        let began = self.clients.now();
+        let connection = self.open_one().await?;
+        drop(handshake_reservation);
+
+        // Connect times vary, and the first of several simultaneous handshakes ends well before the last. Tolerate
+        // being early by one connect time plus that spread.
+        let took = self.clients.now().saturating_sub(began);
+        let allowed_earliness = took + self.tls_contention_delay(count);
+        self.pool_or_close(Some(placeholder), connection, allowed_earliness);
+        Ok(())
     }
 
     fn open_one(&self) -> impl Future<Output = Result<Connection, Failure>> {
@@ -218,7 +267,7 @@ impl Preconnector<'_> {
 
     /// Announces the connections that the target lacks to have `count`, as far as the pool has room for them. The
     /// reservations bound the sockets that no attempt owns yet.
-    fn reserve_missing_connections(&self, count: usize) -> Vec<(PendingConnection, Reservation)> {
+    fn reserve_missing_connections(&self, count: usize) -> Vec<PlannedConnection> {
         let needed_at = self.attempts_due_at + DISPATCH_DELAY_MAX;
         let mut planned = Vec::new();
 
@@ -226,7 +275,10 @@ impl Preconnector<'_> {
             let Some(reservation) = self.clients.pool().reserve_connection() else {
                 break;
             };
-            planned.push((pending, reservation));
+            planned.push(PlannedConnection {
+                placeholder: pending,
+                handshake_reservation: reservation,
+            });
         }
         planned
     }
@@ -234,19 +286,19 @@ impl Preconnector<'_> {
     /// How long after the due time `count` unfinished handshakes are abandoned. Attempts wait for them instead of
     /// opening their own connections, so they must not take much longer than new ones would.
     fn lateness_max(&self, count: usize, connect_time: Duration) -> Duration {
-        connect_time + self.blocking_time_max + BUSY_SLOWDOWN_MAX * self.tls_contention_delay(count)
+        connect_time + self.close_unused_after + BUSY_SLOWDOWN_MAX * self.tls_contention_delay(count)
     }
 
-    /// Opens one connection to see whether the target is reachable, and returns how long that took.
-    ///
-    /// With `tests_parallelism`, also tests whether the target accepts a second connection while the first is idle.
-    /// Requests that are sent one at a time never reveal that.
-    async fn test_connection(&self, tests_parallelism: bool) -> Result<Duration, Failure> {
+    /// Opens one connection to see whether the target is reachable, and returns how long that took. A test of
+    /// parallelism then tries a second connection while the first is idle.
+    async fn test_connection(&self, test: TargetTest) -> Result<Duration, Failure> {
         let began = self.clients.now();
         let first = self.open_one().await?;
         let took = self.clients.now().saturating_sub(began);
 
-        if tests_parallelism && let Ok(Ok(second)) = timeout(2 * took + SAFETY_MARGIN, self.open_one()).await {
+        if test == TargetTest::Parallelism
+            && let Ok(Ok(second)) = timeout(2 * took + SAFETY_MARGIN, self.open_one()).await
+        {
             self.endpoint.note_idle_connection_tolerated();
             second.close();
         }
@@ -293,6 +345,6 @@ impl Preconnector<'_> {
         }
 
         let is_nearly_due = now + SAFETY_MARGIN + allowed_earliness >= self.attempts_due_at;
-        is_nearly_due.then(|| expected_use_at + self.blocking_time_max)
+        is_nearly_due.then(|| expected_use_at + self.close_unused_after)
     }
 }

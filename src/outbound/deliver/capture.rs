@@ -147,6 +147,7 @@ impl Reading {
         let body = ReadBody::of(&mut response, bytes_max, deadline.as_mut()).await;
 
         if let Some(batch) = &self.batch {
+            // `readable` rejects broken JSON, which could conceal a list of failed runs.
             let validated_body = body
                 .read_result
                 .and_then(|()| batch::readable(&body.bytes, body.claims_json));
@@ -164,7 +165,8 @@ impl Reading {
             None
         };
 
-        // Drain the rest of the body, so that the connection can be reused.
+        // If only the start was read for the capture, drain the rest, so that the connection can be reused. A checked
+        // body has already exceeded the most that is ever read for a check.
         if body.read_result == Err(BodyFault::TooLarge) && !is_checked {
             tokio::select! {
                 biased;

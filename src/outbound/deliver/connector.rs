@@ -99,6 +99,8 @@ impl Connector {
 
     /// Connects to one of `addresses`, directly or through a proxy tunnel. If some of the addresses are exempt from the
     /// proxy, only those are tried.
+    ///
+    /// Returns the stream, and any bytes that arrived behind the proxy's response to the tunnel request.
     async fn connect_to_any(
         &self,
         host: &str,
@@ -114,7 +116,8 @@ impl Connector {
         }
 
         let (_, stream) = race(&direct, deadline, connect_tcp).await?;
-        Ok((stream, Bytes::new()))
+        let bytes_read_ahead = Bytes::new();
+        Ok((stream, bytes_read_ahead))
     }
 
     /// Connects to the proxy, and asks it for a tunnel to one of `addresses`.

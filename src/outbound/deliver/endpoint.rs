@@ -6,17 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
-use xcron_types::limits::KEPT_CONNECTION_IDLE_MS;
 
 use crate::deliver::HeldAttempts;
-use crate::deliver::connection::Connection;
 use crate::deliver::limiter::{InFlightLimits, Limiter, Outcome, PROBE_INTERVAL, Precedence, RequestClass, Ticket};
+use crate::deliver::link::Link;
 
-const IDLE_TIMEOUT: Duration = Duration::from_millis(KEPT_CONNECTION_IDLE_MS);
 /// A target that has responded within this time is taken to be reachable.
 const REACHED_WITHIN: Duration = Duration::from_secs(5);
 /// Minimum time for which connection reuse stays disabled after a reused connection broke. Afterwards, a connection
@@ -45,8 +43,8 @@ struct State {
     preconnecting: usize,
     /// The largest number of connections that the target has kept open while serving a new one.
     tolerated_idle_connections: usize,
-    /// Whether the target kept the latest new connection open after responding.
-    kept_latest_connection_open: bool,
+    /// Set when the target keeps a new connection open after responding, which makes it worth testing a second one.
+    is_parallelism_test_due: bool,
     reuse: Reuse,
     /// Time that the latest connection took to complete its TCP handshake, and its total setup time.
     connect_times: Option<(Duration, Duration)>,
@@ -77,61 +75,6 @@ pub(super) enum RequestSlot {
     ProbeForFreeWorker(Probe),
 }
 
-/// One connection's place in the pool. Dropping the reservation frees the place.
-pub(super) struct Reservation {
-    pub(super) _permit: OwnedSemaphorePermit,
-    /// When the connection stops being reused, even if it is busy.
-    pub(super) retire_at: Duration,
-}
-
-/// An open connection.
-pub(super) struct Link {
-    pub(super) connection: Box<Connection>,
-    /// `None` means that the connection is closed after one request.
-    reservation: Option<Reservation>,
-    /// When the idle connection expires. `None` while the attempt that opened the connection still holds it.
-    usable_until: Option<Duration>,
-    keep_alive_token: Option<Arc<()>>,
-    /// Whether reuse is unproven: the target has never served two requests on one connection, and may be about to close
-    /// this one.
-    pub(super) is_reuse_unproven: bool,
-}
-
-impl Link {
-    pub(super) fn new(connection: Connection, reservation: Option<Reservation>) -> Self {
-        Self {
-            connection: Box::new(connection),
-            reservation,
-            usable_until: None,
-            keep_alive_token: None,
-            is_reuse_unproven: false,
-        }
-    }
-
-    pub(super) fn has_pool_reservation(&self) -> bool {
-        self.reservation.is_some()
-    }
-
-    pub(super) fn was_idle(&self) -> bool {
-        self.usable_until.is_some()
-    }
-
-    fn start_idle_timeout(&mut self, now: Duration) {
-        let reservation = self.reservation.as_ref();
-        self.usable_until = reservation.map(|reservation| (now + IDLE_TIMEOUT).min(reservation.retire_at));
-    }
-
-    /// Whether the connection has stayed open after an earlier response.
-    fn was_kept_alive(&self) -> bool {
-        self.keep_alive_token.is_some()
-    }
-
-    /// Whether this pooled connection will have expired by `time`.
-    fn is_expired_at(&self, time: Duration) -> bool {
-        self.usable_until.is_none_or(|until| until <= time)
-    }
-}
-
 /// A request's permit under the target's concurrency limit. Dropping the permit reports the outcome and admits the next
 /// attempt.
 pub(super) struct Permit {
@@ -146,7 +89,7 @@ impl Permit {
             .state
             .lock()
             .limiter
-            .connect(&mut self.ticket, self.endpoint.has_tls);
+            .mark_connected(&mut self.ticket, self.endpoint.has_tls);
     }
 
     /// The expected duration of the TCP handshake, taken from the latest connection. A much slower handshake is
@@ -268,7 +211,7 @@ impl Endpoint {
     /// at once. True only once per keep-alive response on a new connection.
     pub(super) fn claim_parallelism_test(&self) -> bool {
         let mut state = self.state.lock();
-        std::mem::take(&mut state.kept_latest_connection_open) && state.tolerated_idle_connections == 0
+        std::mem::take(&mut state.is_parallelism_test_due) && state.tolerated_idle_connections == 0
     }
 
     /// Records that the target completed a TLS handshake while another connection was idle, so holding one open is
@@ -303,7 +246,7 @@ impl Endpoint {
     pub(super) fn try_take_slot(self: &Arc<Self>, request_class: RequestClass) -> Option<RequestSlot> {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
-        if !state.waiting.is_empty() || !state.limiter.has_room(request_class, 0) {
+        if !state.waiting.is_empty() || !state.limiter.has_room(request_class) {
             return None;
         }
 
@@ -327,7 +270,9 @@ impl Endpoint {
         let Some(link) = link else {
             return RequestSlot::Connect(permit);
         };
-        state.limiter.connect(&mut permit.ticket, self.has_tls);
+        // The connection is already open. With TLS, it also proves that the target has accepted one more connection,
+        // which may raise the limit.
+        state.limiter.mark_connected(&mut permit.ticket, self.has_tls);
         RequestSlot::Send(link, permit)
     }
 
@@ -358,6 +303,8 @@ impl Endpoint {
     }
 
     /// Hands out connections, permits and probes to waiting attempts, in queue order.
+    ///
+    /// A waiter's `request_class` is its weight and priority under the target's concurrency limit.
     fn serve_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         if state.waiting.is_empty() {
             return;
@@ -380,7 +327,7 @@ impl Endpoint {
                 continue;
             }
 
-            let slot = if !state.limiter.has_room(request_class, 0) {
+            let slot = if !state.limiter.has_room(request_class) {
                 // The limit is reached. If a test connection finds a free worker at the target, the limit can rise.
                 let Some(probe) = self.begin_probe(&mut state, request_class, now) else {
                     break;
@@ -393,7 +340,7 @@ impl Endpoint {
                 promised += 1;
                 index += 1;
                 continue;
-            } else if state.limiter.has_room(request_class, promised as u64) {
+            } else if state.limiter.has_room_beside(request_class, promised as u64) {
                 // This waiter opens its own connection.
                 self.admit(&mut state, request_class, None, now)
             } else {
@@ -427,14 +374,16 @@ impl Endpoint {
         })
     }
 
-    /// Returns a connection to the pool after a response, or closes it if it cannot be kept. The permit is dropped
-    /// last, because that admits the next attempt, which should find the connection in the pool.
+    /// Returns a connection to the pool after a response, or closes it if it cannot be kept.
+    ///
+    /// `permit` is dropped only when this function returns. That admits the next attempt, which then finds the
+    /// connection in the pool.
     pub(super) fn release_after_response(&self, mut link: Link, mut permit: Permit) {
         permit.outcome = Outcome::Response {
             is_new_connection: !link.was_idle(),
         };
         let now = self.clock.monotonic();
-        let can_stay_open = link.has_pool_reservation() && link.connection.is_usable();
+        let can_stay_open = link.may_be_pooled() && link.connection.is_usable();
 
         let mut state = self.state.lock();
         state.reached_at = Some(now);
@@ -459,20 +408,20 @@ impl Endpoint {
 
         if link.was_kept_alive() {
             // The target has served a further request on the same connection.
-            state.limiter.record_parallelism(open_connections as u64);
+            state.limiter.raise_slow_start_limit_for(open_connections as u64);
             if state.reuse == Reuse::Untried {
                 state.reuse = Reuse::Works;
             }
         } else if can_stay_open {
-            // The target has served a new connection while the others stayed open, so those do not block it. This is
-            // not trusted while reuse is disabled because a connection broke.
+            // A server with few workers can be blocked by idle connections. This one has served a new connection while
+            // the others stayed open, so it tolerates that many. After a reused connection broke, that is not trusted.
             let is_trusted = !state.is_reuse_disabled();
             if is_trusted {
                 state.tolerated_idle_connections = state.tolerated_idle_connections.max(open_connections);
             }
             link.keep_alive_token = Some(self.keep_alive_token.clone());
-            state.kept_latest_connection_open = is_trusted;
-        } else if link.has_pool_reservation() {
+            state.is_parallelism_test_due = is_trusted;
+        } else if link.may_be_pooled() {
             // The pool had room for the connection, but the target has left it unusable.
             state.note_no_keep_alive();
         }
@@ -516,13 +465,14 @@ impl Endpoint {
         (0..missing).map(|_| PendingConnection(self.clone())).collect()
     }
 
-    /// Closes the connections that have been idle or unused for too long.
+    /// Closes the expired connections: those left idle after a response, and those opened in advance but never used.
     pub(super) fn close_expired(&self) {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
         let is_expired = |link: &Link| link.is_expired_at(now);
 
-        // Whether a connection has survived its idle time shows whether the target supports keep-alive.
+        // A connection that has survived its idle time shows that the target supports keep-alive. If reuse was disabled
+        // because an earlier connection broke, it can then be tried again.
         let mut expired_idle: Vec<Link> = state.idle.extract_if(.., |link| is_expired(link)).collect();
         for link in &mut expired_idle {
             if link.connection.is_usable() {
@@ -578,7 +528,7 @@ impl State {
     /// Records that the target has closed a connection that this node wanted to keep.
     fn note_no_keep_alive(&mut self) {
         self.tolerated_idle_connections = 0;
-        self.kept_latest_connection_open = false;
+        self.is_parallelism_test_due = false;
     }
 
     fn is_reuse_disabled(&self) -> bool {

@@ -49,7 +49,7 @@ impl Failure {
     pub(super) fn of(error: &AnyError, is_sent: bool) -> Self {
         let fault = if is_sent {
             Fault::Failed(after_sending(error))
-        } else if let Some(known) = find::<Self>(error).next() {
+        } else if let Some(known) = causes_of_type::<Self>(error).next() {
             return known.clone();
         } else if let Some(limit) = local_limit(error) {
             Fault::Lacks(limit)
@@ -85,7 +85,7 @@ impl Failure {
             Fault::Failed(NoAnswer::Unreachable) | Fault::Lacks(LocalLimit::Route) => "no route to the host",
             Fault::Failed(NoAnswer::Reset) => "the connection was closed before a response",
             Fault::Failed(NoAnswer::BadAnswer) => "the response is not valid HTTP",
-            Fault::Failed(NoAnswer::Caused(cause)) if cause.of() == NoAnswer::Tls => "the TLS handshake failed",
+            Fault::Failed(NoAnswer::Caused(cause)) if is_tls_cause(cause) => "the TLS handshake failed",
             _ => "",
         };
 
@@ -131,9 +131,9 @@ pub(super) fn chain(error: &AnyError) -> String {
 /// Returns the local resource, such as file descriptors or ports, whose shortage caused `error`. `None` if the error
 /// has another cause.
 fn local_limit(error: &AnyError) -> Option<LocalLimit> {
-    let code = match find::<LookupError>(error).next() {
+    let code = match causes_of_type::<LookupError>(error).next() {
         Some(LookupError::Local(code)) => *code,
-        _ => find::<io::Error>(error).find_map(io::Error::raw_os_error)?,
+        _ => causes_of_type::<io::Error>(error).find_map(io::Error::raw_os_error)?,
     };
     Some(match Errno::from_raw_os_error(code) {
         Errno::MFILE | Errno::NFILE => LocalLimit::Files,
@@ -149,24 +149,24 @@ fn local_limit(error: &AnyError) -> Option<LocalLimit> {
 fn before_sending(error: &AnyError) -> NoAnswer {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, HostUnreachable, UnexpectedEof};
 
-    if find(error).any(reqwest::Error::is_builder) {
+    if causes_of_type(error).any(reqwest::Error::is_builder) {
         // The request could not be built, for example because its host is valid in a URL but not in an HTTP request.
         return NoAnswer::BadUrl;
     }
-    if find::<NotAllowed>(error).next().is_some() {
+    if causes_of_type::<NotAllowed>(error).next().is_some() {
         return NoAnswer::NotAllowed;
     }
-    if find::<LookupError>(error).next().is_some() {
+    if causes_of_type::<LookupError>(error).next().is_some() {
         return NoAnswer::Dns;
     }
     if is_timeout(error) {
         return NoAnswer::ConnectTimeout;
     }
-    if let Some(tls) = find(error).next() {
+    if let Some(tls) = causes_of_type(error).next() {
         return NoAnswer::Caused(tls_cause(tls));
     }
 
-    match find::<io::Error>(error).last().map(io::Error::kind) {
+    match causes_of_type::<io::Error>(error).last().map(io::Error::kind) {
         Some(ConnectionRefused) => NoAnswer::Refused,
         Some(HostUnreachable) => NoAnswer::Unreachable,
         Some(ConnectionReset | ConnectionAborted) => NoAnswer::Reset,
@@ -184,13 +184,13 @@ fn after_sending(error: &AnyError) -> NoAnswer {
 
     // A client certificate can be rejected after the request was sent, because a TLS 1.3 client does not wait for the
     // server's check.
-    if find(error).any(|tls_error| tls_cause(tls_error) == Cause::ClientCertificate) {
+    if causes_of_type::<rustls::Error>(error).any(|tls_error| tls_cause(tls_error) == Cause::ClientCertificate) {
         return NoAnswer::Caused(Cause::ClientCertificate);
     }
 
     if is_closed(error) {
         NoAnswer::Reset
-    } else if find(error).any(hyper::Error::is_parse) {
+    } else if causes_of_type(error).any(hyper::Error::is_parse) {
         NoAnswer::BadAnswer
     } else {
         NoAnswer::Other
@@ -226,9 +226,14 @@ fn tls_cause(error: &rustls::Error) -> Cause {
     }
 }
 
+fn is_tls_cause(cause: Cause) -> bool {
+    let category = cause.of();
+    category == NoAnswer::Tls
+}
+
 fn is_timeout(error: &AnyError) -> bool {
     let is_late = |error: &io::Error| error.kind() == io::ErrorKind::TimedOut;
-    find(error).any(reqwest::Error::is_timeout) || find(error).any(is_late)
+    causes_of_type(error).any(reqwest::Error::is_timeout) || causes_of_type(error).any(is_late)
 }
 
 /// Whether the error means that the target closed the connection, either gracefully or with a reset.
@@ -242,11 +247,11 @@ fn is_closed(error: &AnyError) -> bool {
             BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
         )
     };
-    find(error).any(is_http_closed) || find(error).any(is_socket_closed)
+    causes_of_type(error).any(is_http_closed) || causes_of_type(error).any(is_socket_closed)
 }
 
 /// Yields every error of type `E` in the cause chain, including those wrapped in an `io::Error`, which `source` skips.
-fn find<E: Error + 'static>(error: &AnyError) -> impl Iterator<Item = &E> {
+fn causes_of_type<E: Error + 'static>(error: &AnyError) -> impl Iterator<Item = &E> {
     let all = std::iter::successors(Some(error), |error: &&AnyError| {
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         match inner {

@@ -99,7 +99,7 @@ pub(super) struct Ticket {
     request_class: RequestClass,
     pub(super) admitted_at: Duration,
     load_at_admission: u64,
-    finished_at_admission: u64,
+    finished_count_at_admission: u64,
     /// Whether this is one of the first two requests after an idle period, which cannot queue behind this node's other
     /// requests.
     pub(super) is_at_burst_start: bool,
@@ -161,6 +161,11 @@ struct RoundSummary {
 }
 
 impl RoundSummary {
+    /// A round lasts until as much load has finished as was in flight at once, which takes about one response time.
+    fn typical_response_time(&self) -> u64 {
+        self.duration
+    }
+
     /// Whether the round was slow in a way that a queue cannot explain: less load than in the `previous` round did not
     /// speed up the responses, or one was fast at full load.
     fn shows_slow_handler(&self, previous: &Self) -> bool {
@@ -173,9 +178,9 @@ impl RoundSummary {
         is_slow && ((load_fell_by_a_third && is_equally_slow) || had_fast_response)
     }
 
-    /// Whether even the quickest response took noticeably longer than `unqueued_time`, as happens in a queue.
-    fn delayed_every_request(&self, unqueued_time: u64) -> bool {
-        let noticeably_slower = unqueued_time * 9 / 8;
+    /// Whether even the quickest response took noticeably longer than `unqueued_permille`, as happens in a queue.
+    fn delayed_every_request(&self, unqueued_permille: u64) -> bool {
+        let noticeably_slower = unqueued_permille * 9 / 8;
         let negligible_time = (self.duration / 8).max(WHOLE_TIMEOUT / 16);
         self.answered_load > 0 && self.quickest_response > noticeably_slower.max(negligible_time)
     }
@@ -191,7 +196,7 @@ impl RoundSummary {
     }
 
     /// Estimates the load that the target would finish in `time` at this round's throughput.
-    fn load_finished_in(&self, time: u64) -> u64 {
+    fn projected_load_within(&self, time: u64) -> u64 {
         (self.answered_load * time / self.duration).min(GROWTH_FACTOR_MAX * self.peak_load)
     }
 }
@@ -205,7 +210,7 @@ pub(super) struct Limiter {
     load: u64,
     round: Round,
     /// The target's response time when requests do not queue there, in thousandths of the timeout.
-    unqueued_time: u64,
+    unqueued_permille: u64,
     /// Whether requests have queued at the target since this limiter was last idle. If so, `load_limit` follows the
     /// target's throughput.
     is_target_queueing: bool,
@@ -214,8 +219,8 @@ pub(super) struct Limiter {
     last_finished_at: Duration,
     previous_round: RoundSummary,
     /// How many requests have ever got a connection, and how many of those have finished.
-    connected: u64,
-    finished: u64,
+    connected_count: u64,
+    finished_count: u64,
     admitted_since_idle: u64,
     /// The shortest response time on a new connection since this limiter was last idle.
     quickest_on_new_connection: Duration,
@@ -240,8 +245,13 @@ impl Limiter {
         }
     }
 
+    /// Returns whether the limits let a request of this class start now.
+    pub(super) fn has_room(&self, request_class: RequestClass) -> bool {
+        self.has_room_beside(request_class, 0)
+    }
+
     /// Returns whether the request may start while leaving capacity for `others` similar requests.
-    pub(super) fn has_room(&self, request_class: RequestClass, others: u64) -> bool {
+    pub(super) fn has_room_beside(&self, request_class: RequestClass, others: u64) -> bool {
         request_class.precedence == Precedence::Exempt
             || self.in_flight + others < self.slow_start_limit && self.fits_load_limit(request_class, others)
     }
@@ -251,11 +261,14 @@ impl Limiter {
         self.load + others * request_class.weight < self.load_limit + reserve * request_class.weight
     }
 
-    /// Counts a request as in flight. The caller must have checked [`Self::has_room`], and must pass the ticket to
-    /// [`Self::finish`].
+    /// Counts a request as in flight, unless it is exempt from the limits. The caller must have checked
+    /// [`Self::has_room`].
+    ///
+    /// The ticket records how busy the target was at this moment. The caller must pass it to [`Self::finish`], which
+    /// needs that to interpret the response time.
     pub(super) fn admit(&mut self, request_class: RequestClass, now: Duration) -> Ticket {
         if self.in_flight == 0 {
-            self.begin_burst(now);
+            self.reset_after_idle_period(now);
         }
 
         if request_class.precedence != Precedence::Exempt {
@@ -270,15 +283,16 @@ impl Limiter {
             request_class,
             admitted_at: now,
             load_at_admission: self.load,
-            finished_at_admission: self.finished,
+            finished_count_at_admission: self.finished_count,
+            // The first requests after an idle period show how fast the target is without a queue.
             is_at_burst_start: self.admitted_since_idle <= BURST_START_REQUESTS,
-            // Set by `connect`, once the request has a connection.
+            // Set by `mark_connected`, once the request has a connection.
             connection_order: None,
         }
     }
 
     /// Resets the measurements, and any outdated limits, for the first request after an idle period.
-    fn begin_burst(&mut self, now: Duration) {
+    fn reset_after_idle_period(&mut self, now: Duration) {
         self.reset_outdated_limits(now);
 
         self.is_target_queueing = false;
@@ -306,20 +320,20 @@ impl Limiter {
 
     /// Records that a request has a connection. Only a TLS handshake raises the slow-start limit, because the kernel
     /// completes a TCP handshake before the server accepts the connection.
-    pub(super) fn connect(&mut self, ticket: &mut Ticket, has_tls: bool) {
-        self.connected += 1;
-        ticket.connection_order = Some(self.connected);
+    pub(super) fn mark_connected(&mut self, ticket: &mut Ticket, has_tls: bool) {
+        self.connected_count += 1;
+        ticket.connection_order = Some(self.connected_count);
         if has_tls {
-            self.record_parallelism(self.awaiting_response());
+            self.raise_slow_start_limit_for(self.awaiting_response());
         }
     }
 
     pub(super) fn awaiting_response(&self) -> u64 {
-        self.connected - self.finished
+        self.connected_count - self.finished_count
     }
 
-    /// Records that the target has taken this many `requests` at once, which lets slow start allow twice as many.
-    pub(super) fn record_parallelism(&mut self, requests: u64) {
+    /// Lets slow start allow at least twice the number of `requests` that the target has just taken at once.
+    pub(super) fn raise_slow_start_limit_for(&mut self, requests: u64) {
         self.slow_start_limit = self.slow_start_limit.max(2 * requests);
     }
 
@@ -334,26 +348,27 @@ impl Limiter {
         }
 
         self.next_probe = Duration::MAX;
-        Some(self.connected + 1)
+        Some(self.connected_count + 1)
     }
 
     /// Ends a probe for a free worker, and raises the slow-start limit to reflect the connections that the server
     /// accepted at once. `position` comes from [`Self::begin_probe`], or is `None` if the server did not close the
     /// probe.
     pub(super) fn finish_probe(&mut self, position: Option<u64>, now: Duration) {
-        self.record_parallelism(position.unwrap_or(0).saturating_sub(self.finished));
+        self.raise_slow_start_limit_for(position.unwrap_or(0).saturating_sub(self.finished_count));
         self.next_probe = now + PROBE_INTERVAL;
     }
 
     /// Stops counting a request as in flight, and adjusts the limits according to its outcome and response time.
     ///
-    /// The load is the summed weight of the requests in flight. Its limit is adjusted after each measurement round,
-    /// which ends when as much load has finished as was in flight at its peak.
+    /// There are two limits. The slow-start limit caps the number of requests by how many the target was seen to take
+    /// at once. The load limit caps their summed weight, so that none times out in a queue at the target. It is
+    /// adjusted after each measurement round, which ends when as much load has finished as was in flight at its peak.
     pub(super) fn finish(&mut self, ticket: Ticket, outcome: Outcome, now: Duration) {
         let request_class = ticket.request_class;
         let was_connected = ticket.connection_order.is_some();
         if was_connected {
-            self.finished += 1;
+            self.finished_count += 1;
         }
         if request_class.precedence == Precedence::Exempt {
             return;
@@ -370,13 +385,14 @@ impl Limiter {
                 self.round.answered_load += request_class.weight;
                 // The first requests of a burst show how fast the target responds without a queue.
                 if ticket.is_at_burst_start {
-                    self.unqueued_time = response_permille;
+                    self.unqueued_permille = response_permille;
                 }
                 if is_new_connection {
                     self.adjust_slow_start_limit(ticket, took);
                 }
             }
             Outcome::Timeout => self.round.timed_out_load += request_class.weight,
+            // The TCP handshake got no reply, so the target's listen queue may be full.
             Outcome::Dropped => return self.lower_slow_start_limit(),
             Outcome::Unknown => return,
         }
@@ -395,7 +411,9 @@ impl Limiter {
     /// at the end of the round would come too late.
     fn halve_load_if_queued_too_long(&mut self, ticket: Ticket, response_permille: u64) {
         // A queue keeps requests in order. One that was overtaken was slow for a reason of its own.
-        let has_finished_in_order = ticket.connection_order.is_some_and(|order| self.finished <= order);
+        let has_finished_in_order = ticket
+            .connection_order
+            .is_some_and(|order| self.finished_count <= order);
 
         if self.is_target_queueing && response_permille > WHOLE_TIMEOUT / 2 && has_finished_in_order {
             let one_request = ticket.request_class.weight;
@@ -403,23 +421,35 @@ impl Limiter {
         }
     }
 
-    /// Adjusts the slow-start limit after a response on a new connection. A response far slower than the
-    /// quickest lowers it, and evidence that the server handles several requests at once raises it.
+    /// Adjusts the slow-start limit after a response on a new connection. A response far slower than the quickest
+    /// lowers it, and evidence that the server handles several requests at once raises it.
     fn adjust_slow_start_limit(&mut self, ticket: Ticket, took: Duration) {
+        const SLOWDOWN_MAX: u32 = 4;
+        const TIMING_NOISE: Duration = PROBE_INTERVAL;
+
         self.quickest_on_new_connection = self.quickest_on_new_connection.min(took);
-        if took > 4 * self.quickest_on_new_connection + PROBE_INTERVAL {
+        if took > SLOWDOWN_MAX * self.quickest_on_new_connection + TIMING_NOISE {
             self.lower_slow_start_limit();
         }
-        // Estimate the server's parallelism. A fast request ran alongside all that were in flight at its start; a
-        // slower one at least alongside those that it overtook.
-        let is_prompt = took <= PROMPT_MAX.min(self.quickest_on_new_connection * 3 / 2);
-        let finished_before = if is_prompt {
-            ticket.finished_at_admission
+
+        self.raise_slow_start_limit_for(self.requests_served_at_once(ticket, took));
+    }
+
+    /// Estimates how many requests the server was handling at once, from one that has just finished after `took`.
+    ///
+    /// For example, take the 10th request to get a connection. If 6 had finished when it started, and it did not have
+    /// to wait, the server was handling 4 at once. If it may have waited, only the requests that it overtook count.
+    fn requests_served_at_once(&self, ticket: Ticket, took: Duration) -> u64 {
+        let nearly_quickest = self.quickest_on_new_connection * 3 / 2;
+        let was_served_without_waiting = took <= PROMPT_MAX.min(nearly_quickest);
+
+        let connected_count = ticket.connection_order.unwrap_or(0);
+        let finished_count = if was_served_without_waiting {
+            ticket.finished_count_at_admission
         } else {
-            self.finished
+            self.finished_count
         };
-        let served_at_once = ticket.connection_order.unwrap_or(0).saturating_sub(finished_before);
-        self.record_parallelism(served_at_once);
+        connected_count.saturating_sub(finished_count)
     }
 
     /// Lowers the slow-start limit on requests in flight by one. A single lost packet thus costs little, while the many
@@ -429,6 +459,9 @@ impl Limiter {
     }
 
     /// Sets the load limit from the measurements of the round that has just ended.
+    ///
+    /// `request_class` belongs to the request that ended the round. Times are measured in thousandths of the timeout,
+    /// so that tasks with different timeouts can be compared.
     fn adjust_load_limit(&mut self, request_class: RequestClass, now: Duration) {
         let Some(quickest_response) = self.round.quickest else {
             return;
@@ -444,7 +477,7 @@ impl Limiter {
             duration: request_class.permille_of_timeout(elapsed).max(1),
         };
 
-        self.detect_queue(&round);
+        self.detect_queue_at_target(&round);
         self.previous_round = round;
 
         // Always leave room for one request.
@@ -453,36 +486,40 @@ impl Limiter {
             .max(request_class.weight);
     }
 
-    /// Decides whether the delays in a measurement round come from a queue at the target or from a slow handler. Also
-    /// updates `unqueued_time`, the estimated response time without a queue.
-    fn detect_queue(&mut self, round: &RoundSummary) {
+    /// Decides whether the delays in the latest `round` of measurements come from a queue at the target or from a slow
+    /// handler. Also updates `unqueued_permille`, the estimated response time without a queue, in thousandths of the
+    /// timeout.
+    fn detect_queue_at_target(&mut self, round: &RoundSummary) {
         // Sending less would not speed up a slow handler, so accept its time as normal.
         if round.shows_slow_handler(&self.previous_round) {
-            self.unqueued_time = round.duration;
+            self.unqueued_permille = round.typical_response_time();
             self.is_target_queueing = false;
         }
 
         // Only several delayed responses in a row are evidence of a queue.
-        if round.delayed_every_request(self.unqueued_time) {
+        if round.delayed_every_request(self.unqueued_permille) {
             self.slow_samples += round.samples;
         } else {
             self.slow_samples = 0;
         }
         self.is_target_queueing |= self.slow_samples >= QUEUE_SAMPLES_MIN;
 
-        // Lower the estimate if the target has become faster. One quick response is not enough: the whole round must
+        // Lower the estimate if the target has become faster. One quick response is not enough: the typical one must
         // have been quick too.
-        let observed_time = round.quickest_response.max(round.duration);
-        self.unqueued_time = self.unqueued_time.min(observed_time);
+        let observed_time = round.quickest_response.max(round.typical_response_time());
+        self.unqueued_permille = self.unqueued_permille.min(observed_time);
     }
 
-    /// Chooses how much load (the summed weight of requests) may be in flight, so that requests finish well within
-    /// their timeout. `round` has the latest measurements, with times relative to `WHOLE_TIMEOUT`.
+    /// Chooses how much load may be in flight, so that requests finish well within their timeout. Load is the summed
+    /// weight of the requests, and one with a long timeout weighs less, because it tolerates a longer queue.
+    ///
+    /// `round` has the latest measurements. Times are fractions of the timeout: for example,
+    /// `projected_load_within(WHOLE_TIMEOUT / 2)` is the load that the target would finish in half a timeout.
     fn next_load_limit(&self, round: &RoundSummary, request_weight: u64) -> u64 {
         let is_queue_too_long = self.is_target_queueing && round.quickest_response > WHOLE_TIMEOUT / 3;
         if is_queue_too_long {
             let halved = self.load_limit.min(round.peak_load / 2);
-            return halved.min(round.load_finished_in(WHOLE_TIMEOUT / 2));
+            return halved.min(round.projected_load_within(WHOLE_TIMEOUT / 2));
         }
 
         // Timeouts need not come from overload, so they do not cut the limit below its initial value. The flow's
@@ -499,16 +536,18 @@ impl Limiter {
         // The queue is tolerable. Follow the target's throughput, and keep growing slightly.
         if self.is_target_queueing {
             let slightly_more = self.load_limit.min(round.peak_load) * 17 / 16;
-            return round.load_finished_in(WHOLE_TIMEOUT / 4).max(slightly_more);
+            return round.projected_load_within(WHOLE_TIMEOUT / 4).max(slightly_more);
         }
 
         // Grow boldly for a fast target. Even if its throughput rises no further, requests take 80% of their timeout.
         if round.was_fast_and_parallel(request_weight) {
-            return round.load_finished_in(WHOLE_TIMEOUT * 4 / 5);
+            return round.projected_load_within(WHOLE_TIMEOUT * 4 / 5);
         }
 
         // Otherwise grow more carefully, but by at least half.
-        round.load_finished_in(WHOLE_TIMEOUT / 3).max(round.peak_load * 3 / 2)
+        round
+            .projected_load_within(WHOLE_TIMEOUT / 3)
+            .max(round.peak_load * 3 / 2)
     }
 
     fn begin_round(&mut self, now: Duration) {

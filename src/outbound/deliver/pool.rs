@@ -16,7 +16,8 @@ use xcron_runtime::fast_map::FastMap;
 use xcron_types::limits::{KEPT_CONNECTION_MS_MAX, KEPT_CONNECTION_MS_MIN, WATCHED_FLOWS_MAX};
 
 use crate::deliver::HeldAttempts;
-use crate::deliver::endpoint::{Endpoint, Reservation};
+use crate::deliver::endpoint::Endpoint;
+use crate::deliver::link::Reservation;
 
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// Unused endpoints are evicted whenever the number of endpoints reaches a multiple of this.

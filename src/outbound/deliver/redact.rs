@@ -22,6 +22,8 @@ const ESCAPED_BYTES_MAX: usize = 8;
 /// Minimum length at which a part of a secret, such as one cookie's value, is redacted by itself. A shorter part would
 /// match ordinary words, such as the `en` of a cookie `lang=en`.
 const PART_BYTES_MIN: usize = 4;
+/// Stands for the end of a secret at an offset where none starts. Lower than any real end.
+const NO_SECRET: usize = 0;
 
 /// Redacts the task's secrets and the target's `credentials` from a text in a job report, and truncates it to `limit`
 /// bytes.
@@ -132,8 +134,8 @@ impl Secrets {
     /// are also found behind URL, JSON and HTML escapes.
     ///
     /// If `is_whole` is false, `text` was truncated, so the start of a secret at its end counts as a secret too.
-    fn secret_ends(&self, text: &[u8], is_whole: bool) -> Vec<usize> {
-        let mut ends = vec![0; text.len()];
+    fn secret_end_at_each_offset(&self, text: &[u8], is_whole: bool) -> Vec<usize> {
+        let mut ends = vec![NO_SECRET; text.len()];
         if self.0.is_empty() || text.is_empty() {
             return ends;
         }
@@ -182,9 +184,10 @@ impl Secrets {
 
         // Overlapping secrets are replaced by a single placeholder.
         let mut hidden_until = 0;
-        for (offset, secret_end) in self.secret_ends(text, is_whole).into_iter().enumerate().take(limit) {
+        let end_by_offset = self.secret_end_at_each_offset(text, is_whole);
+        for (offset, secret_end) in end_by_offset.into_iter().enumerate().take(limit) {
             if offset >= hidden_until {
-                let starts_secret = secret_end > 0;
+                let starts_secret = secret_end != NO_SECRET;
                 if starts_secret {
                     redacted.extend_from_slice(HIDDEN.as_bytes());
                 } else {

@@ -56,7 +56,7 @@ struct Sending<'a> {
     clients: &'a Clients,
     credential: Option<&'a Credential>,
     token: Option<Arc<Token>>,
-    secret: &'a ClusterSecret,
+    signing_secret: &'a ClusterSecret,
     pacing: Pacing,
     request_class: RequestClass,
     /// Deadline for the whole attempt, including reading the response.
@@ -71,11 +71,11 @@ struct Progress {
 }
 
 impl Sender {
-    /// Makes one attempt of a callback. Returns its result with any response or error to keep in the history, and what
-    /// it has shown about the target's connections. `may_send` can withdraw the request just before it is written.
+    /// Makes one attempt of a callback. Returns `((result, captured), observations)`: how the attempt ended, any
+    /// response or error to keep in the history, and what it has shown about the target's connections.
     ///
-    /// `extras` says how to check and capture the response, and `pacing` how the request is queued under the target's
-    /// concurrency limit.
+    /// `extras.reading` says how to check and capture the response, and `pacing` how the request is queued under the
+    /// target's concurrency limit. `may_send` can withdraw the request just before it is written.
     pub(super) async fn attempt(
         self: Arc<Self>,
         attempt: Attempt,
@@ -84,7 +84,7 @@ impl Sender {
         pacing: Pacing,
     ) -> (Exchanged, Learned) {
         let mut progress = Progress::default();
-        let exchanged = match self.send(&attempt, &extras, &may_send, pacing, &mut progress).await {
+        let result_and_capture = match self.send(&attempt, &extras, &may_send, pacing, &mut progress).await {
             Ok(Some((answer, captured))) => (Delivered::Ended { answer, is_sent: true }, captured),
             Ok(None) => (Delivered::Withdrawn, None),
             Err(failure) => {
@@ -100,14 +100,15 @@ impl Sender {
                     "callback attempt got no response"
                 );
 
-                let is_kept = extras.reading.capture != Capture::Never;
-                let captured = is_kept.then(|| Box::new(self.captured_error(&attempt, &extras, &failure)));
+                let keeps_errors_in_history = extras.reading.capture != Capture::Never;
+                let captured =
+                    keeps_errors_in_history.then(|| Box::new(self.captured_error(&attempt, &extras, &failure)));
                 let result = self.failure_reporter.log_and_convert(&attempt.url, &failure, is_sent);
                 (result, captured)
             }
         };
 
-        (exchanged, progress.observations)
+        (result_and_capture, progress.observations)
     }
 
     /// Builds the redacted error stored in the history for an attempt that got no response.
@@ -134,10 +135,12 @@ impl Sender {
         }
     }
 
-    /// Connects to the target of the `expected` attempts, and meanwhile fetches its OAuth token, if it needs one.
+    /// Prepares for attempts that are due soon: connects to their target, and meanwhile fetches its OAuth token, if it
+    /// needs one.
     async fn prepare_target(&self, expected: &Expected) -> Result<(), Failure> {
-        let site = self.site(&expected.url)?;
+        let site = self.permitted_origin(&expected.url)?;
         let credential = self.credentials.find(&site.url, expected.task_id.namespace());
+        // A credential with its own TLS settings, such as a client certificate, has its own HTTP clients.
         let target_clients = credential.as_ref().and_then(|credential| credential.clients.as_ref());
         let tokens = credential.as_ref().and_then(|credential| credential.tokens.as_ref());
 
@@ -155,7 +158,7 @@ impl Sender {
 
     /// Tests whether this node can connect to the URL's host. Returns `None` if the test proves nothing.
     pub(super) async fn probe(self: Arc<Self>, namespace: String, url: String) -> Option<bool> {
-        let site = self.site(&url).ok()?;
+        let site = self.permitted_origin(&url).ok()?;
 
         // Resolve the host through `is_ready`, so that the probe counts towards the namespace's share of DNS lookups,
         // as an attempt does.
@@ -172,7 +175,7 @@ impl Sender {
     }
 
     /// Parses the URL's origin. Fails if the URL is invalid or the target rules forbid it.
-    fn site(&self, url: &str) -> Result<Arc<Site>, Failure> {
+    fn permitted_origin(&self, url: &str) -> Result<Arc<Site>, Failure> {
         let site = Site::of(url).ok_or_else(bad_url)?;
         if !self.clients.permits(&site.url) {
             return Err(Failure::new(NoAnswer::NotAllowed, "address or port not allowed"));
@@ -201,7 +204,7 @@ impl Sender {
         #[expect(clippy::disallowed_methods, reason = "it only sets timers of the runtime")]
         let deadline = Instant::now() + attempt_timeout;
 
-        let site = self.site(&attempt.url)?;
+        let site = self.permitted_origin(&attempt.url)?;
         let mut headers = task_headers(&attempt.headers);
 
         // The credentials file may give the target more headers, its own TLS settings and an OAuth token.
@@ -232,11 +235,14 @@ impl Sender {
             clients,
             credential: credential.as_deref(),
             token,
-            secret: &self.secret,
+            signing_secret: &self.secret,
             pacing,
+            // The request's weight and priority under the target's concurrency limit. The more nodes send to the
+            // target, the smaller is each node's share.
             request_class: RequestClass::new(attempt_timeout, pacing.nodes, pacing.precedence),
             deadline,
         };
+        // The endpoint holds the target's open connections and its queue of waiting attempts.
         let endpoint = clients.endpoint(attempt.task_id.namespace(), &site);
         let result = sending.exchange(&endpoint, &site, &headers, progress).await;
 
@@ -261,7 +267,7 @@ impl Sending<'_> {
         let path = path_of(&attempt.url).ok_or_else(bad_url)?;
 
         let mut request = RequestBytes::new(attempt.method, &path, headers, &attempt.body);
-        own_headers(attempt, self.extras, self.secret, |name, value| {
+        own_headers(attempt, self.extras, self.signing_secret, |name, value| {
             request.header(name, value.as_bytes());
         });
 
@@ -301,7 +307,9 @@ impl Sending<'_> {
             endpoint.try_take_slot(self.request_class)
         };
 
-        // Use an open connection at once, unless the target has yet to prove that it supports reuse.
+        // Sending needs an open connection (`link`), and a `permit` under the target's concurrency limit. A target that
+        // has never served two requests on one connection may be about to close it, so a first reuse takes the slow
+        // path.
         let acquired = match ready_slot {
             Some(RequestSlot::Send(link, permit)) if !link.is_reuse_unproven => Some((link, permit)),
             slot => {
@@ -324,7 +332,8 @@ impl Sending<'_> {
             progress.observations.is_still_held = true;
             return Ok(None);
         };
-        let (head_and_body_start, body_rest) = self.serialise_request(site, headers, link.has_pool_reservation())?;
+        let keep_alive = link.may_be_pooled();
+        let (head_and_body_start, body_rest) = self.serialise_request(site, headers, keep_alive)?;
 
         // There must be no await between this check and writing the first byte. Otherwise the node could lose the right
         // to send in between, for example by losing its Raft leadership.

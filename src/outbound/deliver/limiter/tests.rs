@@ -99,7 +99,7 @@ impl Model {
         );
         let now = Duration::from_millis(self.now_ms);
         while *left > 0 && limiter.in_flight < IN_FLIGHT_MAX {
-            if !limiter.has_room(request_class, 0) {
+            if !limiter.has_room(request_class) {
                 if let Some(position) = limiter.begin_probe(request_class, now) {
                     let ms = if scenario.has_proxy {
                         0
@@ -116,7 +116,7 @@ impl Model {
                 self.after(250, Event::Finish(node, ticket, Outcome::Dropped));
                 continue;
             }
-            limiter.connect(&mut ticket, false);
+            limiter.mark_connected(&mut ticket, false);
             let handler_ms = (scenario.handler)(self.random(), self.sent);
             let ms = self.work(scenario.workers, handler_ms);
             (*left, self.sent) = (*left - 1, self.sent + 1);

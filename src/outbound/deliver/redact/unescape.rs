@@ -37,6 +37,7 @@ pub(super) fn unescaped(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
         }
     }
 
+    // Drop the remaining backslashes, as in JSON's `\/`, and turn `+` into the space that it means in a form.
     normalise_backslashes_and_plus(plain, offsets)
 }
 
@@ -74,8 +75,8 @@ fn last_escape(text: &[u8]) -> Option<(usize, Vec<u8>)> {
         [.., b'\\', b'x', _, _] => return Some((4, vec![escaped_byte()?])),
         [.., b';'] => last_html_entity(text)?,
         [.., b'\\', b'u', _, _, _, _, b'\\', b'u', _, _, _, _] => {
-            // A UTF-16 surrogate pair, such as `\ud83d\ude00`. Each half carries ten bits of the character. The caller
-            // decodes after every byte, so a first half that was a character by itself would be gone by now.
+            // A UTF-16 surrogate pair, such as `\ud83d\ude00`. Each half carries ten bits of the character. The first
+            // half needs no range check: the caller has already decoded every `\uXXXX` that is not a surrogate.
             let high_surrogate = hex_from_end(10, 6)? & 0x3ff;
             let low_surrogate = hex_from_end(4, 0)? & 0x3ff;
             (12, 0x1_0000 + (high_surrogate << 10) + low_surrogate)
