@@ -97,6 +97,7 @@ impl Worker {
             // and learns of the failure from the final report.
             ClaimResult::WonButNotSaved(reason) => &format!("not started: {reason}"),
             ClaimResult::Lost => "not started: another worker has the run, or it has ended",
+            // The setting `origins` lists the xcron nodes to which the worker sends its claims and reports.
             ClaimResult::Refused(cause) => {
                 return Err(unavailable(&format!(
                     "the worker's `origins` refuse the claim: {cause}"
@@ -131,15 +132,15 @@ impl Worker {
             RunState::Claiming => return Err(unavailable(CLAIM_UNDECIDED_TEXT)),
             RunState::Running => return Ok(Admission::Repeat(StatusCode::ACCEPTED, "already started")),
             RunState::Succeeded => return Ok(Admission::Repeat(StatusCode::OK, "already succeeded")),
-            RunState::Replayed => {
+            RunState::FailedAndRequestIsStale => {
                 let text = "this run has failed, and only a request with a later webhook-timestamp starts it again";
                 return Err(refusal(StatusCode::CONFLICT, text));
             }
         }
 
-        let job = job_for(config, &mut request)?;
+        let job = find_job_and_add_parameters(config, &mut request)?;
         self.check_capacity(run_store, config, &request.job)?;
-        run_store.make_room(self.clock.wall_ms()).map_err(busy)?;
+        run_store.make_room_for_record(self.clock.wall_ms()).map_err(busy)?;
 
         match self.begin(run_store, job, request) {
             Ok(pending_claim) => Ok(Admission::New(pending_claim)),
@@ -177,7 +178,7 @@ impl Worker {
         config: &WorkerConfig,
         mut request: RunRequest,
     ) -> Result<(StatusCode, String), Refusal> {
-        let job = job_for(config, &mut request)?;
+        let job = find_job_and_add_parameters(config, &mut request)?;
         if !job.takes_test_calls {
             return Ok((
                 StatusCode::OK,
@@ -192,8 +193,8 @@ impl Worker {
             return Err(busy("the command of another test call is running".to_owned()));
         }
 
-        request.set("XCRON_TEST", true);
-        request.set("XCRON_PROGRESS_FILE", "/dev/null");
+        request.set_variable("XCRON_TEST", true);
+        request.set_variable("XCRON_PROGRESS_FILE", "/dev/null");
         let time_limit = job.timeout.unwrap_or(RESPONSE_TIMEOUT).min(RESPONSE_TIMEOUT);
         let stop = async {
             sleep(time_limit).await;
@@ -215,7 +216,7 @@ impl Worker {
 }
 
 /// Finds the job that the request names, and adds that job's parameters to the request's environment variables.
-fn job_for<'c>(config: &'c WorkerConfig, request: &mut RunRequest) -> Result<&'c Job, Refusal> {
+fn find_job_and_add_parameters<'c>(config: &'c WorkerConfig, request: &mut RunRequest) -> Result<&'c Job, Refusal> {
     let name = &request.job;
     let Some(job) = config.jobs.get(name) else {
         let text = format!("the worker's file has no job {name:?}");

@@ -37,7 +37,7 @@ pub(crate) async fn run(
     job: &Job,
     request: RunRequest,
     lock_path: &Path,
-    log: PathBuf,
+    output_log_path: PathBuf,
     live_output: &watch::Sender<OutputUpdate>,
     stop: impl Future<Output = String>,
 ) -> ClaimedReport {
@@ -51,9 +51,11 @@ pub(crate) async fn run(
         input,
         kill_after: job.kill_after,
         harmless_exit_codes: job.harmless_exit_codes.clone(),
-        copies_output: job.copies_output,
-        log: log.into(),
+        copies_output: job.copies_output_to_worker_log,
+        log: output_log_path.into(),
+        // If the command writes a log file of its own, the new lines there count as output too.
         followed_log: job.log_file.clone().map(Into::into),
+        // The guard records the command's process here, so that the worker can kill it if the guard dies.
         identity: lock_path.with_extension("pid").into(),
     };
 

@@ -85,7 +85,7 @@ pub(crate) struct Job {
     /// The exit codes that count as success, besides 0.
     pub(crate) harmless_exit_codes: Vec<i32>,
     /// Whether the command's output also goes to the worker's own log.
-    pub(crate) copies_output: bool,
+    pub(crate) copies_output_to_worker_log: bool,
     /// The command's own log, whose new lines count as its output.
     pub(crate) log_file: Option<PathBuf>,
 }
@@ -141,7 +141,7 @@ struct JobTable {
 struct Parser<'a> {
     path: &'a Path,
     text: &'a str,
-    variable: &'a dyn Fn(&str) -> Option<String>,
+    worker_variable: &'a dyn Fn(&str) -> Option<String>,
 }
 
 impl WorkerConfig {
@@ -159,7 +159,11 @@ impl WorkerConfig {
         variable: &dyn Fn(&str) -> Option<String>,
         tls: TlsFactory,
     ) -> anyhow::Result<Self> {
-        let parser = Parser { path, text, variable };
+        let parser = Parser {
+            path,
+            text,
+            worker_variable: variable,
+        };
         let file: Document = toml::from_str(text).map_err(|error| parser.syntax_error(&error))?;
 
         Ok(Self {
@@ -246,7 +250,7 @@ impl Parser<'_> {
 
     /// Resolves a configured path against the configuration file's directory. `~` is the worker's home directory.
     fn resolve_path(&self, path: &Path) -> PathBuf {
-        match (path.strip_prefix("~"), (self.variable)("HOME")) {
+        match (path.strip_prefix("~"), (self.worker_variable)("HOME")) {
             (Ok(rest), Some(home)) => Path::new(&home).join(rest),
             _ => self.path.parent().unwrap_or(Path::new("")).join(path),
         }
@@ -268,12 +272,11 @@ impl Parser<'_> {
     fn jobs(&self, file: &Document) -> anyhow::Result<BTreeMap<String, Job>> {
         let mut environment = BTreeMap::new();
         for name in INHERITED {
-            if let Some(value) = (self.variable)(name) {
+            if let Some(value) = (self.worker_variable)(name) {
                 environment.insert(name.to_owned(), value);
             }
         }
-        self.add_variables(&mut environment, &file.environment)?;
-        self.pass_variables(&mut environment, &file.pass_environment, &file.environment)?;
+        self.extend_environment(&mut environment, &file.environment, &file.pass_environment)?;
 
         let mut jobs = BTreeMap::new();
         for (name, table) in &file.jobs {
@@ -294,7 +297,7 @@ impl Parser<'_> {
         }
 
         // systemd sets `STATE_DIRECTORY` for a unit that has `StateDirectory=`.
-        if let Some(directories) = (self.variable)("STATE_DIRECTORY")
+        if let Some(directories) = (self.worker_variable)("STATE_DIRECTORY")
             && let Some(first) = directories.split(':').next()
         {
             return PathBuf::from(first);
@@ -320,7 +323,7 @@ impl Parser<'_> {
             return parse_secrets(&text).ok_or_else(|| self.error(path.span(), "secret_file", MALFORMED));
         }
 
-        let Some(text) = (self.variable)(SECRET_VARIABLE) else {
+        let Some(text) = (self.worker_variable)(SECRET_VARIABLE) else {
             let reason = "`secret_file`, `secret` or WEBHOOK_SECRET is required: 'xcron secret NAME' prints the secret";
             return Err(self.file_error(reason));
         };
@@ -380,22 +383,24 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Applies a `pass_environment` setting: copies the variables `names` from the worker's own environment. Fails for
-    /// a name that is also `explicitly_set` by the `environment` setting next to it.
-    fn pass_variables(
+    /// Applies the settings `environment` and `pass_environment` of one table: adds the variables `explicitly_set`, and
+    /// copies `inherited_names` from the worker's own environment. Fails for a name that is in both.
+    fn extend_environment(
         &self,
         command_environment: &mut BTreeMap<String, String>,
-        names: &[Spanned<String>],
         explicitly_set: &Variables,
+        inherited_names: &[Spanned<String>],
     ) -> anyhow::Result<()> {
-        for name in names {
+        self.add_variables(command_environment, explicitly_set)?;
+
+        for name in inherited_names {
             self.check_variable_name(name, "pass_environment")?;
             if explicitly_set.contains_key(name) {
                 let reason = format!("names {}, which `environment` sets too; remove one", name.get_ref());
                 return Err(self.error(name.span(), "pass_environment", reason));
             }
 
-            if let Some(value) = (self.variable)(name.get_ref()) {
+            if let Some(value) = (self.worker_variable)(name.get_ref()) {
                 command_environment.insert(name.get_ref().clone(), value);
             }
         }
@@ -405,7 +410,10 @@ impl Parser<'_> {
     fn unset_variables(&self, file: &Document) -> BTreeSet<String> {
         let job_variables = file.jobs.values().flat_map(|job| &job.pass_environment);
         let names = job_variables.chain(&file.pass_environment).map(Spanned::get_ref);
-        names.filter(|name| (self.variable)(name).is_none()).cloned().collect()
+        names
+            .filter(|name| (self.worker_variable)(name).is_none())
+            .cloned()
+            .collect()
     }
 
     fn harmless_exit_codes(&self, job: &str, codes: &[Spanned<i32>]) -> anyhow::Result<Vec<i32>> {
@@ -494,15 +502,14 @@ impl Parser<'_> {
         name: &Spanned<String>,
         table: &JobTable,
         mut environment: BTreeMap<String, String>,
-        copies_output: bool,
+        copies_output_to_worker_log: bool,
     ) -> anyhow::Result<Job> {
         let field = format!("jobs.{}", name.get_ref());
         // Job names follow the same rules as task ids.
         TaskId::parse(name.get_ref())
             .map_err(|reason| self.error(name.span(), &field, format!("is a name, and {reason}")))?;
 
-        self.add_variables(&mut environment, &table.environment)?;
-        self.pass_variables(&mut environment, &table.pass_environment, &table.environment)?;
+        self.extend_environment(&mut environment, &table.environment, &table.pass_environment)?;
         let argv = self.argv(name, &field, table, &environment)?;
 
         if let Some(timeout) = &table.timeout
@@ -516,7 +523,7 @@ impl Parser<'_> {
             parameters: self.parameters(&field, &table.parameters, &environment)?,
             takes_test_calls: table.test_calls,
             harmless_exit_codes: self.harmless_exit_codes(&field, &table.harmless_exit_codes)?,
-            copies_output,
+            copies_output_to_worker_log,
             log_file: table.log_file.as_deref().map(|path| self.resolve_path(path)),
             // The empty path resolves to the directory of the configuration file.
             directory: self.resolve_path(table.directory.as_deref().unwrap_or(Path::new(""))),

@@ -83,7 +83,8 @@ fn looks_like_utf8(line: &[u8]) -> bool {
         return true;
     }
 
-    // Common Chinese characters have none of these bytes, whereas Cyrillic or Greek text has many.
+    // Common Chinese characters in GBK have none of these bytes, whereas Cyrillic or Greek text in UTF-8 has many. Such
+    // a line counts as UTF-8 if less than a third of its non-ASCII sequences are damaged.
     if line.iter().any(|byte| (0x80..=0xa0).contains(byte)) {
         return non_ascii.len() > 2 * invalid_sequences;
     }

@@ -108,6 +108,8 @@ async fn guard() -> io::Result<()> {
     let (stop_sender, stop) = oneshot::channel();
     std::thread::Builder::new().spawn(move || stop_sender.send(io::stdin().read_line(&mut line)))?;
 
+    // The relay keeps the tail of the output, redacts the secrets of the environment from it, and streams it to the
+    // worker. With `copies_output`, it also sends each line for the worker's own log.
     let relay = Relay::start(io::stdout(), &launch.environment, launch.copies_output)?;
     let mut log = LogFile::create(launch.log.as_ref());
     let mut capture = |bytes: &[u8]| {

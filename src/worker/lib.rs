@@ -131,7 +131,7 @@ impl StopSignals {
     }
 
     /// Waits for a signal that is not a mere repeat of the one that has just arrived.
-    async fn next_deliberate(&mut self) {
+    async fn next_ignoring_quick_repeats(&mut self) {
         let ignore_repeats = async {
             loop {
                 self.next().await;
@@ -202,7 +202,7 @@ async fn drain(worker: &Worker, signals: &mut StopSignals) {
     tokio::select! {
         () = worker.until(RunStore::is_idle) => {}
         () = sleep(grace_period) => {}
-        () = signals.next_deliberate() => {}
+        () = signals.next_ignoring_quick_repeats() => {}
     }
 
     worker.terminate_commands();

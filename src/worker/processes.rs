@@ -144,12 +144,12 @@ fn read_pid_file(file: &Path) -> Option<Process> {
     Some(identity.process)
 }
 
-/// Kills the processes of a command whose guard has died, and returns whether all have ended. `marker_variable` is a
-/// `NAME=value` that only this run's processes have inherited.
+/// Kills the processes of a command whose supervising process has died, and returns whether all have ended.
+/// `marker_variable` is a `NAME=value` that only this run's processes have inherited.
 pub(crate) async fn kill_orphans(pid_file: &Path, marker_variable: &str) -> bool {
-    let command = read_pid_file(pid_file);
-    let session = command.map(|command| command.session);
-    let mut orphans = Vec::from_iter(command);
+    let main_process = read_pid_file(pid_file);
+    let session = main_process.map(|process| process.session);
+    let mut orphans = Vec::from_iter(main_process);
 
     // Search again after each round, because a process may have forked before it was killed.
     for _ in 0..KILLS_MAX {

@@ -13,7 +13,7 @@ use rustix::fs::{Access, access};
 use crate::config::{DEFAULT_SHELL, Job};
 
 /// Characters from which on a script cannot be split without a real shell parser.
-const SHELL_SYNTAX: [char; 11] = ['\'', '"', '`', '$', '\\', '(', '{', '<', '#', '*', '?'];
+const QUOTES_AND_COMPLEX_SYNTAX: [char; 11] = ['\'', '"', '`', '$', '\\', '(', '{', '<', '#', '*', '?'];
 /// Shell builtins that affect neither whether later commands run, nor how they are found.
 const PLAIN_BUILTINS: [&str; 6] = ["echo", "exec", "printf", "set", "true", "umask"];
 /// Programs that run the command in their arguments.
@@ -47,9 +47,10 @@ impl ProgramChecker<'_> {
     /// Records a problem for each program in a shell script that cannot be started. Only the simple commands at the
     /// start of the script are checked: in `backup && upload "$FILE"; tidy`, those are `backup` and `upload`.
     fn check_script(&mut self, script: &str) {
-        // Keep only the whole words before the first character that needs a shell parser.
+        // Keep only the whole words before the first character that needs a shell parser, such as `"` or `$`.
+        // Separators and output redirections are simple enough to be handled below.
         let mut plain = script;
-        if let Some((start, _)) = script.split_once(SHELL_SYNTAX) {
+        if let Some((start, _)) = script.split_once(QUOTES_AND_COMPLEX_SYNTAX) {
             plain = start.trim_end_matches(|c: char| !c.is_whitespace());
         }
         if script[plain.len()..].starts_with("()") {
@@ -70,6 +71,7 @@ impl ProgramChecker<'_> {
                 words.truncate(redirection);
             }
 
+            // After a command such as `export` or `PATH=…`, it is unknown how the shell finds the later programs.
             let can_continue = self.check_command(&words);
             if !can_continue {
                 return;
@@ -117,6 +119,7 @@ impl ProgramChecker<'_> {
         if SHELLS.contains(&name)
             && let ["-c", script, ..] = arguments
         {
+            // Each shell has its own builtins, so ask this one in all further lookups.
             self.shell = path;
             self.check_script(script);
         }

@@ -66,6 +66,7 @@ impl RunRequest {
         if FireId::parse(id).is_none() {
             return Err(bad_request("webhook-id must be 32 hexadecimal digits"));
         }
+        // `authenticate` has already refused a missing or malformed timestamp.
         let timestamp = header(headers, webhook::TIMESTAMP).unwrap_or_default();
 
         Ok(Self {
@@ -80,7 +81,7 @@ impl RunRequest {
     }
 
     /// Adds an environment variable for the command.
-    pub(crate) fn set(&mut self, name: &str, value: impl Display) {
+    pub(crate) fn set_variable(&mut self, name: &str, value: impl Display) {
         self.variables.push((name.to_owned(), format!("{value}")));
     }
 }

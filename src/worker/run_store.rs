@@ -76,7 +76,7 @@ pub(crate) enum RunState {
     Running,
     Succeeded,
     /// The run has failed, and this request is no newer than the earlier ones, so it is a replay and not a retry.
-    Replayed,
+    FailedAndRequestIsStale,
 }
 
 #[derive(Debug)]
@@ -177,14 +177,17 @@ impl RunStore {
             Some(record) if record.is_unconfirmed && record.ended.is_none() => RunState::Claiming,
             Some(record) if !record.is_settled() => RunState::Running,
             Some(record) if sent_secs > record.sent_secs => RunState::Startable,
-            Some(_) => RunState::Replayed,
+            Some(_) => RunState::FailedAndRequestIsStale,
         }
     }
 
     /// Makes room for one more run: deletes expired records and, if the store is still full, the oldest finished run
     /// whose request is too old to be replayed. If there is still no room, the error names the limit that was reached.
-    pub(crate) fn make_room(&mut self, now_ms: u64) -> Result<(), String> {
-        if self.unsettled().count() >= WORKER_RUNS_MAX {
+    pub(crate) fn make_room_for_record(&mut self, now_ms: u64) -> Result<(), String> {
+        // A run cannot be forgotten until its result is reported. Such runs pile up if the worker cannot reach the
+        // xcron nodes in its setting `origins`.
+        let unreported_runs = self.unsettled().count();
+        if unreported_runs >= WORKER_RUNS_MAX {
             return Err(format!(
                 "{WORKER_RUNS_MAX} runs are running or not reported yet; check `origins`"
             ));
@@ -381,7 +384,7 @@ mod tests {
         end(&mut run_store, false);
         assert_eq!(run_store.run_state("a", SENT + 1), RunState::Running);
         assert!(run_store.settle("a", &running().reports));
-        assert_eq!(run_store.run_state("a", SENT), RunState::Replayed);
+        assert_eq!(run_store.run_state("a", SENT), RunState::FailedAndRequestIsStale);
         assert_eq!(run_store.run_state("a", SENT + 1), RunState::Startable);
     }
 
@@ -432,8 +435,8 @@ mod tests {
                 .records
                 .insert(at_ms.to_string(), Record { ended, ..running() });
         }
-        assert!(run_store.make_room(REPLAYABLE_MS).is_err());
-        assert_eq!(run_store.make_room(2 * REPLAYABLE_MS), Ok(()));
+        assert!(run_store.make_room_for_record(REPLAYABLE_MS).is_err());
+        assert_eq!(run_store.make_room_for_record(2 * REPLAYABLE_MS), Ok(()));
         assert_eq!(
             ["a", "1", "2"].map(|id| run_store.get(id).is_some()),
             [true, false, true]

@@ -42,6 +42,8 @@ const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(300);
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Interval for reading the progress file, and for retrying a failed heartbeat.
 const TICK: Duration = Duration::from_secs(1);
+/// Shortest pause between two checks whether a heartbeat is due. Must be well below `HEARTBEAT_INTERVAL_MIN`.
+const HEARTBEAT_LOOP_PAUSE_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_INITIAL: Duration = Duration::from_millis(250);
 /// Longest delay between retries of a claim or of a final report. Keep it below five seconds, because a newly elected
 /// leader in the xcron cluster relies on a retry arriving within that time.
@@ -232,9 +234,9 @@ impl Run {
 
     /// Claims the run, executes its command and reports the result. `claim_sender` gets the result of the claim.
     async fn execute(&self, job: &Job, request: RunRequest, claim_sender: oneshot::Sender<ClaimResult>) {
-        // Wait at least a second before reporting a failure. xcron's retry then has a later `webhook-timestamp`, so the
-        // worker can tell it from a replay of this request.
-        let next_second = sleep(TIMESTAMP_STEP);
+        // A failure is reported no sooner than a second from now. xcron's retry then has a later `webhook-timestamp`,
+        // so the worker can tell it from a replay of this request.
+        let one_second_after_request = sleep(TIMESTAMP_STEP);
 
         let claim_timeout = request.headers.timeout.unwrap_or_default().max(CLAIM_TIMEOUT_MIN);
         let never_cancelled = Notify::new();
@@ -252,17 +254,17 @@ impl Run {
             }
             // The claim timed out or the worker is stopping. Report a failure, because xcron may have granted the claim
             // and would then wait for a result.
-            reason = self.reason_to_stop(TimeLimit::new(claim_timeout), &never_cancelled) => {
+            reason = self.wait_for_stop_reason(TimeLimit::new(claim_timeout), &never_cancelled) => {
                 failure(format!("{reason}; the command has not started, because no node confirmed its claim"))
             }
         };
 
         let has_failed = report.status == ReportStatus::Failed;
-        self.end(report);
+        self.save_result(report);
         if has_failed {
-            next_second.await;
+            one_second_after_request.await;
         }
-        self.report().await;
+        self.send_saved_result().await;
     }
 
     /// Asks xcron for the sole right to execute this run, retrying until xcron decides. Saves a granted claim, and
@@ -320,14 +322,14 @@ impl Run {
             time_limit = time_limit.min(TimeLimit::extended_by(task_timeout, TIMEOUT_MARGIN));
         }
 
-        request.set("XCRON_PROGRESS_FILE", self.path("progress").display());
+        request.set_variable("XCRON_PROGRESS_FILE", self.path("progress").display());
         if let Some(fence) = fence {
-            request.set("XCRON_FENCE", fence);
+            request.set_variable("XCRON_FENCE", fence);
         }
 
         let cancelled = Notify::new();
-        let stop = self.reason_to_stop(time_limit, &cancelled);
-        let command = Box::pin(self.run_after_leftover_commands(job, request, stop));
+        let stop = self.wait_for_stop_reason(time_limit, &cancelled);
+        let command = Box::pin(self.run_when_commands_from_before_restart_end(job, request, stop));
         // The cleaner redacts the job's secrets from the progress messages in heartbeats.
         let cleaner = Cleaner::new(&job.environment);
         self.with_heartbeats(command, &cancelled, Some(cleaner)).await
@@ -337,7 +339,7 @@ impl Run {
     /// gave up on those runs if their heartbeats stopped for long enough.
     ///
     /// Returns the final report for xcron. If `stop` completes, the run ends early, with its output as the reason.
-    async fn run_after_leftover_commands(
+    async fn run_when_commands_from_before_restart_end(
         &self,
         job: &Job,
         request: RunRequest,
@@ -402,14 +404,14 @@ impl Run {
                 self.with_heartbeats(command::recover(&lock_path), &ignored_cancellation, progress_cleaner)
                     .await
             };
-            self.end(report);
+            self.save_result(report);
         }
 
-        self.report().await;
+        self.send_saved_result().await;
     }
 
     /// Waits until the run times out, xcron cancels it or the worker stops, and returns that reason as text.
-    async fn reason_to_stop(&self, limit: TimeLimit, cancelled: &Notify) -> String {
+    async fn wait_for_stop_reason(&self, limit: TimeLimit, cancelled: &Notify) -> String {
         let mut must_terminate = self.worker.must_terminate.subscribe();
         tokio::select! {
             () = sleep(limit.enforced) => format!("timed out after {}", json::Duration::from(limit.configured)),
@@ -435,6 +437,9 @@ impl Run {
 
     /// Sends heartbeats until the future is dropped, and notifies `cancelled` when xcron cancels the run. Heartbeats
     /// continue after a cancellation, because xcron holds back the task's next run until this one has ended.
+    ///
+    /// Heartbeats carry the progress that the command writes to `progress_file`, after `cleaner` has redacted its
+    /// secrets. Without a cleaner, no progress is sent.
     async fn send_heartbeats(
         &self,
         progress_file: &Path,
@@ -491,7 +496,7 @@ impl Run {
 
             // Wake at least once per `TICK` to look for new progress and URLs. The lower bound prevents a busy loop.
             let until_due = next_due.saturating_sub(clock.monotonic());
-            sleep(until_due.clamp(HEARTBEAT_INTERVAL_MIN / 3, TICK)).await;
+            sleep(until_due.clamp(HEARTBEAT_LOOP_PAUSE_MIN, TICK)).await;
         }
     }
 
@@ -512,7 +517,7 @@ impl Run {
     }
 
     /// Logs the run's result, and stores it until it has been reported.
-    fn end(&self, report: ClaimedReport) {
+    fn save_result(&self, report: ClaimedReport) {
         let job = self.record().job;
         let has_succeeded = report.status == ReportStatus::Succeeded;
         if has_succeeded {
@@ -531,7 +536,7 @@ impl Run {
     }
 
     /// Retries the final report until a node accepts it, all report URLs fail permanently, or the run's record expires.
-    async fn report(&self) {
+    async fn send_saved_result(&self) {
         let mut backoff = BACKOFF_INITIAL;
         loop {
             let record = self.record();
