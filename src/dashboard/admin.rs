@@ -40,13 +40,15 @@ pub(crate) async fn tokens(visit: Arc<Visit>) -> PageResult {
 pub(crate) async fn change_token(visit: Arc<Visit>) -> PageResult {
     if let Some(name) = visit.fields.given("revoke") {
         visit.api.revoke_token(name).await?;
-        return Ok(visit.go("/tokens?done=edit"));
+        // `done=edit` makes the next page show the general success message.
+        return Ok(visit.redirect_to("/tokens?done=edit"));
     }
 
     let mut created = None;
     let mut secrets = Vec::new();
-    if let Some(name) = visit.fields.given("sign_with") {
-        secrets = visit.in_namespace(visit.api.get_secret(name)).await?.secrets;
+    if let Some(secret_to_show) = visit.fields.given("sign_with") {
+        let request = visit.api.get_secret(secret_to_show);
+        secrets = visit.in_namespace(request).await?.secrets;
     } else {
         // The token's namespace is in the form field `only`, because `namespace` already selects the page's namespace.
         let mut pairs = visit.fields.among(&["name", "scope", "expires_in"]);
@@ -93,7 +95,7 @@ fn edit_path(namespace: &str, quota: &Quota) -> String {
 
 pub(crate) async fn namespaces(visit: Arc<Visit>) -> PageResult {
     let list = visit.api.list_namespaces().await?.namespaces;
-    let (title, default) = if visit.sees_cluster() {
+    let (title, default) = if visit.has_cluster_wide_access() {
         (visit.t("Namespaces"), Some(visit.api.get_default_quota().await?.quota))
     } else {
         (visit.t("Quota"), None)
@@ -114,7 +116,7 @@ pub(crate) async fn set_quota(visit: Arc<Visit>) -> PageResult {
         "*" => visit.api.put_default_quota(&quota).raw().await?,
         name => visit.api.put_namespace(name, &quota).raw().await?,
     };
-    Ok(visit.go("/namespaces?done=edit"))
+    Ok(visit.redirect_to("/namespaces?done=edit"))
 }
 
 #[derive(Template)]

@@ -90,7 +90,7 @@ pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
         "delete-rule" => visit.in_namespace(visit.api.delete_alert(name)).await?,
         _ => return Err(visit.unknown_action()),
     };
-    Ok(visit.go("/alerts?done=remove"))
+    Ok(visit.redirect_to("/alerts?done=remove"))
 }
 
 impl Alerts<'_> {

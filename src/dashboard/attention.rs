@@ -85,18 +85,21 @@ fn shared_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Opt
     Some([&oldest.cause, &oldest.reason])
 }
 
-/// Builds the overview row for a finding. `other_runs` is the number of other tasks' runs that the row also summarises.
-/// If one of the recent `runs` has the same task and reason, the row quotes the receiver's response.
+/// Converts a `HealthFinding` from the server into a row of the overview, which the dashboard calls a `Finding`.
+///
+/// `other_runs` is the number of other tasks' runs that the row also summarises. If one of the recent `runs` has the
+/// same task and reason, the row quotes the receiver's response.
 fn row(visit: &Visit, finding: &HealthFinding, other_runs: u64, runs: &[Run]) -> Finding {
     let other_namespace = finding.namespace.as_deref().filter(|name| *name != visit.namespace());
     let text = description(visit, finding, other_runs);
-    let (advice, remedy) = suggested_action(visit, finding, other_runs, other_namespace);
-    let mut row = Finding::new(severity(finding), text, advice, remedy);
+    let (action_label, action) = suggested_action(visit, finding, other_runs, other_namespace);
+    let mut row = Finding::new(severity(finding), text, action_label, action);
 
     // The recent runs, and the link to a task, exist only for the visitor's own namespace.
     let mut quote = None;
     if let Some(namespace) = other_namespace {
-        row.what = visit.t("Namespace {}: {}").with(namespace).with(&row.what).into();
+        let row_text = &row.what;
+        row.what = visit.t("Namespace {}: {}").with(namespace).with(row_text).into();
     } else if let Some(task) = &finding.task {
         let run = runs
             .iter()
@@ -191,19 +194,21 @@ fn suggested_action(
             (visit.t("See why"), format!("/tasks/{}", encoded(task)))
         }
         FindingKind::NoAlertRule => (visit.t("Set one up"), "/alerts".to_owned()),
-        _ => return (visit.t("Refresh"), Remedy::Page(visit.to("/"))),
+        _ => return (visit.t("Refresh"), Remedy::Page(visit.link_to("/"))),
     };
 
     let link = match other_namespace {
         Some(namespace) if path.contains('?') => format!("{path}&namespace={namespace}"),
         Some(namespace) => format!("{path}?namespace={namespace}"),
-        None => visit.to(path),
+        None => visit.link_to(path),
     };
     (label, Remedy::Page(link))
 }
 
-/// Returns the label and the path of the most specific page that shows all unfinished runs of a health finding.
-/// `other_runs` counts the runs of further tasks that the overview reports together with it.
+/// Returns the label and the path of the best page for a health finding's unfinished runs. If its row also stands for
+/// `other_runs` of further tasks, a page that can retry them all is preferred, where there is one.
+///
+/// The finding's `cause` is the state that its runs are in, and `reason` is the error of the last attempt.
 fn link_to_unfinished_runs(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> (Phrase<'static>, String) {
     if other_runs > 0 {
         if finding.kind == FindingKind::OpenFailures {

@@ -33,7 +33,8 @@ struct Progress<'a> {
 /// Handles `POST /tasks`: shows the preview of a bulk action, or starts the action once it is confirmed.
 pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     let action = visit.fields.get("action").parse().map_err(|_| visit.unknown_action())?;
-    let mut bulk = BulkRequest::new(tasks::filter(&visit.fields.among(FILTERS))?, action);
+    let filter_fields = visit.fields.among(FILTERS);
+    let mut bulk = BulkRequest::new(tasks::filter(&filter_fields)?, action);
     if bulk.filter.order.take() == Some(ListOrder::Due) {
         // A list ordered by due time omits tasks without a next run, so the bulk action must omit them too.
         bulk.filter.due_after.get_or_insert(Timestamp::from_millis(0));
@@ -46,13 +47,14 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     // tasks.
     let is_irreversible = matches!(action, BulkAction::Delete | BulkAction::Run);
     if let Some(confirmation_token) = visit.fields.given("confirm") {
-        let has_typed_count = visit.fields.is("typed", visit.fields.get("count"));
-        if !is_irreversible || has_typed_count {
+        let previewed_count = visit.fields.get("count");
+        let typed_count = visit.fields.get("typed");
+        if !is_irreversible || typed_count == previewed_count {
             bulk.confirm = Some(confirmation_token.to_owned());
             let operation = visit.in_namespace(visit.api.bulk(&bulk)).await?;
-            return Ok(visit.go(format!("/operations/{}", operation.id)));
+            return Ok(visit.redirect_to(format!("/operations/{}", operation.id)));
         }
-        visit.fail(PageError::bad_request(visit.t("Type the number of tasks to confirm.")));
+        visit.set_page_error(PageError::bad_request(visit.t("Type the number of tasks to confirm.")));
     }
 
     let page = Confirm {
@@ -70,5 +72,5 @@ pub(crate) async fn progress(visit: Arc<Visit>) -> PageResult {
 
 pub(crate) async fn cancel(visit: Arc<Visit>) -> PageResult {
     visit.in_namespace(visit.api.cancel_operation(&visit.id)).await?;
-    Ok(visit.go(format!("/operations/{}", encoded(&visit.id))))
+    Ok(visit.redirect_to(format!("/operations/{}", encoded(&visit.id))))
 }

@@ -42,7 +42,7 @@ struct CalendarPage<'a> {
 }
 
 fn path(visit: &Visit, name: &str, rest: &str) -> String {
-    visit.to(format!("/calendars/{}{rest}", encoded(name)))
+    visit.link_to(format!("/calendars/{}{rest}", encoded(name)))
 }
 
 fn validity(visit: &Visit, calendar: &Calendar) -> Badge {
@@ -74,7 +74,7 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
     let name = visit.fields.get("name");
     if visit.fields.is("do", "delete-calendar") {
         visit.in_namespace(visit.api.delete_calendar(name)).await?;
-        return Ok(visit.go("/calendars?done=remove"));
+        return Ok(visit.redirect_to("/calendars?done=remove"));
     }
 
     let existing = visit.in_namespace(visit.api.list_calendars()).await?.calendars;

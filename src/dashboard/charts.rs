@@ -76,7 +76,7 @@ impl Chart {
                     ("bad", counts.failed),
                 ],
                 title: title.into(),
-                link: visit.to(format!("/runs?since={at}&until={until}")),
+                link: visit.link_to(format!("/runs?since={at}&until={until}")),
             });
         }
         Self::new(visit, bars)

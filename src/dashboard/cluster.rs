@@ -121,5 +121,5 @@ pub(crate) async fn drain(v: Arc<Visit>) -> PageResult {
         return Err(PageError::bad_request(v.t("Draining a node needs a confirmation.")));
     }
     v.api.drain_node(v.fields.get("node")).await?;
-    Ok(v.go("/cluster?done=drain"))
+    Ok(v.redirect_to("/cluster?done=drain"))
 }

@@ -30,7 +30,7 @@ struct Question<'a> {
     submit_url: String,
     fields: Vec<(&'a str, &'a str)>,
     /// The page to show after the action. `None` leaves the choice to the action's handler.
-    then: Option<String>,
+    next_page: Option<String>,
     run: Option<ManualRun>,
 }
 
@@ -88,7 +88,8 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 /// a run id or a period, as in `my-task 2027-03-02`.
 async fn about_task<'a>(visit: &'a Visit, action: &'a str, subject: &'a str) -> Result<Question<'a>, PageError> {
     let (id, run_or_period) = subject.split_once(' ').unwrap_or((subject, ""));
-    let task = visit.in_namespace(visit.api.tasks().get(id)).await?;
+    let task_request = visit.api.tasks().get(id);
+    let task = visit.in_namespace(task_request).await?;
     let has_period = task.definition.period.is_some();
 
     let (title, effect, button) = wording(visit, action, &task)?;
@@ -107,7 +108,7 @@ async fn about_task<'a>(visit: &'a Visit, action: &'a str, subject: &'a str) -> 
     // A deleted task has no page to return to, so its list is shown instead.
     let returns_to_task = visit.back().is_none_or(|back| back.starts_with("/tasks/"));
     let next_page = if action == "delete" && returns_to_task {
-        Some(visit.to(section_of(&task)))
+        Some(visit.link_to(section_of(&task)))
     } else {
         visit.back().map(str::to_owned)
     };
@@ -121,7 +122,7 @@ async fn about_task<'a>(visit: &'a Visit, action: &'a str, subject: &'a str) -> 
         submit_url: visit.task_url(id),
         run: manual_run,
         fields: vec![("do", action), ("fire_id", run_or_period)],
-        then: next_page,
+        next_page,
     })
 }
 
@@ -185,7 +186,8 @@ fn wording<'a>(
     }
 }
 
-/// Builds the question for an action on anything but a task. Returns `None` for other actions.
+/// Builds the confirmation page for an action on the node, token, flow, channel, alert rule or calendar called `name`.
+/// Returns `None` for any other action.
 fn about_setting<'a>(visit: &'a Visit, action: &'a str, name: &'a str) -> Option<Question<'a>> {
     let (path, effect) = match action {
         "drain" => (
@@ -233,9 +235,9 @@ fn about_setting<'a>(visit: &'a Visit, action: &'a str, name: &'a str) -> Option
         effect,
         button,
         is_destructive: action != "pause-flow",
-        submit_url: visit.to(path),
+        submit_url: visit.link_to(path),
         fields,
-        then: None,
+        next_page: None,
         run: None,
     })
 }

@@ -108,7 +108,7 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
             // The form's JSON replaces the empty `TaskSpec` as the request's body.
             let json = form.to_json(&visit)?;
             let request = visit.api.tasks().create(&TaskSpec::default()).json(json);
-            let task = visit.idempotent(request).await?;
+            let task = visit.with_idempotency_key(request).await?;
             return Ok(redirect(&visit.task_url_with(&task.id, "?done=create")));
         }
         _ => return Err(visit.unknown_action()),
@@ -221,7 +221,7 @@ impl<'a> FormPage<'a> {
 
     /// A link to this form, prefilled from the query string `fields` and with the browser's time zone.
     fn example(&self, fields: &str) -> String {
-        self.v.to(format!(
+        self.v.link_to(format!(
             "/new?{fields}&timezone={}",
             encoded(self.v.times.browser_name())
         ))

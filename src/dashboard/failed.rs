@@ -165,7 +165,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
     let failures = Failures::matching(&visit, READ_MAX)
         .await
-        .map_err(|error| visit.fail(error))
+        .map_err(|error| visit.set_page_error(error))
         .ok();
     Ok(visit.show_in_section("/runs", visit.t("Failed runs"), &Failed { v: &visit, failures }))
 }
@@ -204,7 +204,7 @@ pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
     }
 
     let response = visit
-        .idempotent(visit.api.redrive(&request_for_runs(&selected)))
+        .with_idempotency_key(visit.api.redrive(&request_for_runs(&selected)))
         .await?;
 
     // Return to the first page of the list, with the counts for its result message.

@@ -144,7 +144,7 @@ pub(crate) fn problem_text(v: &Visit, problem: &ClusterProblem) -> String {
 }
 
 fn of_node(v: &Visit, node: &NodeStatus) -> Option<Finding> {
-    let (what, advice, remedy) = if node.is_missing() && v.is_dev {
+    let (what, advice, remedy) = if node.is_missing() && v.is_behind_dev_proxy {
         (
             v.t("Node {} ({}) is down."),
             v.t("Restart it"),
@@ -162,7 +162,7 @@ fn of_node(v: &Visit, node: &NodeStatus) -> Option<Finding> {
         (
             what,
             v.t("Free up disk space, or delete tasks"),
-            Remedy::Page(v.to("/tasks")),
+            Remedy::Page(v.link_to("/tasks")),
         )
     } else if node.alive && node.clock_offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX {
         let what = v.t("Node {} ({}) has clock skew and is not running tasks.");

@@ -65,5 +65,5 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
         _ => return Err(visit.unknown_action()),
     };
     visit.in_namespace(request).await?;
-    Ok(visit.go("/flows?done=edit"))
+    Ok(visit.redirect_to("/flows?done=edit"))
 }

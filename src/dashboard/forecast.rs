@@ -83,7 +83,7 @@ impl ForecastPage<'_> {
             at,
             parts: vec![(tone, peak)],
             title: title.with(visit.times.absolute(at)).with(grouped(total)).into(),
-            link: visit.to(format!("/forecast?at={at}")),
+            link: visit.link_to(format!("/forecast?at={at}")),
         }
     }
 

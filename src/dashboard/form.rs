@@ -180,12 +180,13 @@ impl Field {
             _ => unquoted(&value),
         };
 
-        // Normalise the text to the form in which the browser will send it back.
+        // A browser changes line endings and may drop control characters. Normalise the former and escape the latter,
+        // so that an untouched field comes back with the same value.
         let allowed_controls: &[char] = if self.is_multiline() { &['\n', '\t'] } else { &[] };
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         self.value = escaped_except(text.trim(), allowed_controls).into_owned();
 
-        // A selection represents the API's default by the option with the empty value.
+        // Only selections have a `default_value`. They show it as the option whose value is empty.
         if self.value == self.default_value {
             self.value.clear();
         }
@@ -196,6 +197,7 @@ impl Field {
     fn json(&self, visit: &Visit) -> Result<Option<String>, PageError> {
         // A `HiddenTrue` field has no input, so it is sent although it is empty.
         let is_blank = self.value.is_empty() && self.kind != Kind::HiddenTrue;
+        // Choosing "Custom" instead of a preset, as for the retry policy, reveals further fields that supply the value.
         let is_set_by_other_fields = self.kind == Kind::ControllingChoice && self.value == CUSTOM_OPTION;
         if is_blank || is_set_by_other_fields {
             return Ok(None);

@@ -139,7 +139,7 @@ where
             if visit.error().is_none() {
                 match submit(visit.clone()).await {
                     Ok(response) => return response,
-                    Err(error) => visit.fail(error),
+                    Err(error) => visit.set_page_error(error),
                 }
             }
             show(visit, page).await
@@ -150,7 +150,7 @@ where
 async fn show<P: Future<Output = PageResult>>(visit: Arc<Visit>, page: fn(Arc<Visit>) -> P) -> Response {
     let response = async { visit.reserve(page(visit.clone()).await?).await };
     response.await.unwrap_or_else(|error| {
-        visit.fail(error);
+        visit.set_page_error(error);
         visit.error_page()
     })
 }

@@ -28,7 +28,11 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 
 /// A form of the frame has no page of its own.
 pub(crate) async fn failure(v: Arc<Visit>) -> PageResult {
-    Ok(if v.error().is_some() { v.error_page() } else { v.go("/") })
+    Ok(if v.error().is_some() {
+        v.error_page()
+    } else {
+        v.redirect_to("/")
+    })
 }
 
 /// The next page shows whether the token is valid.

@@ -19,10 +19,10 @@ use xcron_types::task::{Trigger, Verdict};
 use xcron_types::v1::{PreviewRequest, Schedule, TaskInfo};
 
 /// Number of upcoming runs fetched per preview request. For a day with more runs, the count shown is a lower bound.
-const PREVIEW_RUNS: u64 = 100;
+const DUE_TIMES_PER_BATCH: u64 = 100;
 const HISTORY_RUNS: usize = 200;
 /// Maximum number of preview requests for one month. Each request covers at least a day, or the rest of one.
-const PREVIEWS_MAX: usize = 64;
+const BATCHES_MAX: usize = 64;
 /// The names of the days of the week in the API.
 pub(crate) const WEEK: [(&str, Weekday); 7] = [
     ("MON", Weekday::Monday),
@@ -51,9 +51,9 @@ pub(crate) struct Month {
 pub(crate) struct Day {
     pub(crate) past: Vec<PastRuns>,
     pub(crate) coming: Vec<Timestamp>,
-    /// Whether the day may have more past runs than were fetched. `has_later` means the same for upcoming runs.
-    pub(crate) has_earlier: bool,
-    pub(crate) has_later: bool,
+    /// Whether the day may have more past runs, or more upcoming runs, than were fetched.
+    pub(crate) may_have_more_past: bool,
+    pub(crate) may_have_more_upcoming: bool,
 }
 
 /// A summary of one day's finished runs that have the same result.
@@ -176,13 +176,13 @@ impl Month {
         if !history.is_complete()
             && let Some(date) = oldest_date
         {
-            self.days.entry(date).or_default().has_earlier = true;
+            self.days.entry(date).or_default().may_have_more_past = true;
         }
         Ok(())
     }
 
-    /// Adds the upcoming runs: the task's stored next run, which a user may have moved, and then the scheduled runs
-    /// after it.
+    /// Enters the task's upcoming runs into the days of this month view: first its stored next run, which a user may
+    /// have moved, and then the scheduled runs after it.
     async fn add_upcoming_runs(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         let Some(next) = task.next_due_at else { return Ok(()) };
         let schedule = &task.definition.schedule;
@@ -204,29 +204,29 @@ impl Month {
 
         // Fetch due times in batches, each starting just after the last known one, until `record_upcoming_run`
         // meets one beyond the month.
-        for _ in 0..PREVIEWS_MAX {
+        for _ in 0..BATCHES_MAX {
             if self.first_run_after_last_day.is_some() || runs_left == Some(0) {
                 return Ok(());
             }
 
-            let batch_size = runs_left.map_or(PREVIEW_RUNS, |runs_left| runs_left.min(PREVIEW_RUNS));
-            let runs = preview(visit, task, from, batch_size).await?;
+            let batch_size = runs_left.map_or(DUE_TIMES_PER_BATCH, |runs_left| runs_left.min(DUE_TIMES_PER_BATCH));
+            let runs = fetch_due_times(visit, task, from, batch_size).await?;
             for at in &runs {
                 self.record_upcoming_run(*at, month_end);
             }
 
             let last = match runs.last() {
                 Some(last) if runs.len() as u64 == batch_size => last,
-                // A short preview means that the schedule has ended.
+                // A short batch means that the schedule has ended.
                 _ => return Ok(()),
             };
             runs_left = runs_left.map(|runs_left| runs_left - batch_size);
             from = Timestamp::from_millis(last.as_millis() + 1);
 
-            // If one day fills a whole preview, skip the rest of that day.
+            // If one day fills a whole batch, skip the rest of that day.
             let date = self.times.zoned(last).date();
             if runs_left.is_none() && self.times.zoned(runs[0]).date() == date {
-                self.days.entry(date).or_default().has_later = true;
+                self.days.entry(date).or_default().may_have_more_upcoming = true;
                 from = self.times.start_of(date.saturating_add(1.day()));
             }
         }
@@ -331,7 +331,12 @@ impl Month {
 }
 
 /// Fetches up to `count` due times of the task's schedule, starting at `from`.
-async fn preview(visit: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Result<Vec<Timestamp>, PageError> {
+async fn fetch_due_times(
+    visit: &Visit,
+    task: &TaskInfo,
+    from: Timestamp,
+    count: u64,
+) -> Result<Vec<Timestamp>, PageError> {
     let schedule = &task.definition.schedule;
     let end = schedule.end_at.and_then(ScheduleTime::timestamp);
     let has_ended = end.is_some_and(|end| end <= from);

@@ -172,7 +172,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     };
     let cluster = async {
         // A denied request would appear in the audit log.
-        v.sees_cluster().then_some(())?;
+        v.has_cluster_wide_access().then_some(())?;
         v.api.cluster_with_names().param("cached", true).await.ok()
     };
     let stats = v.in_namespace(v.api.stats(&StatsQuery::default())).param("step", "30m");
@@ -199,7 +199,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
             Severity::Warning,
             what,
             v.t("Refresh"),
-            Remedy::Page(v.to("/")),
+            Remedy::Page(v.link_to("/")),
         ));
     }
     findings.sort_by_key(|finding| finding.severity);

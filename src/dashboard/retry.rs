@@ -36,8 +36,8 @@ struct Progress<'a> {
 /// The numbers of runs in the pages so far.
 #[derive(Default)]
 struct Tally {
-    waiting: u64,
-    failed: u64,
+    previously_waiting: u64,
+    previously_failed: u64,
     in_doubt: u64,
     paused: u64,
     failed_before_range: u64,
@@ -55,8 +55,8 @@ impl Tally {
     fn carried_over(visit: &Visit) -> Self {
         let count = |name| u64::from(visit.fields.number(name).unwrap_or(0));
         Self {
-            waiting: count("waiting"),
-            failed: count("failed"),
+            previously_waiting: count("waiting"),
+            previously_failed: count("failed"),
             in_doubt: count("in_doubt"),
             paused: count("paused"),
             failed_before_range: count("before_since"),
@@ -69,7 +69,7 @@ impl Tally {
     }
 
     fn total(&self) -> u64 {
-        self.waiting + self.failed
+        self.previously_waiting + self.previously_failed
     }
 
     /// Whether the search has reached its end, and every group has responded.
@@ -81,7 +81,7 @@ impl Tally {
     async fn advance(&mut self, visit: &Visit, mut request: RetryRunsRequest) -> Result<(), PageError> {
         for _ in 0..PAGES_MAX {
             request.page_token.clone_from(&self.next_page_token);
-            self.add(visit.idempotent(visit.api.retry_runs(&request)).await?);
+            self.add(visit.with_idempotency_key(visit.api.retry_runs(&request)).await?);
 
             // Each group that does not respond takes seconds, so report the first one at once.
             if self.next_page_token.is_none() || self.unreadable_groups > 0 {
@@ -95,10 +95,11 @@ impl Tally {
     /// and the errors.
     fn add(&mut self, page: RetryRunsResponse) {
         for run in page.fires {
+            // Before this retry, each run was either waiting for its next attempt or had failed for good.
             if run.waiting {
-                self.waiting += 1;
+                self.previously_waiting += 1;
             } else {
-                self.failed += 1;
+                self.previously_failed += 1;
             }
             if self.samples.len() < SAMPLES {
                 self.samples.push(run);
@@ -144,7 +145,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 
     // After an error the page still shows the filters, so that they can be corrected.
     if let Err(error) = page.dry_run().await {
-        visit.fail(error);
+        visit.set_page_error(error);
     }
     Ok(visit.show_in_section("/runs", visit.t("Retry unfinished runs"), &page))
 }
@@ -168,7 +169,7 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
 
     // After an error the page keeps the totals and the position, so that the visitor can continue.
     if let Err(error) = tally.advance(&visit, request).await {
-        visit.fail(error);
+        visit.set_page_error(error);
     }
     Ok(visit.show_in_section(
         "/runs",

@@ -105,8 +105,9 @@ async fn find(visit: &Visit) -> Result<RunHistory, PageError> {
 async fn search_history(visit: &Visit) -> Result<RunHistory, PageError> {
     let mut history = RunHistory::default();
     let mut unsent_retries = Vec::new();
+    let task_id = &visit.id;
     let mut request = visit
-        .in_namespace(visit.api.list_fires(&visit.id))
+        .in_namespace(visit.api.list_fires(task_id))
         .decode_as::<FirePage<TrackedOutcome>>()
         .page_size(PAGE_SIZE);
 
@@ -134,10 +135,11 @@ async fn search_history(visit: &Visit) -> Result<RunHistory, PageError> {
                 continue;
             }
 
-            // An unsent retry is newer than this entry, so its outcome is the run's latest.
+            // An unsent retry is newer than this entry, so its outcome replaces the entry's. `history` keeps only the
+            // first outcome that it gets, which is the newest.
             let unsent_retry = unsent_retries.iter().find(|retry| retry.due_at == entry.outcome.due_at);
-            let latest_outcome = unsent_retry.cloned().unwrap_or(entry.outcome);
-            history.add_earlier(latest_outcome, entry.log);
+            let outcome = unsent_retry.cloned().unwrap_or(entry.outcome);
+            history.add_older_entry(outcome, entry.log);
             if is_original {
                 return Ok(history);
             }
@@ -151,7 +153,7 @@ async fn search_history(visit: &Visit) -> Result<RunHistory, PageError> {
 
 impl RunHistory {
     /// Adds an entry that is older than all entries so far.
-    fn add_earlier(&mut self, outcome: TrackedOutcome, attempts: Vec<Attempt>) {
+    fn add_older_entry(&mut self, outcome: TrackedOutcome, attempts: Vec<Attempt>) {
         if self.started_at.is_none() {
             self.started_at = attempts.first().map(|attempt| attempt.started_at);
         }
@@ -174,7 +176,7 @@ async fn attempts_of_open_failure(visit: &Visit) -> Vec<Attempt> {
     {
         Ok(page) => page.fires.into_iter().flat_map(|entry| entry.log).collect(),
         Err(error) => {
-            visit.fail(error.into());
+            visit.set_page_error(error.into());
             Vec::new()
         }
     }
@@ -254,7 +256,7 @@ async fn page_without_history(visit: &Visit) -> PageResult {
 
 pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
     let response = visit
-        .idempotent(visit.api.redrive(&failed::request_for_runs(&[(&visit.id, &visit.run)])))
+        .with_idempotency_key(visit.api.redrive(&failed::request_for_runs(&[(&visit.id, &visit.run)])))
         .await?;
     failed::fail_if_refused(&response.refused)?;
     Ok(visit.redirect_with_success("retry", &visit.here_without(&[])))

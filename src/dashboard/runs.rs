@@ -19,7 +19,7 @@ use xcron_types::tokens::Scope;
 
 const ROWS: usize = 40;
 /// At most this many running runs, and as many retrying runs, are listed before the finished ones.
-const OPEN_ROWS: usize = 5;
+const IN_PROGRESS_ROWS_MAX: usize = 5;
 
 #[derive(Template)]
 #[template(path = "runs.html")]
@@ -48,7 +48,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         failures: None,
     };
     if let Err(error) = Box::pin(page.read()).await {
-        visit.fail(error);
+        visit.set_page_error(error);
     }
     Ok(visit.show(visit.t("Runs"), &page))
 }
@@ -101,13 +101,13 @@ async fn read_page(visit: &Visit, filter: &RunFilter, range: &TimeRange) -> Resu
     list::read(request, visit.fields.given("page_token"), ROWS).await
 }
 
-/// Fetches the first few running or retrying runs, to show above the finished ones. Returns none if the visitor is
-/// looking at older runs, or has filtered by status or verdict.
+/// Fetches the first few runs with `wanted_status` (running or retrying), to show above the finished ones. Returns none
+/// if the visitor is looking at older runs, or their own `filter` selects a status or verdict.
 async fn read_in_progress(
     visit: &Visit,
     filter: &RunFilter,
     range: &TimeRange,
-    status: RunStatus,
+    wanted_status: RunStatus,
 ) -> Result<Vec<Run>, PageError> {
     let shows_latest = visit.fields.given("page_token").is_none() && range.until.is_none();
     if !shows_latest || filter.status.is_some() || filter.verdict.is_some() {
@@ -115,11 +115,13 @@ async fn read_in_progress(
     }
 
     let mut filter = filter.clone();
-    filter.status = Some(status);
-    let request = visit.in_namespace(visit.api.list_runs(&filter)).page_size(OPEN_ROWS);
+    filter.status = Some(wanted_status);
+    let request = visit
+        .in_namespace(visit.api.list_runs(&filter))
+        .page_size(IN_PROGRESS_ROWS_MAX);
 
-    let mut runs = list::read_from_start(request, OPEN_ROWS).await?.entries;
-    runs.truncate(OPEN_ROWS);
+    let mut runs = list::read_from_start(request, IN_PROGRESS_ROWS_MAX).await?.entries;
+    runs.truncate(IN_PROGRESS_ROWS_MAX);
     Ok(runs)
 }
 

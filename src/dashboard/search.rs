@@ -46,7 +46,7 @@ struct Search<'a> {
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
     let Some(text) = visit.fields.given("q") else {
-        return Ok(visit.go("/tasks"));
+        return Ok(visit.redirect_to("/tasks"));
     };
 
     // Look first for one-shot tasks (timers) with this application key, which is stored as a label. A key can be any
@@ -87,7 +87,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     } else {
         "id_prefix"
     };
-    let all_timers = visit.to(format!("/timers?{filter}={}", encoded(text)));
+    let all_timers = visit.link_to(format!("/timers?{filter}={}", encoded(text)));
 
     add_distinct(&mut timers.entries, by_prefix.entries);
     for matches in by_name {

@@ -76,7 +76,7 @@ impl<'a> TaskDetails<'a> {
         if self.task.definition.period.is_some() {
             match Box::pin(Periods::read(visit, &self.task)).await {
                 Ok(periods) => self.periods = Some(periods),
-                Err(error) => visit.fail(error),
+                Err(error) => visit.set_page_error(error),
             }
         }
 
@@ -85,7 +85,7 @@ impl<'a> TaskDetails<'a> {
         if has_month && !visit.is_refresh {
             match Month::read(visit, &self.task).await {
                 Ok(month) => self.month = Some(month),
-                Err(error) => visit.fail(error),
+                Err(error) => visit.set_page_error(error),
             }
         }
 
@@ -181,7 +181,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         }
         Err(error) if error.status == StatusCode::NOT_FOUND => {
             let deletion_notice = deleted(&visit).await.ok_or(error)?;
-            visit.fail(deletion_notice);
+            visit.set_page_error(deletion_notice);
             return Ok(visit.titled_error_page(&visit.t("This task was deleted")));
         }
         Err(error) => return Err(error),
@@ -216,51 +216,61 @@ async fn deleted(visit: &Visit) -> Option<PageError> {
 }
 
 /// Handles the action buttons on a task's page and in the rows of task lists.
+///
+/// Each request carries the form's idempotency key, so that a double click acts only once. `raw` sends a request
+/// without decoding the response's body.
 pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
     let action = visit.fields.get("do");
     match action {
-        "run" => visit.idempotent(visit.api.tasks().run(&visit.id)).raw().await?,
+        "run" => {
+            let request = visit.api.tasks().run(&visit.id);
+            visit.with_idempotency_key(request).raw().await?
+        }
         "pause" => {
             let mut pause = PauseRequest::default();
             pause.until = visit.instant("until")?;
             pause.note = visit.fields.given("note").map(str::to_owned);
 
-            visit
-                .idempotent(visit.api.tasks().pause(&visit.id, &pause))
-                .raw()
-                .await?
+            let request = visit.api.tasks().pause(&visit.id, &pause);
+            visit.with_idempotency_key(request).raw().await?
         }
         "cancel-run" => {
-            visit
-                .idempotent(visit.api.cancel_run(&visit.id, &visit.fields.parse()?))
-                .raw()
-                .await?
+            let request = visit.api.cancel_run(&visit.id, &visit.fields.parse()?);
+            visit.with_idempotency_key(request).raw().await?
         }
         "resolve" => {
             let runs = failed::request_for_runs(&[(&visit.id, visit.fields.get("fire_id"))]);
             let request = ResolveRequest::new(runs, visit.fields.get("note"));
-            let response = visit.idempotent(visit.api.resolve_fires(&request)).await?;
+            let response = visit.with_idempotency_key(visit.api.resolve_fires(&request)).await?;
             failed::fail_if_refused(&response.refused)?;
             return Ok(visit.redirect_with_success(action, &visit.task_url(&visit.id)));
         }
         "retry" => {
+            // This button belongs to one period (a day, week or month that the task processes), and runs it again.
             let mut run = RunPeriod::default();
             run.period = Some(visit.fields.get("period").to_owned());
-            visit.idempotent(visit.api.run_period(&visit.id, &run)).raw().await?
+            let request = visit.api.run_period(&visit.id, &run);
+            visit.with_idempotency_key(request).raw().await?
         }
         "retry-waiting" => return retry_waiting(&visit).await,
         "resolve-period" => {
             // The confirmation form carries the period's label in the field for a run's id.
             let period = visit.fields.get("fire_id");
             let request = visit.api.resolve_period(&visit.id, period, visit.fields.get("note"));
-            visit.idempotent(request).await?;
+            visit.with_idempotency_key(request).await?;
             return Ok(visit.redirect_with_success("resolve", &visit.task_url(&visit.id)));
         }
-        "resume" => visit.idempotent(visit.api.tasks().resume(&visit.id)).raw().await?,
-        "skip-next" => visit.idempotent(visit.api.tasks().skip_next(&visit.id)).raw().await?,
+        "resume" => {
+            let request = visit.api.tasks().resume(&visit.id);
+            visit.with_idempotency_key(request).raw().await?
+        }
+        "skip-next" => {
+            let request = visit.api.tasks().skip_next(&visit.id);
+            visit.with_idempotency_key(request).raw().await?
+        }
         "delete" => {
-            visit.idempotent(visit.api.tasks().delete(&visit.id)).await?;
-            return Ok(visit.redirect_with_success(action, &visit.to("/tasks")));
+            visit.with_idempotency_key(visit.api.tasks().delete(&visit.id)).await?;
+            return Ok(visit.redirect_with_success(action, &visit.link_to("/tasks")));
         }
         _ => return Err(visit.unknown_action()),
     };
@@ -290,7 +300,7 @@ async fn retry_waiting(visit: &Visit) -> PageResult {
         .map(|run| (visit.id.as_str(), run.fire_id.as_str()))
         .collect();
     let response = visit
-        .idempotent(visit.api.redrive(&failed::request_for_runs(&oldest_first)))
+        .with_idempotency_key(visit.api.redrive(&failed::request_for_runs(&oldest_first)))
         .await?;
     failed::fail_if_refused(&response.refused)?;
     Ok(visit.redirect_with_success("retry", &visit.task_url(&visit.id)))

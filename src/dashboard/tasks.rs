@@ -238,7 +238,7 @@ impl<'a> Tasks<'a> {
         filters: Vec<(&'a str, &'a str)>,
         page: Result<List<TaskInfo>, PageError>,
     ) -> Self {
-        let page = page.map_err(|error| visit.fail(error)).ok();
+        let page = page.map_err(|error| visit.set_page_error(error)).ok();
         Self {
             v: visit,
             view,

@@ -49,7 +49,7 @@ pub(crate) struct Visit {
     /// The dashboard's scheme, host and port, as the browser sees them.
     pub(crate) origin: String,
     /// Whether the request came through the proxy of `xcron dev`, which adds its own buttons.
-    pub(crate) is_dev: bool,
+    pub(crate) is_behind_dev_proxy: bool,
     /// Whether this is a background request from the page's script, to refresh the live parts of the page.
     pub(crate) is_refresh: bool,
     pub(crate) is_post: bool,
@@ -104,7 +104,9 @@ impl Visit {
                 .map(ToString::to_string)
                 .unwrap_or_default(),
             origin: format!("{scheme}://{}", authority.unwrap_or_default()),
-            is_dev: request.headers().contains_key("xcron-dev"),
+            // The proxy of the command `xcron dev` adds this header.
+            is_behind_dev_proxy: request.headers().contains_key("xcron-dev"),
+            // The page's script adds this header when it refreshes the live parts of the page.
             is_refresh: request.headers().contains_key("xcron-refresh"),
             is_post: request.method() == Method::POST,
             error: OnceLock::new(),
@@ -114,11 +116,11 @@ impl Visit {
         if visit.is_post {
             match visit.server.read_body(request).await {
                 Ok(form) => visit.fields.add(&form),
-                Err(detail) => visit.fail(PageError::bad_request(detail)),
+                Err(detail) => visit.set_page_error(PageError::bad_request(detail)),
             }
         }
 
-        if visit.sees_cluster() {
+        if visit.has_cluster_wide_access() {
             visit.cluster_activity = visit.api.activity().await.ok();
         }
         Arc::new(visit)
@@ -139,7 +141,7 @@ impl Visit {
         self.who.as_ref().is_ok_and(|who| who.has(scope))
     }
 
-    pub(crate) fn sees_cluster(&self) -> bool {
+    pub(crate) fn has_cluster_wide_access(&self) -> bool {
         self.who.as_ref().is_ok_and(|who| who.namespace.is_none())
     }
 
@@ -164,7 +166,7 @@ impl Visit {
     }
 
     /// Like [`Self::in_namespace`], and adds the idempotency key that the form has sent, if any.
-    pub(crate) fn idempotent<T>(&self, request: xcron_client::Request<T>) -> xcron_client::Request<T> {
+    pub(crate) fn with_idempotency_key<T>(&self, request: xcron_client::Request<T>) -> xcron_client::Request<T> {
         match self.fields.given("key") {
             Some(key) => self.in_namespace(request).idempotency_key(key),
             None => self.in_namespace(request),
@@ -172,7 +174,7 @@ impl Visit {
     }
 
     /// Builds a link to `path` that stays in the current namespace.
-    pub(crate) fn to(&self, path: impl Display) -> String {
+    pub(crate) fn link_to(&self, path: impl Display) -> String {
         let path = path.to_string();
         // Keep the parameter even if it is `namespace=default`. Without it, a visitor whose token is bound to another
         // namespace would be taken to that namespace.
@@ -182,11 +184,11 @@ impl Visit {
         }
     }
 
-    /// Builds a link to `path` like [`Self::to`], but omits the current namespace if its name is invalid or the visitor
-    /// may lack access to it, so that navigation links lead to working pages.
+    /// Builds a link to `path` like [`Self::link_to`], but omits the current namespace if its name is invalid or the
+    /// visitor may lack access to it, so that navigation links lead to working pages.
     pub(crate) fn away_to(&self, path: &str) -> String {
-        if self.sees_cluster() && Namespace::parse(self.namespace()).is_ok() {
-            self.to(path)
+        if self.has_cluster_wide_access() && Namespace::parse(self.namespace()).is_ok() {
+            self.link_to(path)
         } else {
             path.to_owned()
         }
@@ -198,7 +200,7 @@ impl Visit {
 
     /// The link to a task's page, with `rest` appended after the task id.
     pub(crate) fn task_url_with(&self, id: &str, rest: &str) -> String {
-        self.to(format!("/tasks/{}{rest}", encoded(id)))
+        self.link_to(format!("/tasks/{}{rest}", encoded(id)))
     }
 
     /// The link to a run's page. A run without an attempt has no id, so its due time identifies it.
@@ -265,14 +267,14 @@ impl Visit {
 
     /// The link to the task list with one filter applied.
     pub(crate) fn task_list_url(&self, filter: &str, value: impl Display) -> String {
-        self.to(format!("/tasks?{filter}={}", encoded(&value.to_string())))
+        self.link_to(format!("/tasks?{filter}={}", encoded(&value.to_string())))
     }
 
     /// The link to the bulk retry, with those of the current page's filters that it supports.
     pub(crate) fn retry_page(&self) -> String {
         match self.fields.query(&["label", "target", "since", "until"]) {
-            query if query.is_empty() => self.to("/retry"),
-            query => self.to(format!("/retry?{query}")),
+            query if query.is_empty() => self.link_to("/retry"),
+            query => self.link_to(format!("/retry?{query}")),
         }
     }
 
@@ -309,7 +311,7 @@ impl Visit {
 
     /// Records an error to show on the page. Only the first is kept, so that a form's error, which says whether
     /// anything changed, is not hidden by a later one.
-    pub(crate) fn fail(&self, error: PageError) {
+    pub(crate) fn set_page_error(&self, error: PageError) {
         self.error.get_or_init(|| error);
     }
 
@@ -351,8 +353,8 @@ impl Visit {
     }
 
     /// Sends the browser to another page of this namespace.
-    pub(crate) fn go(&self, path: impl Display) -> Response {
-        redirect(&self.to(path))
+    pub(crate) fn redirect_to(&self, path: impl Display) -> Response {
+        redirect(&self.link_to(path))
     }
 
     pub(crate) fn unknown_action(&self) -> PageError {

@@ -209,7 +209,7 @@ pub(crate) async fn save_channel(visit: Arc<Visit>) -> PageResult {
         None => require_unused_name(&visit, "name", channel_names(&visit).await?.into_iter())?,
     };
     put_channel(&visit, name).await?;
-    Ok(visit.go("/alerts?done=edit"))
+    Ok(visit.redirect_to("/alerts?done=edit"))
 }
 
 /// Shows the alert rule form. If the namespace has no channel yet, the form also has the fields to create one.
@@ -264,8 +264,10 @@ pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
         require_unused_name(&visit, "name", rules.into_iter().map(|rule| rule.name))?
     };
 
-    // Any non-empty list of channels adds their field. Its options do not matter for reading the input.
-    let mut form = Form(rule_sections(&visit, &[""]));
+    // The form has the field `channels` only if there is a channel to offer. Reading the input needs that field, but
+    // not the real names.
+    let dummy_channels = [""];
+    let mut form = Form(rule_sections(&visit, &dummy_channels));
     form.read(&visit);
     let conditions = form.json_of_paths(&visit, |path| path.starts_with("when."))?;
     if conditions == "{}" {
@@ -291,14 +293,14 @@ pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
     for id in saved.definition.matches.tasks.iter().flatten() {
         let task = visit.in_namespace(visit.api.tasks().get(id)).await;
         if task.is_err_and(|error| error.status() == Some(StatusCode::NOT_FOUND)) {
-            return Ok(visit.go("/alerts?done=unmatched"));
+            return Ok(visit.redirect_to("/alerts?done=unmatched"));
         }
     }
 
     // `done` selects the success message. "partly" means that some Raft groups have not confirmed the change yet.
     if saved.unconfirmed_groups.is_empty() {
-        Ok(visit.go("/alerts?done=edit"))
+        Ok(visit.redirect_to("/alerts?done=edit"))
     } else {
-        Ok(visit.go("/alerts?done=partly"))
+        Ok(visit.redirect_to("/alerts?done=partly"))
     }
 }
