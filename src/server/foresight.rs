@@ -200,8 +200,8 @@ impl Foresight {
     }
 }
 
-/// Returns the next few tasks of a group with their callback targets, for the background scan that looks for blocked
-/// targets, and advances the scan's cursors.
+/// Returns the next few tasks of a group with their callback targets, and advances the cursors. A background scan uses
+/// this to warn of callbacks to hosts that the node's settings forbid.
 ///
 /// Recurring tasks have a cursor of their own, so that the scan reaches a nightly job soon even among millions of
 /// one-shots.
@@ -214,8 +214,8 @@ fn next_targets(group: &Group, cursor: &mut ScanCursor) -> Result<Vec<(Target, T
     let first_due = (store.low_water_ms(), TaskKey([0; 16]));
     let from = cursor.due.unwrap_or(first_due).max(first_due);
     let dues = store.dues_bounded(from, u64::MAX, DUE_ROWS)?;
-    // After a full page, continue at its last row. A bounded read limits its work, so a page can also be short before
-    // the end of the index, and `stopped_at` then says where to continue.
+    // After a full page, continue at its last row, which is harmless to read twice. A bounded read limits its work, so
+    // a page can also be short before the end of the index, and `stopped_at` then says where to continue.
     cursor.due = match dues.found.get(DUE_ROWS - 1) {
         Some((at_ms, key, _)) => Some((*at_ms, *key)),
         None => dues.stopped_at,
@@ -227,6 +227,7 @@ fn next_targets(group: &Group, cursor: &mut ScanCursor) -> Result<Vec<(Target, T
         }
     }
 
+    // Recurring tasks are indexed under an internal label.
     let recurring_index = Facet::Label(secondary_index::periodic());
     let Some(rows) = store.with_facet_bounded(recurring_index, &cursor.recurring, RECURRING_ROWS)? else {
         // The group has too many recurring tasks to index them, so only the scan by due time finds them.

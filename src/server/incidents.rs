@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::ApiState;
 use crate::auth::url_visibility::UrlVisibility;
-use crate::v1::health::gather;
+use crate::v1::health::build_health_report;
 use xcron_cluster::router::{Consistency, Failed, KnownDirectory};
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::event::excerpt;
@@ -194,44 +194,54 @@ impl Review<'_> {
             rule,
         } = subscription;
         let api = self.api;
-        let sees_cluster = rule.covers_cluster(&id.namespace);
-        let findings = self.findings(sees_cluster).await;
-        let absent_nodes = absent_nodes(api, sees_cluster).await;
-        let Some((mailbox, stored_log)) = api.alerts.led_mailbox(id) else {
+        let includes_cluster_problems = rule.covers_cluster(&id.namespace);
+        let findings = self.findings(includes_cluster_problems).await;
+        let absent_nodes = absent_nodes(api, includes_cluster_problems).await;
+        let Some((mailbox, stored_incidents)) = api.alerts.led_mailbox(id) else {
             // This node no longer leads the mailbox's Raft group, or cannot read its store.
             return;
         };
 
-        // Collect what the report, the new events and the affected tasks say about each incident.
+        // `evidence` bundles the inputs of the review. `observe` groups the report's findings and the new events by
+        // incident, and each affected task then adds its current state.
         let mut evidence = Evidence::new(id, rule_name, rule, self.directory, findings);
         evidence.absent_nodes = &absent_nodes;
-        let mut observations = stored_log.observe(&evidence);
+        let mut observations = stored_incidents.observe(&evidence);
         self.add_task_states(id, &mut observations).await;
 
-        let mut updated_log = stored_log.clone();
-        let mut notice = updated_log.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
+        let mut updated_incidents = stored_incidents.clone();
+        let mut notice = updated_incidents.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
         if let Some(notice) = &mut notice {
             self.add_receiver_responses(id, notice).await;
         }
 
         // If the write fails, the next review comes to the same conclusions.
-        if notice.is_some() || updated_log != stored_log {
-            let update = IncidentUpdate::new(id.clone(), updated_log, notice.as_ref());
+        if notice.is_some() || updated_incidents != stored_incidents {
+            let update = IncidentUpdate::new(id.clone(), updated_incidents, notice.as_ref());
             let raft_op = SharedOp::UpdateIncidents(Box::new(update));
             api.alerts.edit_incidents(&id.namespace, raft_op).await;
         }
     }
 
-    async fn findings(&self, sees_cluster: bool) -> &[HealthFinding] {
+    async fn findings(&self, includes_cluster_problems: bool) -> &[HealthFinding] {
         let read = async || {
-            Box::pin(gather(self.api, None, sees_cluster, UrlVisibility::Masked))
-                .await
-                .findings
+            Box::pin(build_health_report(
+                self.api,
+                None,
+                includes_cluster_problems,
+                UrlVisibility::Masked,
+            ))
+            .await
+            .findings
         };
-        self.reports[usize::from(sees_cluster)].get_or_init(read).await
+        self.reports[usize::from(includes_cluster_problems)]
+            .get_or_init(read)
+            .await
     }
 
-    /// Adds the current state of each task that the observations mention.
+    /// Reads each task that has an incident, and adds its current state to `observations`, the facts that a review has
+    /// collected per incident. The state shows whether the task has recovered from what the mailbox's alert rule
+    /// reported.
     async fn add_task_states(&self, mailbox: &MailboxId, observations: &mut Observations) {
         let ids = observations.tasks().into_iter().filter_map(|id| task_id(mailbox, &id));
         let reads: Vec<_> = ids

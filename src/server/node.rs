@@ -147,7 +147,7 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
         duplicate = node.cluster.duplicate() => Err(BootstrapError::duplicate(node.groups.node(), &duplicate).into()),
         () = &mut shutdown => Ok(Reason::Told),
         never = serving => match never {},
-        error = newcomer::follow(&node, &awaited) => Err(error.into()),
+        error = newcomer::delay_readiness(&node, &awaited) => Err(error.into()),
         never = watchdog::run(&node, &api, &verdicts, monitor) => match never {},
         never = Box::pin(crate::incidents::run(&api, node.groups.node(), node.directory.watch())) => match never {},
         () = node.cluster.drained() => {

@@ -60,8 +60,9 @@ impl AuditPolicy {
             return Self::Never;
         }
 
-        let settings_require_entry = is_auditable && audit.has_writes(scope);
-        if settings_require_entry {
+        // `has_writes` holds for the scopes `operate` and `admin`, and with `audit_writes` for every scope.
+        let is_always_logged = is_auditable && audit.has_writes(scope);
+        if is_always_logged {
             Self::Always
         } else if matches!(operation.id, "batch" | "bulk") {
             Self::EachRecurringTask
@@ -75,7 +76,8 @@ impl AuditPolicy {
 
 /// Runs the handler `next` if the caller may use the endpoint, and writes the request's audit entries.
 ///
-/// A refusal is always passed to the audit log. For other requests, the operation's [`AuditPolicy`] decides.
+/// A refusal is always passed to the audit log. For other requests, the operation's [`AuditPolicy`] decides. A
+/// [`Trail`] collects the actions of one request, and logs each with the request's details.
 pub(crate) async fn pass<Fut: Future<Output = Response>>(
     endpoint: &Endpoint,
     context: &Context,
@@ -87,8 +89,13 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
 
     if let Err(error) = admit(endpoint, &mut request) {
         let response = error.refusal(operation.path, context.id);
-        let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
-        audit.record_refused(&note, response.status().as_u16(), error.code.name(), clock.wall_ms());
+        let request_details = Box::pin(describe_request(endpoint, context, &mut request)).await;
+        audit.record_refused(
+            &request_details,
+            response.status().as_u16(),
+            error.code.name(),
+            clock.wall_ms(),
+        );
         return response;
     }
 
@@ -97,19 +104,19 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     match policy {
         AuditPolicy::Never => next(request).await,
         AuditPolicy::Always => {
-            let result_on_success = default_result(operation, &request);
-            let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
-            let trail = Trail::new(audit.clone(), clock.clone(), note);
+            let result_on_success = result_if_no_action_noted(operation, &request);
+            let request_details = Box::pin(describe_request(endpoint, context, &mut request)).await;
+            let trail = Trail::new(audit.clone(), clock.clone(), request_details);
             Box::pin(trail.run_and_log(result_on_success, next(request))).await
         }
         AuditPolicy::EachRecurringTask => {
             // The handler writes these entries itself, to a trail that it finds in a task-local variable.
-            let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
-            let trail = Trail::new(audit.clone(), clock.clone(), note);
+            let request_details = Box::pin(describe_request(endpoint, context, &mut request)).await;
+            let trail = Trail::new(audit.clone(), clock.clone(), request_details);
             Box::pin(RecurringTrail::run_handler(trail, next(request))).await
         }
         AuditPolicy::IfOverrideOrRecurringTask => {
-            let note = Box::pin(describe_request(endpoint, context, &mut request)).await;
+            let request_details = Box::pin(describe_request(endpoint, context, &mut request)).await;
             let (response, recurring_task) = Box::pin(recurring::run_and_detect_write(next(request))).await;
 
             // A handler that overrides a run's outcome, as by resolving a failure, attaches a `Change` to its response.
@@ -117,31 +124,33 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
             if !has_overridden && recurring_task.is_none() {
                 return response;
             }
-            Box::pin(record_completed(&context.server, note, response)).await
+            Box::pin(record_completed(&context.server, request_details, response)).await
         }
         AuditPolicy::IfRecurringTask => {
-            // Only the handler finds out whether the task is recurring, and by then it has consumed the request.
+            // This is the busiest path and rarely needs an entry, so the request is described only afterwards, from a
+            // cheap copy. The handler reports the task, because a create does not have the task's id in its path.
             let saved_request = SavedRequest::of(&request);
             // Pinning the handler here keeps `run_and_detect_write` from holding several copies of it.
             let (response, recurring_task) = recurring::run_and_detect_write(pin!(next(request))).await;
             let Some(task) = recurring_task else { return response };
 
-            let mut note = Box::pin(describe_request(endpoint, context, &mut saved_request.into_request())).await;
-            note.task = Some(task.id().to_owned());
-            note.namespace = Namespace::parse(task.namespace()).ok();
-            Box::pin(record_completed(&context.server, note, response)).await
+            let mut request_details =
+                Box::pin(describe_request(endpoint, context, &mut saved_request.into_request())).await;
+            request_details.task = Some(task.id().to_owned());
+            request_details.namespace = Namespace::parse(task.namespace()).ok();
+            Box::pin(record_completed(&context.server, request_details, response)).await
         }
     }
 }
 
 /// Writes the audit entry of a request whose handler has already responded.
-async fn record_completed(server: &Server, note: Note, response: Response) -> Response {
-    let trail = Trail::new(server.audit.clone(), server.clock.clone(), note);
+async fn record_completed(server: &Server, request_details: Note, response: Response) -> Response {
+    let trail = Trail::new(server.audit.clone(), server.clock.clone(), request_details);
     trail.run_and_log(trail::DONE, async { response }).await
 }
 
 /// The result to log if the handler succeeds without noting any action.
-fn default_result(operation: &Operation, request: &Request) -> &'static str {
+fn result_if_no_action_noted(operation: &Operation, request: &Request) -> &'static str {
     if parameter(request, "dry_run").as_deref() == Some("true") {
         trail::DRY_RUN
     } else if operation.path.starts_with("/v1/tasks") || operation.path.starts_with("/v1/fires") {
@@ -189,9 +198,11 @@ fn parameter(request: &Request, wanted: &str) -> Option<String> {
 
 /// Collects the fields that all audit entries of a request share, such as caller, path and namespace.
 async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut Request) -> Note {
-    let Endpoint { operation, signature } = endpoint;
-    let needs_at_most_write = operation.scope <= Some(Scope::Write);
-    let is_on_tasks = signature.has_namespace() && needs_at_most_write;
+    let operation = &endpoint.operation;
+    let takes_namespace = endpoint.signature.has_namespace();
+
+    // Everyday work on a namespace's tasks needs at most the scope `write`. Changing its settings needs a higher one.
+    let is_on_tasks = takes_namespace && operation.scope <= Some(Scope::Write);
 
     let mut task = None;
     let mut requested_namespace = None;
@@ -202,7 +213,7 @@ async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut 
             task = Some(segment);
         }
     }
-    if requested_namespace.is_none() && signature.has_namespace() {
+    if requested_namespace.is_none() && takes_namespace {
         requested_namespace = parameter(request, "namespace");
     }
 

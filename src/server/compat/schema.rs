@@ -28,7 +28,7 @@ fn copy_properties_from<T: JsonSchema>(
 
 /// The names that [`OPTIONS`] lists directly under `prefix`. For example, the prefix `callback.` gives `headers` for
 /// the option `callback.headers`.
-fn options_under(prefix: &'static str) -> impl Iterator<Item = &'static str> {
+fn option_names_with_path_prefix(prefix: &'static str) -> impl Iterator<Item = &'static str> {
     let names = OPTIONS.iter().filter_map(move |path| path.strip_prefix(prefix));
     names.filter(|name| !name.contains('.'))
 }
@@ -63,8 +63,9 @@ impl JsonSchema for CreateTask {
                 "callback": generator.subschema_for::<CreateTaskCallback>(),
             },
         });
-        // `delivery` and the other top-level options mean the same as in a task of the `/v1` API.
-        let top_level_options = options_under("").chain(["delivery"]);
+        // The top-level options mean the same as in a task of the `/v1` API. So does `delivery`, which is parsed
+        // separately and is therefore not in the list of options.
+        let top_level_options = option_names_with_path_prefix("").chain(["delivery"]);
         copy_properties_from::<TaskSpec>(schema, top_level_options, generator)
     }
 }
@@ -87,7 +88,7 @@ impl JsonSchema for CreateTaskCallback {
                 "description": "A JSON object, sent byte for byte. Default: `{}`.",
             }},
         });
-        let same_as_in_v1 = options_under("callback.").chain(["url"]);
+        let same_as_in_v1 = option_names_with_path_prefix("callback.").chain(["url"]);
         copy_properties_from::<Callback>(schema, same_as_in_v1, generator)
     }
 }

@@ -40,13 +40,14 @@ struct Refusals {
 }
 
 impl ClientTroubles {
-    /// Counts a create that was refused, unless the refusal is a normal response to that one request.
+    /// Counts a refused create if its cause, such as a full quota, is likely to refuse the namespace's later creates
+    /// too.
     pub(crate) fn note_refused_create(&self, namespace: &str, code: &Code, now_ms: u64) {
-        let is_lasting = matches!(
+        let may_affect_later_creates = matches!(
             code,
             Code::QuotaExceeded | Code::DiskReserve | Code::TooManyRequests | Code::Unavailable | Code::UnknownCalendar
         );
-        if !is_lasting {
+        if !may_affect_later_creates {
             return;
         }
 

@@ -75,7 +75,7 @@ pub(crate) async fn write(
         recurring::note(&id);
     }
 
-    let begun = AuditedWrite::write(&id);
+    let begun = AuditedWrite::begin(&id);
     let created_in = is_create(&intent).then(|| match id.namespace() {
         DEFAULT => Cow::Borrowed(DEFAULT),
         other => Cow::Owned(other.to_owned()),

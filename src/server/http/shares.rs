@@ -23,11 +23,12 @@ impl Tenant {
         Self::Namespace(xxh3_64(namespace.as_bytes()))
     }
 
-    /// Returns the account that a request is charged to. Only a caller with access to all namespaces can choose one
-    /// with the `namespace` parameter.
+    /// Returns the account whose memory budget covers a request and its response. Only a caller with access to all
+    /// namespaces can choose one with the `namespace` parameter.
     pub(crate) fn of(request: &Request) -> Self {
         let caller = match request.extensions().get() {
             Some(Identified(Ok(caller))) => caller,
+            // A job's report has no API token, so the token check fails, but its signed URL proves the namespace.
             Some(Identified(Err(Unidentified::Job(namespace)))) => return Self::named(namespace.as_str()),
             _ => return Self::Anonymous,
         };

@@ -14,10 +14,10 @@ use xcron_storage::identity::{IdentityError, Stage};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of consecutive checks that must find no dead Raft voter before a new node becomes ready. One is not enough:
 /// Raft followers learn of a membership change after their leader, and need the old voters until then.
-const CHECKS_MIN: u32 = 3;
+const CONCLUSIVE_CHECKS_MIN: u32 = 3;
 /// Number of consecutive checks after which Raft groups without a leader no longer keep a new node unready. Until then,
 /// such a group may still be electing a successor to a leader that died.
-const UNLED_CHECKS_MIN: u32 = 20;
+const CHECKS_BEFORE_READY_WITHOUT_LEADERS: u32 = 20;
 const CHECKING: &str = "it is checking that no dead node still votes";
 
 /// The reason why a newly joined node is not ready yet, or `None` if it is not waiting.
@@ -37,16 +37,17 @@ pub(super) fn begin<P>(world: &World<P>) -> Result<Awaited, IdentityError> {
 /// Keeps a newly joined node unready until all dead voters are replaced, and writes the current reason to
 /// `unready_reason`. The wait happens only once, so that a later node failure does not make every node unready. Returns
 /// only if the file that records the wait across restarts cannot be removed.
-pub(super) async fn follow(node: &Node, unready_reason: &Awaited) -> IdentityError {
-    if unready_reason.lock().is_none() {
+pub(super) async fn delay_readiness(node: &Node, unready_reason: &Awaited) -> IdentityError {
+    let is_newly_joined = unready_reason.lock().is_some();
+    if !is_newly_joined {
         return std::future::pending().await;
     }
 
     // Both count consecutive checks that found no dead voter. A check is conclusive only if every group had a leader to
-    // ask. If some stay without a leader, the node becomes ready after `UNLED_CHECKS_MIN` checks, but keeps checking.
+    // ask. If some stay without a leader, the node eventually becomes ready anyway, but keeps checking.
     let mut conclusive_checks = 0;
     let mut checks_without_dead_voter = 0_u32;
-    while conclusive_checks < CHECKS_MIN {
+    while conclusive_checks < CONCLUSIVE_CHECKS_MIN {
         tokio::time::sleep(POLL_INTERVAL).await;
         let takeover = node.cluster.takeover().await;
         conclusive_checks = if takeover == Takeover::Done {
@@ -60,7 +61,7 @@ pub(super) async fn follow(node: &Node, unready_reason: &Awaited) -> IdentityErr
             Some(reason)
         } else {
             checks_without_dead_voter = checks_without_dead_voter.saturating_add(1);
-            if checks_without_dead_voter < UNLED_CHECKS_MIN {
+            if checks_without_dead_voter < CHECKS_BEFORE_READY_WITHOUT_LEADERS {
                 Some(CHECKING.to_owned())
             } else {
                 None

@@ -67,6 +67,17 @@ fn failed(cause: impl std::fmt::Display) -> InitError {
     InitError::Failed(format!("{cause}"))
 }
 
+/// Returns the fingerprints by which a backup identifies a cluster secret without revealing it.
+fn fingerprints_as_in_backups(secret: &ClusterSecret) -> Vec<String> {
+    fingerprints(&secret.signing_texts(xcron_types::id::DEFAULT, FINGERPRINT_NAME))
+}
+
+/// Whether one of the secret's keys is common knowledge. That happens if the secret is a PEM file: every line counts as
+/// a key, including the `BEGIN` line.
+fn has_guessable_key(secret: &ClusterSecret) -> bool {
+    secret.fingerprints().iter().any(|key| key.public)
+}
+
 fn is_upload(file_name: &str) -> bool {
     file_name
         .strip_prefix(UPLOAD_PREFIX)
@@ -144,14 +155,11 @@ impl Uploads {
         let node = *self.node.get().ok_or_else(not_waiting)?;
 
         // Signatures of callbacks derive from the cluster secret, so changing it needs the operator's consent.
-        let own_fingerprints = fingerprints(&secret.signing_texts(xcron_types::id::DEFAULT, FINGERPRINT_NAME));
-        if is_other_secret(&provenance.secrets, &own_fingerprints) {
+        if is_other_secret(&provenance.secrets, &fingerprints_as_in_backups(&secret)) {
             if !allows_other_secret {
                 return Err(failed(OTHER_SECRET));
             }
-            // Each line of the secret's file is a key, so a PEM file would make its well-known `BEGIN` line one.
-            let has_guessable_key = secret.fingerprints().iter().any(|key| key.public);
-            if has_guessable_key {
+            if has_guessable_key(&secret) {
                 return Err(failed(format!("the new cluster secret is refused: {PEM_REFUSAL}")));
             }
         }
@@ -252,7 +260,7 @@ impl Restores for Uploads {
             let Some(upload) = current.as_mut().filter(|upload| upload.id == id) else {
                 // An unknown id begins a new upload, unless the node is already a member of a cluster.
                 if self.has_cluster() {
-                    // On such a node, a request to bootstrap ("found") a cluster only reports the existing one.
+                    // `found` creates a cluster only if there is none. Here it just returns the existing one.
                     let existing = self.init.found().await?;
                     return Err(InitError::Member(existing.cluster));
                 }
@@ -261,7 +269,7 @@ impl Restores for Uploads {
                 return Ok(None);
             };
 
-            // A repeated step is not applied again. It only asks for the result.
+            // Only the expected step is applied. Any other, such as a repeated one, just asks for the result.
             if step_number == upload.next_step {
                 // Sending fails if the restore has already ended. Its result, returned below, gives the reason.
                 drop(upload.steps.send(step).await);

@@ -10,7 +10,7 @@ use crate::ApiState;
 use crate::auth::url_visibility::UrlVisibility;
 use crate::node::Node;
 use crate::node::readiness::Verdicts;
-use crate::v1::health::gather;
+use crate::v1::health::build_health_report;
 use xcron_core::directory::Directory;
 use xcron_core::flow::parts_of;
 use xcron_outbound::deliver::HttpDeliver;
@@ -54,9 +54,17 @@ async fn find_obstacle(node: &Node, api: &ApiState, readiness: &Verdicts) -> Opt
 
     let only_namespace = None;
     let sees_cluster = true;
-    let report = Box::pin(gather(api, only_namespace, sees_cluster, UrlVisibility::Masked)).await;
-    let directory = api.directory.known().unwrap_or_default();
-    let obstacle = obstacle_in(&report, &directory);
+    let report = Box::pin(build_health_report(
+        api,
+        only_namespace,
+        sees_cluster,
+        UrlVisibility::Masked,
+    ))
+    .await;
+
+    // The alert rules in the cluster's settings say which channels reach the operator.
+    let cluster_settings = api.directory.known().unwrap_or_default();
+    let obstacle = critical_health_or_stuck_alerts(&report, &cluster_settings);
     if obstacle.is_some() {
         sleep(REPORT_PAUSE).await;
     }
@@ -65,7 +73,7 @@ async fn find_obstacle(node: &Node, api: &ApiState, readiness: &Verdicts) -> Opt
 
 /// Returns a reason to withhold the watchdog call, so that the external monitor alerts: the report is critical, or
 /// every channel that gets the cluster's alerts is stuck.
-fn obstacle_in(report: &HealthReport, directory: &Directory) -> Option<&'static str> {
+fn critical_health_or_stuck_alerts(report: &HealthReport, directory: &Directory) -> Option<&'static str> {
     if report.status == HealthStatus::Critical {
         return Some("the health report is critical");
     }
@@ -144,7 +152,7 @@ mod tests {
             finding.count = 1;
             finding
         });
-        obstacle_in(&HealthReport::new(None, findings.collect()), &directory).is_some()
+        critical_health_or_stuck_alerts(&HealthReport::new(None, findings.collect()), &directory).is_some()
     }
 
     #[test]

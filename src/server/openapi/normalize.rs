@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 pub(super) struct Normalize;
 
 impl Transform for Normalize {
+    /// Rewrites `schema` and all schemas within it, so that generators of API clients produce good types from them.
     fn transform(&mut self, schema: &mut Schema) {
         // Client generators reject the schema `true`, so it becomes `{}`. `false` appears only as
         // `additionalProperties`, where they accept it.
@@ -17,7 +18,7 @@ impl Transform for Normalize {
         }
 
         if let Some(object) = schema.as_object_mut() {
-            join_constants(object);
+            merge_one_of_constants_into_enum(object);
             mark_timestamps(object);
             split_nullable_map(object);
 
@@ -49,7 +50,7 @@ fn unwrap_lines(text: &str) -> String {
 
 /// Rewrites a `oneOf` of string constants as one `enum`, and lists the variants in its description. `schemars` derives
 /// such a `oneOf` for an enum with documented variants.
-fn join_constants(schema: &mut Map<String, Value>) {
+fn merge_one_of_constants_into_enum(schema: &mut Map<String, Value>) {
     let Some(Value::Array(variants)) = schema.get("oneOf") else {
         return;
     };

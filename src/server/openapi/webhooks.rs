@@ -85,7 +85,8 @@ fn batch(generator: &mut SchemaGenerator) -> Value {
     let run_count_header = BATCH_HEADERS[0];
     let timeout_header = BATCH_HEADERS[1];
 
-    // A single callback can end its task with the status 410. A batch has no such status.
+    // This operation replaces the one named `callback`, which delivers a single run. There, the status 410 ends the
+    // task, whereas no status does so for a batch.
     json!({"post": {
         "operationId": "callbackBatch",
         "summary": "Several tasks are due",

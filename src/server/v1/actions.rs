@@ -20,7 +20,7 @@ use crate::http::{
 use crate::v1::explain::attach_calendar;
 use crate::v1::reads::read_task;
 use crate::v1::started_run;
-use crate::v1::writes::{RETRY_NEEDS_KEY, check_note, error_wording, error_wording_with_advice, request_key};
+use crate::v1::writes::{RETRY_NEEDS_KEY, bind_key_to_request, check_note, error_wording, error_wording_with_advice};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Failed;
 use xcron_core::features::periods::notes;
@@ -122,23 +122,23 @@ async fn run(
         check_note(request.note.as_deref().unwrap_or_default(), "why this run is needed")?;
     }
 
-    // Any option besides `identify` concerns a period, and belongs in the audit log.
     let must_identify = request.identify;
-    let mut plain_request = RunPeriod::default();
-    plain_request.identify = must_identify;
-    let (audit_change, intent) = if request == plain_request {
-        (None, Intent::Run)
-    } else {
+    let (audit_change, intent) = if has_period_options(&request) {
         (Some(Change::of("run", &request)), Intent::RunPeriod(request))
+    } else {
+        (None, Intent::Run)
     };
 
+    // Choose the wording before a key is generated below: only the client's own key makes its retry safe.
+    let error_words = action.error_wording_with_retry_warning("run");
+
     // The new run is found by its idempotency key, so the write needs one even if the client has sent none.
-    let error_words = action.non_idempotent_error_wording("run");
+    // The task stores that key hashed together with the request.
     action
         .idempotency_key
         .get_or_insert_with(|| random_key(api.entropy.as_ref()));
-    let stored_key =
-        request_key(action.idempotency_key, "run", Condition::None, &action.body).expect("the key was just set");
+    let stored_key = bind_key_to_request(action.idempotency_key, "run", Condition::None, &action.body)
+        .expect("the key was just set");
 
     let task = action.id.clone();
     let timeout = action.timeout;
@@ -157,6 +157,13 @@ async fn run(
     Ok(WithExtension(WithEtag(revision, body_with_notes), audit_change))
 }
 
+/// Whether the request sets any option besides `identify`. All of those concern a period, and belong in the audit log.
+fn has_period_options(request: &RunPeriod) -> bool {
+    let mut plain_request = RunPeriod::default();
+    plain_request.identify = request.identify;
+    *request != plain_request
+}
+
 static TOUCH: Operation = Operation {
     id: "touchTask",
     summary: "Reschedule the next run",
@@ -167,6 +174,8 @@ static TOUCH: Operation = Operation {
 };
 
 /// Moves the task's next run to the time `at`, or to `after` from now.
+///
+/// The response warns if that changes the date which the placeholder `{{due}}` puts into the task's callback.
 async fn touch(
     State(api): Shared,
     Action(action, request): Action<TouchRequest, BODY_REQUIRED>,
@@ -195,6 +204,7 @@ async fn touch(
         ));
     }
 
+    // `Widened` serialises both structs as one JSON object.
     let response = Widened::new(TaskRevision { id, revision }, Notes { notes: warnings });
     Ok(WithEtag(revision, Json(response)))
 }
@@ -226,7 +236,7 @@ static SKIP_NEXT: Operation = Operation {
 };
 
 async fn skip_next(State(api): Shared, Action(action, _): Action<EmptyRequest, BODY_OPTIONAL>) -> ActionResult {
-    let words = action.non_idempotent_error_wording("skipped");
+    let words = action.error_wording_with_retry_warning("skipped");
     action.apply(&api, "skipped", Intent::SkipNext, words).await
 }
 
@@ -256,7 +266,8 @@ async fn backfill(
 
     let id = action.id.clone();
     let TaskView { mut task, state } = read_task(&api, action.timeout, id.clone()).await?;
-    if !task.definition.schedule.is_periodic() {
+    let is_recurring = task.definition.schedule.is_periodic();
+    if !is_recurring {
         let message = "only a recurring task can be backfilled; use POST /v1/tasks/{id}/run to run a one-shot again";
         return Err(ApiError::new(Code::BadSchedule, message));
     }
@@ -269,13 +280,14 @@ async fn backfill(
     }
     attach_calendar(&api, action.timeout, id.namespace(), &mut task.definition.bounds).await?;
 
-    let error_words = action.non_idempotent_error_wording("backfilled");
+    let error_words = action.error_wording_with_retry_warning("backfilled");
     let mut details = Backfilled::default();
+    let warnings = &mut details.notes.notes;
     let (run_count, next_from_ms) = if state.ledger.is_some() {
         let periods = to_backfill(&task, &state, from_ms..to_ms)
             .map_err(|rejection| error_words.error(Failed::Rejected(rejection)))?;
         if periods.is_empty() {
-            details.notes.notes.push(NO_PERIOD_TO_BACKFILL.to_owned());
+            warnings.push(NO_PERIOD_TO_BACKFILL.to_owned());
         }
 
         let period_count = periods.len();
@@ -296,7 +308,7 @@ async fn backfill(
             move || dues_to_backfill(&task, from_ms, to_ms).map_err(|error| ApiError::new(Code::BadSchedule, error));
         let due_times = offload_if_slow(&api, id.namespace(), search).await?;
         if !due_times.is_empty() {
-            details.notes.notes.extend(note);
+            warnings.extend(note);
         }
         // One request queues at most `REPLAYS_MAX` runs. The next request continues at the due time after those.
         (due_times.len().min(REPLAYS_MAX), due_times.get(REPLAYS_MAX).copied())
@@ -315,6 +327,7 @@ async fn backfill(
         fires: run_count,
         next_from: next_from_ms.map(Timestamp::from_millis),
     };
+    // `Widened` serialises both structs as one JSON object.
     Ok(WithEtag(revision, Json(Widened::new(response, details))))
 }
 
@@ -356,7 +369,9 @@ impl<T: DeserializeOwned + JsonSchema + Send, const NEEDS_BODY: bool> Input for 
         signature.body::<T>(NEEDS_BODY);
     }
 
+    /// Reads the task's id, the idempotency key, the request's time limit and the JSON body.
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        // Actions check no preconditions, so refuse a request with `If-Match` or `If-None-Match`.
         NoConditions::extract(request).await?;
         let IdempotencyKey(idempotency_key) = IdempotencyKey::extract(request).await?;
         let body = request.read_body(REQUEST_BYTES_MAX).await?;
@@ -379,7 +394,7 @@ impl<T: DeserializeOwned + JsonSchema + Send, const NEEDS_BODY: bool> Input for 
 impl PreparedAction {
     /// Returns the error wording for an action that is not idempotent. Without an `Idempotency-Key`, it warns that a
     /// retry may apply the action twice.
-    fn non_idempotent_error_wording(&self, done: &'static str) -> Words {
+    fn error_wording_with_retry_warning(&self, done: &'static str) -> Words {
         match self.idempotency_key {
             Some(_) => error_wording(done),
             None => error_wording_with_advice(done, RETRY_NEEDS_KEY.to_owned()),
@@ -389,7 +404,7 @@ impl PreparedAction {
     /// Sends the action to the task's leader. `name` identifies the action, and is hashed into the stored idempotency
     /// key.
     async fn write(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> Result<Written, ApiError> {
-        let idempotency_key = request_key(self.idempotency_key, name, Condition::None, &self.body);
+        let idempotency_key = bind_key_to_request(self.idempotency_key, name, Condition::None, &self.body);
         drop(self.body);
         write(api, self.timeout, idempotency_key, self.id, intent, &words).await
     }

@@ -102,24 +102,26 @@ async fn messages(
 ///
 /// With `hides_notices`, that includes the text of incident notices, which are stored as events without a task.
 fn show_message(mut stored: KeptMessage, visibility: UrlVisibility, hides_notices: bool) -> ListedMessage {
-    let is_masked = visibility == UrlVisibility::Masked;
+    // A caller who may not see the secrets in URLs may not see the responses from those URLs either.
+    let hides_responses = visibility == UrlVisibility::Masked;
     for event in &mut stored.message.events.samples {
         let is_notice = event.task.is_empty();
-        if is_masked || (hides_notices && is_notice) {
+        if hides_responses || (hides_notices && is_notice) {
             event.excerpt.clear();
         }
     }
 
     let error = match stored.failure {
-        Some(cause) if is_masked => Some(without_reply(&cause).to_owned()),
+        Some(cause) if hides_responses => Some(without_reply(&cause).to_owned()),
         failure => failure,
     };
 
+    let origin_for_links = None;
     ListedMessage {
         channel: stored.channel,
         sent_at: stored.sent_ms.map(Timestamp::from_millis),
         error,
-        message: notification(&stored.message, None),
+        message: notification(&stored.message, origin_for_links),
     }
 }
 
@@ -147,7 +149,8 @@ impl ApiResource for Rule {
         }
     }
 
-    /// Validates a rule, and keeps a team's rule from receiving the cluster's problems.
+    /// Validates a rule. A rule written by a team (a caller whose token is limited to one namespace) must not receive
+    /// the cluster's problems.
     fn from_definition(request: &ResourceCall, given: AlertRuleDefinition) -> Result<Self, Invalid> {
         // A rule without `when` gets the default conditions, which include alerts on lost runs. Those need
         // `Feature::Tracking` on every node, so during an upgrade leave them out instead of refusing the rule.
@@ -159,8 +162,9 @@ impl ApiResource for Rule {
             if rule.option(RuleOption::Cluster) == Some(true) {
                 return Err(malformed("`when.cluster` needs a token for all namespaces"));
             }
-            // Some general rules cover the cluster by default, which marking them as a team's turns off. The mark
-            // needs `Feature::Incidents` on every node, and until then no rule gets the cluster's incidents.
+            // A rule for all failures in the namespace `default` also covers the cluster, unless it is marked `OfTeam`.
+            // That mark needs `Feature::Incidents` on every node. Until then, no rule gets the cluster's incidents
+            // anyway.
             if rule.covers_cluster(request.editor.namespace.as_str()) && request.api.tasks.supports(Feature::Incidents)
             {
                 rule.set_option(RuleOption::OfTeam, true);

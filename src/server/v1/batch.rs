@@ -26,7 +26,7 @@ use crate::http::{
     Routes, Signature,
 };
 use crate::v1::bursts::{self, BurstNote};
-use crate::v1::writes::{error_wording_with_advice, id_from_key, request_key, reword_if_id_taken, write_notes};
+use crate::v1::writes::{bind_key_to_request, error_wording_with_advice, id_from_key, reword_if_id_taken, write_notes};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{CallResult, Failed, NotDone};
 use xcron_core::form::read::BatchItem;
@@ -361,13 +361,13 @@ impl Batch {
 
     /// The key of a delete is this plus the index of its item.
     fn delete_key(&self) -> u128 {
-        let key = request_key(self.key, "BATCH DELETE", Condition::None, &[]);
+        let key = bind_key_to_request(self.key, "BATCH DELETE", Condition::None, &[]);
         key.unwrap_or_else(|| random_key(self.api.entropy.as_ref()))
     }
 
     /// The id of a task whose client has given none. With an idempotency key, a repeated batch gets the same ids.
     fn new_id(&self, index: u64) -> TaskId {
-        match request_key(self.key, "BATCH", Condition::None, &index.to_be_bytes()) {
+        match bind_key_to_request(self.key, "BATCH", Condition::None, &index.to_be_bytes()) {
             Some(key) => id_from_key(key, &self.namespace),
             None => random_id(&self.api, &self.namespace),
         }
@@ -383,7 +383,7 @@ impl Batch {
         let mut json = Vec::with_capacity(refused.len() * 96);
         let mut done = requests.iter().zip(written);
         // They are no longer unknown.
-        drop(self.trail.as_ref().map(Trail::take));
+        drop(self.trail.as_ref().map(Trail::take_unlogged_deeds));
         for refused in refused {
             if self.index > 0 {
                 json.extend(self.framing.separator.as_bytes());

@@ -222,12 +222,14 @@ fn burst_key(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<Bur
 /// examined. Every flow's sharpest spike is considered before any flow's second sharpest.
 pub(super) async fn largest(api: &ApiState, from_ms: u64, outlook: &Outlook) -> Vec<Burst> {
     let mut candidates = Vec::new();
-    for (flow_key, flow_outlook) in &outlook.targets {
+    let outlook_by_flow = &outlook.targets;
+    for (flow_key, flow_outlook) in outlook_by_flow {
         let spikes = sharpest_spikes(&flow_outlook.minutes);
         for (rank, spike) in spikes.into_iter().enumerate() {
             candidates.push((rank, spike, flow_key));
         }
     }
+    // Sort by the rank within a flow, and among equal ranks put the sharpest spike first.
     candidates.sort_unstable();
 
     let mut bursts = Vec::new();

@@ -62,19 +62,20 @@ static DELETE: Operation = Operation {
 /// Sends the calendar's newest version to every Raft group, and returns the groups that did not confirm.
 async fn send_to_all_groups(request @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
     let spreading = async {
-        let directory = api.directory.newest().await.ok()?;
+        let cluster_settings = api.directory.newest().await.ok()?;
         let key = request.key();
 
-        let calendar = directory.calendars.get(&key);
+        let calendar = cluster_settings.calendars.get(&key);
         // If the calendar was deleted, an update without days removes it from the groups.
         let update = CalendarUpdate {
-            version: calendar.map_or(directory.calendar_version, |calendar| calendar.version),
+            version: calendar.map_or(cluster_settings.calendar_version, |calendar| calendar.version),
             days: calendar.map(|calendar| calendar.days.clone()),
             key,
         };
         Some(api.calendars.spread(&update).await)
     };
-    // `unconfirmed` awaits the future within the request's timeout.
+    // `unconfirmed` awaits the future. After a timeout or `None`, its error says that the change is stored, but may not
+    // apply in every group yet.
     request.unconfirmed(spreading).await
 }
 
@@ -96,13 +97,16 @@ impl ApiResource for xcron_schedule::Calendar {
         Widened::new(calendar, Notes::default())
     }
 
+    /// Adds to the response which runs would change if this calendar replaced the stored one.
     async fn add_dry_run_effects(&self, request: &ResourceCall, response: &mut Self::Response) -> Result<(), ApiError> {
+        let stored_calendar = request.find().ok();
+        let new_calendar = self.clone();
         let effect = dry_run::effect(
             &request.api,
             &request.editor,
             &request.name,
-            request.find().ok(),
-            self.clone(),
+            stored_calendar,
+            new_calendar,
         );
         let (effect, notes) = Box::pin(effect).await?;
 

@@ -104,18 +104,16 @@ async fn test(
     caller: Editor,
     _: Option<JsonBytes<EmptyRequest>>,
 ) -> Result<WithExtension<Json<ChannelTest>, Change>, ApiError> {
-    // `reading` loads the cluster's settings, in which `find` looks up the channel called `name`.
-    let request = caller.reading(api.clone(), name).await?;
-    let channel_key = request.key();
-    let message = test_message(&api, &request.editor.namespace);
-    let channel = request.find()?;
-    let _permit = api
-        .test_calls
-        .wait_for_permit(&request.editor.namespace, api.clock.as_ref())
-        .await?;
+    // Load the cluster's settings, and look up the channel called `name` in the caller's namespace.
+    let lookup = caller.reading(api.clone(), name).await?;
+    let namespace = &lookup.editor.namespace;
+    let channel_key = lookup.key();
+    let message = test_message(&api, namespace);
+    let channel = lookup.find()?;
 
+    let _permit = api.test_calls.wait_for_permit(namespace, api.clock.as_ref()).await?;
     let sending = api.channels.messenger.send(&channel_key, channel, &message);
-    let timeout = request.timeout().map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
+    let timeout = lookup.timeout().map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
     let no_reply = || {
         Err(NotSent::transient(format!(
             "no reply within {} ms",

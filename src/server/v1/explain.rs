@@ -174,7 +174,7 @@ pub(super) async fn explanation(
     let next = shown(timetable, &dues_ms, view.state.delay_ms);
     let Definition { schedule, bounds, .. } = &view.task.definition;
     let mut notes = notes((schedule, bounds), timetable, &next, now_ms, language);
-    notes.extend(crate::v1::writes::no_effect_notes(
+    notes.extend(crate::v1::writes::notes_on_ineffective_options(
         api,
         &view.task.id,
         &view.task.definition,

@@ -57,13 +57,15 @@ async fn report(
 ) -> Result<Json<HealthReport>, ApiError> {
     let only_namespace = only_namespace.as_ref().map(Namespace::as_str);
     Ok(Json(
-        gather(&api, only_namespace, caller.namespace.is_none(), visibility).await,
+        build_health_report(&api, only_namespace, caller.namespace.is_none(), visibility).await,
     ))
 }
 
-/// Builds the health report for `only_namespace`, or for all if that is `None`. `sees_cluster` is set for operators.
-/// Without it, the report has only those problems of the cluster that a team may see.
-pub(crate) async fn gather(
+/// Builds the health report for `only_namespace`, or for all if that is `None`.
+///
+/// `sees_cluster` is set for operators, who get all of the cluster's problems, with the names of the nodes. A team (a
+/// caller limited to one namespace) gets only those that stop its tasks.
+pub(crate) async fn build_health_report(
     api: &ApiState,
     only_namespace: Option<&str>,
     sees_cluster: bool,
@@ -75,17 +77,17 @@ pub(crate) async fn gather(
     // Callers with cluster-wide access get a fresh cluster status instead of the cached one. During a rolling restart,
     // an operator stops the next node as soon as this report is clean, so it must not be outdated.
     let fresh_status = OptionFuture::from(sees_cluster.then(|| api.cluster.named_status()));
-    let (unfinished_work, fresh_status, observed, (node_findings, node_settings), resource_findings) = join5(
+    let (unfinished_work, fresh_status, cached_view, (node_findings, node_settings), resource_findings) = join5(
         api.health.work(only_namespace),
         fresh_status,
         api.cluster.observe(),
         ask_nodes(api, sees_cluster),
-        of_resources(api, &directory, only_namespace, visibility),
+        of_calendars_and_channels(api, &directory, only_namespace, visibility),
     )
     .await;
     let (status, problems) = match &fresh_status {
-        Some(named) => (&named.status, named.problems()),
-        None => (&observed.status, problems_for_teams(&directory, &observed.status)),
+        Some(fresh) => (&fresh.status, fresh.problems()),
+        None => (&cached_view.status, problems_for_teams(&directory, &cached_view.status)),
     };
 
     // A part that could not be read becomes a finding too, so that the report is never wrongly clean.
@@ -121,7 +123,7 @@ pub(crate) async fn gather(
 
     findings.extend(unfinished_work.findings);
     findings.extend(resource_findings);
-    findings.extend(of_flows(&directory, &observed));
+    findings.extend(of_flows(&directory, &cached_view));
 
     // Point out what no alert rule covers, because nobody would hear of trouble there.
     if known_directory.is_some() {
@@ -231,8 +233,9 @@ fn of_cluster(
         {
             findings.push(text_finding(FindingKind::Cluster, FindingSeverity::Note, summary));
         }
-        let secret_fingerprints = own_fingerprints(api);
-        for problem in directory.backup_findings(&secret_fingerprints, api.clock.wall_ms()) {
+        // One possible problem is that the cluster was restored with another cluster secret than its backup had.
+        let cluster_secret_fingerprints = own_fingerprints(api);
+        for problem in directory.backup_findings(&cluster_secret_fingerprints, api.clock.wall_ms()) {
             findings.push(problem_finding(FindingKind::Backup, FindingSeverity::Warning, problem));
         }
     }
@@ -271,7 +274,7 @@ fn text_finding(kind: FindingKind, severity: FindingSeverity, message: String) -
 }
 
 /// Returns findings for the calendars and alert channels of the namespace `only_namespace`, or of all namespaces.
-async fn of_resources(
+async fn of_calendars_and_channels(
     api: &ApiState,
     directory: &Directory,
     only_namespace: Option<&str>,
@@ -354,7 +357,7 @@ async fn of_channels(api: &ApiState, namespace: &str, visibility: UrlVisibility)
 
 /// Returns findings for flows (queues of callbacks) that are paused, or whose receiver does not respond. The findings
 /// have only the severity `Note`, because the health report lists the delayed runs separately once they are overdue.
-fn of_flows(directory: &Directory, observed: &Observation) -> Vec<HealthFinding> {
+fn of_flows(directory: &Directory, cached_view: &Observation) -> Vec<HealthFinding> {
     let mut findings = Vec::new();
     for (key, limits) in directory.user_flows() {
         if limits.pause.is_some() {
@@ -362,7 +365,7 @@ fn of_flows(directory: &Directory, observed: &Observation) -> Vec<HealthFinding>
         }
     }
 
-    for (key, activity) in &observed.flows {
+    for (key, activity) in &cached_view.flows {
         if activity.breaker == Breaker::Open {
             findings.push(flow_finding(key, "unresponsive", "flow show"));
         }

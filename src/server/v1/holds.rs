@@ -39,21 +39,24 @@ static FREEZE: Operation = Operation {
 
 /// Holds all runs and refuses further writes, so that a backup can capture the cluster's final state.
 async fn freeze(State(api): Shared, Context { limit: timeout, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
-    if !api.tasks.supports(Feature::Continuity) {
+    let can_all_nodes_freeze = api.tasks.supports(Feature::Continuity);
+    if !can_all_nodes_freeze {
         return Err(ApiError::new(
             Code::Unavailable,
             "nothing was frozen: upgrade every node, and remove `allow_downgrade` and `downgrade_to`",
         ));
     }
 
-    // A random number makes each freeze differ from the last, so that even a repeated one counts as a change.
+    // Storing a random number makes even a repeated freeze raise the revision of the settings. The Raft groups use that
+    // revision to order competing freezes and unfreezes.
     let freeze_id = api.entropy.next_u64();
 
     // Record the freeze in the directory (the replicated cluster settings) before freezing the Raft groups; an unfreeze
     // clears that record last. If either request is interrupted, the cluster's status therefore still shows a freeze.
     edit(&api, timeout, Edit::frozen(Some(freeze_id))).await?;
     let message_on_failure = "the cluster is partly frozen";
-    let draining = of_groups(timeout, message_on_failure, api.continuity.freeze(true)).await?;
+    let freeze_all_groups = api.continuity.freeze(true);
+    let draining = of_groups(timeout, message_on_failure, freeze_all_groups).await?;
 
     let mut status = FreezeStatus::default();
     status.frozen = true;
@@ -85,8 +88,9 @@ static OVERDUE: Operation = Operation {
     ..Operation::get("/v1/cluster/overdue")
 };
 
-/// Lists one page of the overdue runs of all namespaces. After a restore, no run starts until an operator resumes the
-/// cluster, and this list shows what would start then.
+/// Lists one page of the overdue runs of all namespaces. After a restore, these start once an operator resumes the
+/// cluster. The exception is a `withheld` run: it may have been done before the restore, so it waits for a person's
+/// decision.
 async fn overdue(
     State(api): Shared,
     Context { limit: timeout, .. }: Context,
@@ -100,9 +104,9 @@ async fn overdue(
 
     // The record of the restore, in this node's copy of the cluster settings, decides which runs are withheld.
     let restore_record = directory::known(&api)?.restored().unwrap_or_default();
-    let reading = api.continuity.overdue(from, restore_record);
+    let read_from_raft_groups = api.continuity.overdue(from, restore_record);
     let message_on_failure = "could not list the runs";
-    let (runs, next) = of_groups(timeout, message_on_failure, reading).await?;
+    let (runs, next) = of_groups(timeout, message_on_failure, read_from_raft_groups).await?;
 
     let mut page = OverduePage::default();
     for (id, due_ms, withheld) in runs {
@@ -141,8 +145,9 @@ static RESUME_FIRING: Operation = Operation {
     ..Operation::post("/v1/cluster/resume-firing")
 };
 
-/// Ends the hold on all runs that follows a restore or a recovery. With `overdue=fail`, the restored runs that should
-/// have started by now become failures instead of being sent.
+/// Ends the hold on all runs that follows a restore from a backup, or a recovery (a rebuild of the cluster from a
+/// surviving node's disk). With `overdue=fail`, the restored runs that should have started by now become failures
+/// instead of being sent.
 async fn resume_firing(
     State(api): Shared,
     Context { limit: timeout, .. }: Context,

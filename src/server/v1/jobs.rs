@@ -18,7 +18,7 @@ use crate::http::{
     ApiError, Context, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Path, PathParameter, READS,
     Routes, Signature, TaskInPath, WithEtag,
 };
-use crate::v1::writes::{error_wording_with_advice, request_key};
+use crate::v1::writes::{bind_key_to_request, error_wording_with_advice};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
 use xcron_cluster::router::{Failed, NotDone};
@@ -137,7 +137,7 @@ async fn cancel_run(
     TaskInPath(id): TaskInPath,
 ) -> Result<WithEtag<Json<TaskRevision>>, ApiError> {
     let fire_id = fire.map(|fire| fire.to_string()).unwrap_or_default();
-    let key = request_key(key, "cancel-run", Condition::None, fire_id.as_bytes());
+    let key = bind_key_to_request(key, "cancel-run", Condition::None, fire_id.as_bytes());
     let advice = "Retrying may cancel a later run, unless the request had `fire_id` or an Idempotency-Key";
     let request = CancelRuns {
         id: id.clone(),
@@ -146,7 +146,7 @@ async fn cancel_run(
     };
 
     let timeout = context.limit;
-    let audited = AuditedWrite::write(&id);
+    let audited = AuditedWrite::begin(&id);
     let cancelled = within(timeout, api.jobs.calls.cancel(request)).await;
     let cancelled =
         cancelled.ok_or_else(|| timed_out(timeout, "the run may or may not have been cancelled", advice))?;
@@ -232,6 +232,8 @@ async fn report(
 async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let jobs = &api.jobs;
     let timeout = request.context.limit;
+    // The ticket identifies the job's attempt. `sender` collects the facts about the reporting worker: its claim, and
+    // whether it is unsure that the work was done.
     let (ticket, mut sender) = verify_report_url(api, token)?;
 
     let body: ClaimedReport = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
@@ -282,6 +284,8 @@ enum ReportResult {
 }
 
 /// Sends a job's report to the task's leader, with the details about its sender if every node supports those.
+///
+/// A report can also claim the job for its worker, so the response says whether that worker may go on.
 async fn store_report(
     jobs: &Jobs,
     sender: ReportSender,
@@ -295,7 +299,8 @@ async fn store_report(
             return Ok(ReportResult::Handled(response));
         }
 
-        // The fallback below omits the sender. That is acceptable only for its flag `is_from_before_restore`.
+        // The fallback below omits the sender. Losing a claim, or the warning that the work may have been done, could
+        // make the job run twice, so such a report is refused.
         if sender.claimant.is_some() || sender.is_in_doubt {
             return Ok(ReportResult::NeedsUpgrade);
         }

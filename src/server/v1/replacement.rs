@@ -74,7 +74,11 @@ impl ClientKind {
     /// Identifies the client, to tell whether it omits a field in order to remove it, or because it does not know it.
     ///
     /// Current clients declare their fields in a header. Older deploy tools are recognised by the shape of their
-    /// requests.
+    /// requests: `xcron apply` first plans with a dry run, and then writes with the revision from that plan. If the
+    /// plan removes a field, the node sets an extra bit in that revision, the plan mark, by which it recognises the
+    /// write.
+    ///
+    /// `removable_field` is the field that the tool's release knows, but that older clients do not.
     fn of(request: &Incoming) -> Self {
         let headers = &request.parts.headers;
         if let Some(fields) = headers.get(KNOWN_FIELDS_HEADER) {
@@ -129,7 +133,7 @@ fn is_plan_or_planned_write(request: &Incoming) -> bool {
 
 impl Replacement {
     /// The request's precondition, without the mark of a plan.
-    pub(super) fn without_removal_mark(&self, condition: Condition) -> Condition {
+    pub(super) fn plain_precondition(&self, condition: Condition) -> Condition {
         match (&self.client, condition) {
             (ClientKind::PlannedApply { .. }, Condition::Revision(revision)) => {
                 Condition::Revision(revision & !PLAN_MARK)
@@ -139,7 +143,7 @@ impl Replacement {
     }
 
     /// If this request is a plan, returns the field that its write could remove only with a mark.
-    pub(super) fn planned_removal(&self) -> Option<PlannedRemoval> {
+    pub(super) fn removal_by_older_apply(&self) -> Option<PlannedRemoval> {
         match self.client {
             ClientKind::PlannedApply { removable_field: field } if is_written_back(&self.text()) => {
                 Some(PlannedRemoval { field })
@@ -155,7 +159,11 @@ impl Replacement {
 
     /// Parses the new definition. An omitted field that the client does not know keeps its stored value, so that an
     /// older client cannot remove it by accident. In that case, also returns a note that says so.
-    pub(super) async fn read(self, api: &ApiState, id: &TaskId) -> Result<(Definition, Option<String>), ApiError> {
+    pub(super) async fn parse_keeping_unknown_fields(
+        self,
+        api: &ApiState,
+        id: &TaskId,
+    ) -> Result<(Definition, Option<String>), ApiError> {
         let now_ms = api.clock.wall_ms();
         let parsed = read::replacement(&self.json.bytes, id.namespace(), now_ms);
 
@@ -188,7 +196,7 @@ pub(super) struct PlannedRemoval {
 
 impl PlannedRemoval {
     /// Marks the revision of the plan's `diff`, if the diff removes the field.
-    pub(super) fn mark_revision(&self, diff: &mut TaskDiff) {
+    pub(super) fn approve_in_dry_run(&self, diff: &mut TaskDiff) {
         let mut changes = diff.changes.iter();
         if changes.any(|change| change.field.starts_with(self.field) && change.to.is_none()) {
             diff.revision |= PLAN_MARK;

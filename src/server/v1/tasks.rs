@@ -18,8 +18,8 @@ use crate::v1::explain::attach_calendar;
 use crate::v1::reads::read_task;
 use crate::v1::replacement::Replacement;
 use crate::v1::writes::{
-    distant_retry_note, error_wording, error_wording_with_advice, id_from_key, location, no_effect_notes, request_key,
-    reword_if_id_taken, write_notes,
+    bind_key_to_request, distant_retry_note, error_wording, error_wording_with_advice, id_from_key, location,
+    notes_on_ineffective_options, reword_if_id_taken, write_notes,
 };
 use crate::{ApiState, Shared};
 use xcron_core::form::read;
@@ -123,7 +123,7 @@ async fn create(
     })?;
 
     if written.is_new && has_period {
-        notes.extend(Box::pin(new_ledger_notes(&api, timeout, &id)).await);
+        notes.extend(Box::pin(notes_on_periods_of_new_task(&api, timeout, &id)).await);
     }
     notes.extend(burst_note.texts(&api, &id).await);
     Ok(response(&id, written, notes))
@@ -148,7 +148,7 @@ async fn get(
 ) -> Result<WithEtag<Json<TaskInfo>>, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
     let stored = call::show(&api, context.limit, id, consistency, "id").await?;
-    let task = view::described(&api, &stored, visibility, query.describe)?;
+    let task = view::detailed_task_info(&api, &stored, visibility, query.describe)?;
     Ok(WithEtag(task.revision, Json(task)))
 }
 
@@ -174,38 +174,34 @@ async fn replace(
     body: Replacement,
     TaskInPath(id): TaskInPath,
 ) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
-    options.idempotency_key = request_key(
+    options.idempotency_key = bind_key_to_request(
         options.idempotency_key,
         &put_mode.request_name(),
         condition,
         &body.json.bytes,
     );
-    // An older `xcron apply` confirms the removal of a field in two steps:
-    // 1. Its dry run gets a revision with a mark (one extra bit), which is added at the end of this function.
-    // 2. Its write sends that revision as the precondition, from which the mark must be stripped.
-    let condition = body.without_removal_mark(condition);
-    let planned_removal = body.planned_removal();
+    // An older `xcron apply` removes a field by omitting it, which looks like not knowing the field. So its dry run
+    // gets a revision with an extra bit that approves the removal, and its write sends that back in `If-Match`. `body`
+    // has already noted that bit, which is no part of the real precondition.
+    let condition = body.plain_precondition(condition);
+    let removal_by_older_apply = body.removal_by_older_apply();
 
-    let (definition, kept_fields_note) = body.read(&api, &id).await?;
+    let (definition, kept_fields_note) = body.parse_keeping_unknown_fields(&api, &id).await?;
     api.jobs.require_public_url_for_job(&definition)?;
     sizes
         .check(&api, options.timeout, Some(&id), &definition.callback)
         .await?;
 
-    let condition = allow_only_creator_to_retry(&api, &options, condition);
-    let mut response = apply_edit(
-        &api,
-        options,
-        open_runs_policy,
-        id,
-        put_mode.intent(definition, condition),
-    )
-    .await?;
+    // If a create-only request has an idempotency key and the task exists, only a retry of the request that created it
+    // may succeed.
+    let condition = tighten_create_only_condition(&api, &options, condition);
+    let intent = put_mode.intent(definition, condition);
+    let mut response = apply_edit(&api, options, open_runs_policy, id, intent).await?;
 
     let WithEtag(_, Upserted { body: written, .. }) = &mut response;
     written.notes.extend(kept_fields_note);
-    if let (Some(removal), Some(diff)) = (planned_removal, &mut written.diff) {
-        removal.mark_revision(diff);
+    if let (Some(removal), Some(diff)) = (removal_by_older_apply, &mut written.diff) {
+        removal.approve_in_dry_run(diff);
     }
     Ok(response)
 }
@@ -214,7 +210,7 @@ async fn replace(
 ///
 /// The key distinguishes a retry by the task's creator from another client's request for an identical task. If the task
 /// exists, `Condition::Unclaimed` lets only the former succeed. That condition needs `Feature::Lifecycle` on all nodes.
-fn allow_only_creator_to_retry(api: &ApiState, options: &WriteOptions, condition: Condition) -> Condition {
+fn tighten_create_only_condition(api: &ApiState, options: &WriteOptions, condition: Condition) -> Condition {
     let is_keyed_create = condition == Condition::Absent && options.idempotency_key.is_some() && !options.is_dry_run;
     if is_keyed_create && api.tasks.supports(Feature::Lifecycle) {
         Condition::Unclaimed
@@ -241,7 +237,7 @@ async fn update(
     body: JsonBytes<TaskPatch>,
     TaskInPath(id): TaskInPath,
 ) -> Result<WithEtag<Json<WriteResponse>>, ApiError> {
-    options.idempotency_key = request_key(options.idempotency_key, "PATCH", condition, &body.bytes);
+    options.idempotency_key = bind_key_to_request(options.idempotency_key, "PATCH", condition, &body.bytes);
 
     let patch = read::check_patch(&body.bytes, id.namespace())?;
     api.jobs.require_public_url_for_patch(&patch)?;
@@ -262,8 +258,8 @@ static DELETE: Operation = Operation {
     ..Operation::delete("/v1/tasks/{id}")
 };
 
-/// Deletes a task, and reports whether its callback was sent first. A dry run lists the periods that would stay
-/// unfinished.
+/// Deletes a task, and reports in `fired` whether its callback was sent before the delete. A dry run lists the periods
+/// that would stay unfinished.
 async fn delete(
     State(api): Shared,
     context: Context,
@@ -273,8 +269,9 @@ async fn delete(
     Query(mode): Query<WriteQuery>,
     IdempotencyKey(idempotency_key): IdempotencyKey,
 ) -> Result<WithEtag<Json<TaskDeleted>>, ApiError> {
+    let timeout = context.limit;
     if mode.dry_run == Some(true) {
-        let preview = Box::pin(dry_run::delete(&api, context.limit, id, condition)).await?;
+        let preview = Box::pin(dry_run::delete(&api, timeout, id, condition)).await?;
         let response = TaskDeleted {
             preview,
             ..TaskDeleted::default()
@@ -288,16 +285,9 @@ async fn delete(
         _ => ("DELETE", Intent::Delete(condition)),
     };
     let empty_body = b"";
-    let idempotency_key = request_key(idempotency_key, request_name, condition, empty_body);
-    let Written { revision, fired, .. } = write(
-        &api,
-        context.limit,
-        idempotency_key,
-        id,
-        intent,
-        &error_wording("deleted"),
-    )
-    .await?;
+    let idempotency_key = bind_key_to_request(idempotency_key, request_name, condition, empty_body);
+    let Written { revision, fired, .. } =
+        write(&api, timeout, idempotency_key, id, intent, &error_wording("deleted")).await?;
 
     let response = TaskDeleted {
         deleted: true,
@@ -376,8 +366,9 @@ async fn apply_edit(
     }
 
     // The response warns of likely mistakes, and of a burst: more runs due together than can be sent on time.
-    let mut notes = write_notes(api, &id, intent.bare());
-    let burst_note = BurstNote::prepare(api, &id, intent.bare());
+    let intent_without_policy = intent.bare();
+    let mut notes = write_notes(api, &id, intent_without_policy);
+    let burst_note = BurstNote::prepare(api, &id, intent_without_policy);
     let has_period = intent.period().is_some();
     // Notes on how an edit affects the task's runs cost an extra read. Skip them for a `PUT` with `restart=true`, which
     // resets a debounce timer: such requests are very frequent, and are meant for tasks that run only once.
@@ -395,8 +386,9 @@ async fn apply_edit(
     .await?;
 
     if written.is_new && has_period {
-        notes.extend(Box::pin(new_ledger_notes(api, timeout, &id)).await);
+        notes.extend(Box::pin(notes_on_periods_of_new_task(api, timeout, &id)).await);
     }
+    // A write that changes nothing keeps the revision, so an existing task at revision 1 has never been edited.
     let has_been_edited = !written.is_new && written.revision > 1;
     if may_have_notes && has_been_edited {
         let mut run_notes = Box::pin(edit_notes(api, timeout, &id, idempotency_key)).await;
@@ -411,18 +403,20 @@ fn restarts_timer(intent: &Intent) -> bool {
     matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts)
 }
 
-const RUNS_UNREAD: &str = "The edit is done, but its effect on runs could not be read: check the task's open failures.";
-const LEDGER_UNREAD: &str = "The write is done, but its effect on periods could not be read: check the task's periods.";
+const EFFECT_ON_RUNS_UNKNOWN_NOTE: &str =
+    "The edit is done, but its effect on runs could not be read: check the task's open failures.";
+const EFFECT_ON_PERIODS_UNKNOWN_NOTE: &str =
+    "The write is done, but its effect on periods could not be read: check the task's periods.";
 
-async fn new_ledger_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId) -> Vec<String> {
+async fn notes_on_periods_of_new_task(api: &ApiState, timeout: Option<Duration>, id: &TaskId) -> Vec<String> {
     match read_task(api, timeout, id.clone()).await {
-        Ok(view) => ledger_notes(api, timeout, view).await,
-        Err(_) => vec![LEDGER_UNREAD.to_owned()],
+        Ok(view) => notes_on_periods(api, timeout, view).await,
+        Err(_) => vec![EFFECT_ON_PERIODS_UNKNOWN_NOTE.to_owned()],
     }
 }
 
 /// Returns notes on how a completed write affects the task's periods (the days, weeks or months that its runs process).
-async fn ledger_notes(api: &ApiState, timeout: Option<Duration>, mut view: TaskView) -> Vec<String> {
+async fn notes_on_periods(api: &ApiState, timeout: Option<Duration>, mut view: TaskView) -> Vec<String> {
     // The ledger records which periods are done. A task has one if it has, or once had, a `period`.
     if view.state.any_ledger().is_none() {
         return Vec::new();
@@ -435,7 +429,7 @@ async fn ledger_notes(api: &ApiState, timeout: Option<Duration>, mut view: TaskV
     };
     match preview.await {
         Ok(preview) => preview.notes,
-        Err(_) => vec![LEDGER_UNREAD.to_owned()],
+        Err(_) => vec![EFFECT_ON_PERIODS_UNKNOWN_NOTE.to_owned()],
     }
 }
 
@@ -444,7 +438,7 @@ async fn edit_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId, idem
     let view = match read_task(api, timeout, id.clone()).await {
         Ok(view) => view,
         Err(error) if error.code == Code::TaskNotFound => return Vec::new(),
-        Err(_) => return vec![RUNS_UNREAD.to_owned()],
+        Err(_) => return vec![EFFECT_ON_RUNS_UNKNOWN_NOTE.to_owned()],
     };
     let TaskView { task, state } = &view;
 
@@ -454,10 +448,10 @@ async fn edit_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId, idem
         return Vec::new();
     }
 
-    let mut notes = no_effect_notes(api, id, &task.definition, Language::English);
+    let mut notes = notes_on_ineffective_options(api, id, &task.definition, Language::English);
     notes.extend_from_slice(&state.tracking.notes);
     notes.extend(distant_retry_note(task, state, api.clock.wall_ms()));
-    notes.extend(ledger_notes(api, timeout, view).await);
+    notes.extend(notes_on_periods(api, timeout, view).await);
     notes
 }
 

@@ -43,7 +43,7 @@ pub(super) fn error_wording_with_advice(done: &'static str, if_unknown: String) 
 ///
 /// `name` identifies the kind of write, such as `PATCH`. Callers must never change their names, because a retry may
 /// reach a node of another release, which has to compute the same key.
-pub(super) fn request_key(key: Option<u128>, name: &str, condition: Condition, body: &[u8]) -> Option<u128> {
+pub(super) fn bind_key_to_request(key: Option<u128>, name: &str, condition: Condition, body: &[u8]) -> Option<u128> {
     let mut digest = Sha256::new();
     digest.update(key?.to_be_bytes());
     digest.update(format!("{name} {condition:?} "));
@@ -69,7 +69,12 @@ pub(super) fn reword_if_id_taken(mut error: ApiError) -> ApiError {
 }
 
 /// Returns notes about the options in a task's definition that will have no effect.
-pub(super) fn no_effect_notes(api: &ApiState, id: &TaskId, task: &Definition, language: Language) -> Vec<String> {
+pub(super) fn notes_on_ineffective_options(
+    api: &ApiState,
+    id: &TaskId,
+    task: &Definition,
+    language: Language,
+) -> Vec<String> {
     let has_limits = |flow: &str| {
         if timers_flow_of(flow).is_some() {
             return true;
@@ -86,7 +91,7 @@ pub(super) fn write_notes(api: &ApiState, id: &TaskId, intent: &Intent) -> Vec<S
     match intent {
         Intent::Create(task) | Intent::Put(task, _) | Intent::Arm(task, ..) => {
             let mut notes = explain::notes(&task.schedule, &task.bounds, Language::English);
-            notes.extend(no_effect_notes(api, id, task, Language::English));
+            notes.extend(notes_on_ineffective_options(api, id, task, Language::English));
             notes
         }
         Intent::Patch(patch, _) => patched_schedule_notes(patch).unwrap_or_default(),
@@ -104,15 +109,18 @@ fn patched_schedule_notes(patch: &str) -> Option<Vec<String>> {
     Some(explain::notes(&schedule, &bounds, Language::English))
 }
 
-/// Warns after an edit of a persistent task that one of its runs will not resume within a minute, for example because
-/// the run last failed under another policy. The edit cannot send that run, whose receiver may have asked for the delay.
+/// Returns a warning for an edited task with persistent retries, if the next attempt of one of its runs is more than a
+/// minute away.
+///
+/// Under that policy, a failing run is normally parked: it is retried as soon as its receiver works again. A run that
+/// last failed under another policy is not parked. The edit cannot send it either, because the receiver may have asked
+/// for the delay.
 pub(super) fn distant_retry_note(task: &Task, state: &TaskState, now_ms: u64) -> Option<String> {
     const MINUTE_MS: u64 = 60_000;
     if !task.definition.retry.is_some_and(|policy| policy.is_persistent()) {
         return None;
     }
 
-    // A parked run needs no warning, because its leader wakes it as soon as the receiver works again.
     let is_parked = |live: &LiveFire| state.tracking.parked.iter().any(|run| run.fire == live.fire);
     let unparked = state.retrying().filter(|live| !is_parked(live));
     let retry_ms = unparked.map(LiveFire::at_ms).max()?;
@@ -120,10 +128,11 @@ pub(super) fn distant_retry_note(task: &Task, state: &TaskState, now_ms: u64) ->
         return None;
     }
 
+    let no_flags = "";
     Some(format!(
         "A waiting run keeps its next attempt at {}, even if the receiver works before then. To send it now, use `{}`.",
         rfc3339_ms(retry_ms),
-        command(task.id.namespace(), "task retry", task.id.id(), "")
+        command(task.id.namespace(), "task retry", task.id.id(), no_flags)
     ))
 }
 

@@ -11,7 +11,7 @@ use xcron_types::id::Namespace;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Party {
     /// All callers whose tokens are restricted to this namespace. Creating more tokens does not enlarge the share.
-    Team(Namespace),
+    NamespaceTokens(Namespace),
     /// The heartbeats and outcomes that this namespace's long-running jobs report. They have a share of their own, so
     /// that a busy client cannot crowd out a healthy job's reports and so make the job fail.
     Jobs(Namespace),
@@ -24,10 +24,10 @@ pub(crate) enum Party {
 }
 
 impl Party {
-    /// Returns the party that a request is charged to. The query string supplies the namespace on a node that needs no
-    /// token.
-    pub(crate) fn of(Identified(caller): &Identified, query: &str) -> Self {
-        let caller = match caller {
+    /// Returns the group of callers whose share of connections and audit log space a request uses. The query string
+    /// supplies the namespace on a node that needs no token.
+    pub(crate) fn of(Identified(token_check): &Identified, query: &str) -> Self {
+        let caller = match token_check {
             Ok(caller) => caller,
             // A job's report has no API token, but its signed URL proves the namespace.
             Err(Unidentified::Job(namespace)) => return Self::Jobs(namespace.clone()),
@@ -35,7 +35,7 @@ impl Party {
         };
 
         if let Some(namespace) = &caller.namespace {
-            return Self::Team(namespace.clone());
+            return Self::NamespaceTokens(namespace.clone());
         }
         let has_token = &*caller.name != ANYBODY;
         if has_token {
@@ -59,7 +59,7 @@ impl Party {
 impl fmt::Display for Party {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Team(namespace) => write!(f, "namespace {namespace}"),
+            Self::NamespaceTokens(namespace) => write!(f, "namespace {namespace}"),
             Self::Jobs(namespace) => write!(f, "the jobs of namespace {namespace}"),
             Self::Token(name) => write!(f, "token {name}"),
             Self::NoTokenNeeded(namespace) => write!(f, "{ANYBODY} in {namespace}"),

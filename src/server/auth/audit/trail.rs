@@ -28,7 +28,7 @@ pub(crate) const NOTHING_DONE: &str = "nothing_done";
 const NO_ANSWER: u16 = 499;
 
 tokio::task_local! {
-    static CURRENT: Trail;
+    static CURRENT_TRAIL: Trail;
 }
 
 /// Collects the actions of one audited request. Cheap to clone.
@@ -58,17 +58,19 @@ impl Trail {
 
     /// Returns the `Trail` that collects the running handler's actions, or `None` if its request is not audited.
     pub(crate) fn current() -> Option<Self> {
-        CURRENT.try_with(Self::clone).ok()
+        CURRENT_TRAIL.try_with(Self::clone).ok()
     }
 
     /// Runs a handler, and writes its actions to the audit log. `default_result` is the result to log if the handler
     /// succeeds without noting any action.
     pub(crate) async fn run_and_log(self, default_result: &str, handler: impl Future<Output = Response>) -> Response {
-        let response = CURRENT.scope(self.clone(), handler).await;
+        let response = CURRENT_TRAIL.scope(self.clone(), handler).await;
+
+        // Dropping the trail before this point logs the request as cancelled. Now there is a response to log instead.
         self.0.logs_cancellation_on_drop.store(false, Ordering::Relaxed);
 
         // Each `Deed` is one action, and becomes one entry. Every audited request gets at least one.
-        let mut deeds = self.take();
+        let mut deeds = self.take_unlogged_deeds();
         if deeds.is_empty() {
             deeds.push(Deed {
                 result: result_of_response(&response, default_result).to_owned(),
@@ -77,6 +79,7 @@ impl Trail {
         }
 
         for deed in &mut deeds {
+            // An action without a description gets the one that the handler has attached to its response.
             if deed.what.is_none()
                 && let Some(Change(description)) = response.extensions().get()
             {
@@ -101,7 +104,7 @@ impl Trail {
     }
 
     /// Removes and returns the actions that have been noted but not logged yet.
-    pub(crate) fn take(&self) -> Vec<Deed> {
+    pub(crate) fn take_unlogged_deeds(&self) -> Vec<Deed> {
         std::mem::take(&mut self.0.deeds.lock())
     }
 
@@ -145,7 +148,7 @@ impl Deed {
 pub(crate) struct AuditedWrite(Option<(Trail, usize)>);
 
 impl AuditedWrite {
-    pub(crate) fn write(task: &TaskId) -> Self {
+    pub(crate) fn begin(task: &TaskId) -> Self {
         Self(Trail::current().map(|trail| {
             let index = trail.note(Deed::unknown(Some(task)));
             (trail, index)
@@ -171,8 +174,8 @@ pub(crate) fn result<T>(written: &Result<T, ApiError>) -> &str {
     }
 }
 
-/// Returns the result to log for a request whose handler has noted no action. A request that has succeeded normally
-/// gets `default_result`.
+/// Derives the result for a request's audit log entry from its response, for a handler that has recorded no result
+/// itself. A success gets `default_result`, except that "nothing done" becomes "begun" while work may continue.
 fn result_of_response<'a>(response: &'a Response, default_result: &'a str) -> &'a str {
     if let Some(ProblemCode(code)) = response.extensions().get() {
         return code;

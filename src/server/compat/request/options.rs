@@ -17,6 +17,9 @@ type OptionField<'a> = (&'static str, &'a RawValue);
 
 /// Applies the valid options among `fields` to the definition. Returns the paths of the invalid options, which are
 /// ignored.
+///
+/// Options are the fields that xcron has added to the original API, such as `retry`. An existing client may already
+/// send such a name with another meaning, so an invalid value must not fail the request.
 pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definition) -> Result<Vec<String>, Invalid> {
     let headers = find_option(fields, HEADERS);
 
@@ -29,8 +32,8 @@ pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definit
 
         // Try each option alone, on a copy of the definition. Only `secret_headers` also needs `headers`.
         let trial = match headers {
-            Some(headers) if path == SECRET_HEADERS => request_of(&[headers, option]),
-            _ => request_of(&[option]),
+            Some(headers) if path == SECRET_HEADERS => json_body_with(&[headers, option]),
+            _ => json_body_with(&[option]),
         };
         if add_options(&trial, &mut definition.clone()).is_ok() {
             valid.push(option);
@@ -39,7 +42,7 @@ pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definit
         }
     }
 
-    add_options(&request_of(&valid), definition)?;
+    add_options(&json_body_with(&valid), definition)?;
     Ok(invalid_paths)
 }
 
@@ -49,7 +52,7 @@ fn find_option<'a>(fields: &[(String, &'a RawValue)], path: &'static str) -> Opt
 }
 
 /// Builds a JSON request body that contains only the given options.
-fn request_of(options: &[OptionField<'_>]) -> Vec<u8> {
+fn json_body_with(options: &[OptionField<'_>]) -> Vec<u8> {
     let mut task_members = Vec::new();
     let mut callback_members = Vec::new();
     for (path, value) in options {

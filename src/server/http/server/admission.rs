@@ -75,7 +75,7 @@ impl Admission {
             client: Some(source.client),
             is_secure: source.is_secure,
             is_forwarded: source.is_forwarded,
-            // Each handler applies the limit itself, because the meaning of a timeout depends on the operation.
+            // Each handler enforces this timeout itself, because its meaning depends on the operation.
             limit: Some(parts.limits.request_timeout),
             bodies: parts.bodies.clone(),
             server: server.clone(),
@@ -87,7 +87,7 @@ impl Admission {
         } else {
             parts.guard.refuse(&request, source.is_trusted, context.id)
         };
-        // A request that passes the guard must also fit into its caller's share of the concurrent requests.
+        // A request that passes the guard must also fit into its party's share of the concurrent requests.
         let (permits, refusal) = match refusal {
             Some(refusal) => (Permits::default(), Some(refusal)),
             None => match self.shares.take(&request, &caller, &party) {
@@ -101,15 +101,15 @@ impl Admission {
         };
 
         // A streamed response ends when its token is revoked.
-        let is_authenticated = caller.0.is_ok();
-        let revocation = if is_authenticated {
+        let token_check = &caller.0;
+        let wait_for_revocation = if token_check.is_ok() {
             Some(access.revoked(headers))
         } else {
             None
         };
         let revoked = async move {
-            match revocation {
-                Some(revocation) => revocation.await,
+            match wait_for_revocation {
+                Some(wait_for_revocation) => wait_for_revocation.await,
                 None => std::future::pending().await,
             }
         };

@@ -61,8 +61,11 @@ fn compare(tasks: &[Task], old: &Arc<Calendar>, new: &Arc<Calendar>, now_ms: u64
     let dates = old.days.affected_by(&new.days, Day::at(now_ms));
     let mut effect = CalendarEffect::default();
 
+    // Searches for due times count their own steps. Once the budget is spent they find nothing more, so the loop ends
+    // quickly, and `within` returns `None`.
     let finished = steps::within(REQUEST_STEPS_MAX, || {
         for task in tasks {
+            // `None` means that the task has no valid schedule on business days, so none of its runs change.
             let task_changes = changes(task, old, new, &dates, now_ms).unwrap_or_default();
             effect.changes.extend(task_changes);
             effect.tasks += 1;
@@ -104,13 +107,16 @@ pub(super) async fn read_calendar_tasks(
     let mut next_page = Some(Cursor::default());
     while tasks.len() <= CALENDAR_DRY_RUN_TASKS_MAX && api.clock.monotonic() < deadline {
         let Some(from) = next_page.take() else { break };
+        // A calendar's tasks are indexed under an internal label. The index only narrows the search, so each task is
+        // checked below.
         let index = Some(Facet::Label(calendar_id.label()));
         let reading = api.tasks.page_of(&editor.namespace, index, from, Consistency::Stale);
         let page = reading.await.map_err(failed_read_error)?;
 
         for mut view in page.tasks {
             if notes.len() < NOTES_MAX {
-                notes.extend(of_calendar(&view, &old.days, &new.days, api.clock.wall_ms()));
+                let notes_on_past_dates = of_calendar(&view, &old.days, &new.days, api.clock.wall_ms());
+                notes.extend(notes_on_past_dates);
             }
             let has_runs_ahead = view.state.life == Life::Pending;
             let uses_calendar = view.state.extract.calendar == Some(calendar_id);

@@ -59,10 +59,12 @@ pub(super) fn task(
     details: ListDetails,
     visibility: UrlVisibility,
 ) -> Result<TaskInfo, ApiError> {
-    let mut task = view::described(api, stored, visibility, details.describe)?;
+    let schedule_text_language = details.describe;
+    let mut task = view::detailed_task_info(api, stored, visibility, schedule_text_language)?;
 
     if let Some(outcomes) = outcomes {
         let key = stored.task.id.key();
+        // The task's state adds what has become of each failure since: whether it is still open, or was resolved.
         task.outcomes = outcomes
             .iter()
             .map(|outcome| show::tracked_outcome(outcome, key, &stored.state).into())

@@ -101,15 +101,15 @@ pub(super) async fn search(
             .failures_of(&filter.namespace, from.cursor, before_ms, remaining)
             .await;
 
-        // A position is a cursor plus a period, and many periods can share one cursor. So a read from the cursor can
-        // repeat failures that lie before `start`.
+        // A cursor is a time and a task. One task can fail many periods (days, weeks or months) at the same time, so a
+        // position also names the period. A read from the cursor alone can repeat failures that lie before `start`.
         let mut fires = page.fires;
         fires.retain(|fire| {
             filter.includes(fire) && !fire.is_redriven && accepts(&fire.outcome) && Position::of(fire) >= *start
         });
         fires.sort_by_cached_key(Position::of);
 
-        // A page cannot end between two failures that have the same position.
+        // Keep failures with the same position on one page. The next page starts at a position, and would repeat them.
         let starts_new_position = |index: &usize| Position::of(&fires[*index]) != Position::of(&fires[*index - 1]);
         let end = (remaining..fires.len()).find(starts_new_position);
         let rest = fires.split_off(end.unwrap_or(fires.len()));

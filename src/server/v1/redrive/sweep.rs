@@ -14,7 +14,7 @@ use crate::v1::redrive::writes::RunWrites;
 use xcron_cluster::router::{Consistency, Cursor, FailedFire, Missing};
 use xcron_core::reason::Reason;
 use xcron_core::secondary_index::Facet;
-use xcron_core::task::{FireKey, LiveFire, PeriodRun, Phase, TaskState, TaskView};
+use xcron_core::task::{FireKey, LiveFire, Outcome, PeriodRun, Phase, TaskState, TaskView};
 use xcron_types::failures::{OmissionCause, RetriedRun, RetryRunsRequest};
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::json::Timestamp;
@@ -104,10 +104,22 @@ impl Sweep<'_> {
         self.request.until.map_or(u64::MAX, Timestamp::as_millis)
     }
 
-    /// Adds open failures to the page and, after the last one, waiting runs. Returns the start of the next page.
+    /// Adds the unresolved failed runs to the page and, after the last one, the runs that wait for their next attempt.
+    /// Returns the start of the next page.
     async fn read_failures(&self, from: &Position, page: &mut SweepPage) -> Option<Stage> {
+        // Stop at the end of the requested range. Also leave out failures since the bulk retry began, which may be its
+        // own.
         let before_ms = self.began_ms.min(self.until_ms());
-        let failure_page = failures::search(self.api, self.filter, from, before_ms, self.page_size(), &|_| true).await;
+        let accept_any_outcome = |_: &Outcome| true;
+        let failure_page = failures::search(
+            self.api,
+            self.filter,
+            from,
+            before_ms,
+            self.page_size(),
+            &accept_any_outcome,
+        )
+        .await;
         page.runs.extend(
             failure_page
                 .fires

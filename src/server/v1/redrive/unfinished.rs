@@ -134,7 +134,8 @@ fn batch_len(runs: &[Candidate]) -> usize {
     end.unwrap_or(runs.len())
 }
 
-/// Retries `runs` concurrently, and adds each to the response as retried, omitted or refused.
+/// Retries `runs` concurrently, as one step of the bulk retry `sweep`. Adds each run to one list of the response:
+/// `fires` (retried), `omitted` or `refused`.
 async fn retry_batch(sweep: &Sweep<'_>, runs: &[Candidate], response: &mut RetryRunsResponse) {
     let mut selected = Vec::new();
     let mut ids = Vec::new();
@@ -149,8 +150,8 @@ async fn retry_batch(sweep: &Sweep<'_>, runs: &[Candidate], response: &mut Retry
         }
     }
 
-    let results = sweep.writes.send(sweep.api, ids).await;
-    for (run, result) in selected.into_iter().zip(results) {
+    let retry_results = sweep.writes.send(sweep.api, ids).await;
+    for (run, result) in selected.into_iter().zip(retry_results) {
         record(response, run, result);
     }
 }

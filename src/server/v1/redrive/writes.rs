@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use crate::ApiState;
 use crate::http::ApiError;
 use crate::http::call::write;
-use crate::v1::writes::{error_wording, request_key};
+use crate::v1::writes::{bind_key_to_request, error_wording};
 use xcron_core::intent::{Condition, Intent};
 use xcron_types::id::{FireId, TaskId};
 
@@ -30,7 +30,7 @@ impl RunWrites {
     /// The idempotency key that the task records for the write of this run.
     pub(super) fn idempotency_key_for(&self, run: FireId) -> Option<u128> {
         let name = if self.note.is_some() { "resolve" } else { "redrive" };
-        request_key(self.key, name, Condition::None, run.to_string().as_bytes())
+        bind_key_to_request(self.key, name, Condition::None, run.to_string().as_bytes())
     }
 
     /// Retries each of the runs or, if there is a note, resolves it. Returns one result for each run, in the same

@@ -65,23 +65,26 @@ pub(super) async fn undelete(
     }
 
     let (stored_state, deleted_ms) = read_tombstone(&api, timeout, &id).await?;
+    // Check that this delete may be undone with this definition. An `Err` is the reason to leave the task alone.
     let eligibility = check(&query, &definition, stored_state.as_ref(), deleted_ms);
     let mut response = Undeleted::new(eligibility.err().unwrap_or(UndeleteResult::Revived));
     response.deleted_at = deleted_ms.map(Timestamp::from_millis);
     response.bulk = stored_state.as_ref().is_some_and(was_deleted_in_bulk);
-    let Ok(checked_delete) = eligibility else {
+    let Ok(delete_to_undo) = eligibility else {
         return Ok(Json(response));
     };
 
     api.jobs.require_public_url_for_job(&definition)?;
-    sizes.check(&api, timeout, None, &definition.callback).await?;
+    let existing_task = None;
+    sizes.check(&api, timeout, existing_task, &definition.callback).await?;
+    // The simulation needs the cluster's settings (the directory) only to look up the task's calendar.
     let directory = match definition.bounds.calendar {
         Some(_) => directory::fresh(&api, timeout).await?,
         None => Arc::default(),
     };
 
     // Simulate the write first, because only that shows the state in which the task comes back.
-    let intent = Intent::Undelete(definition, checked_delete);
+    let intent = Intent::Undelete(definition, delete_to_undo);
     let request = intent::Request {
         id: id.clone(),
         key: random_key(api.entropy.as_ref()),

@@ -40,7 +40,8 @@ pub(crate) fn task_info(TaskView { task, state }: &TaskView, visibility: UrlVisi
 
     info.created_at = Timestamp::from_millis(task.created_ms);
     info.next_due_at = state.next_due_ms.map(Timestamp::from_millis);
-    if state.delay_ms != 0 {
+    let has_jitter = state.delay_ms != 0;
+    if has_jitter {
         info.next_start_at = state.next_start_ms().map(Timestamp::from_millis);
     }
 
@@ -70,7 +71,7 @@ pub(crate) fn task_info(TaskView { task, state }: &TaskView, visibility: UrlVisi
 
 /// Converts a stored task for a response, including its counts of open failures and overdue work. If a language is
 /// given, also describes the schedule in words.
-pub(crate) fn described(
+pub(crate) fn detailed_task_info(
     api: &ApiState,
     stored: &TaskView,
     visibility: UrlVisibility,
@@ -98,9 +99,10 @@ pub(crate) fn described(
     info.unfinished.open_failures = state.open_failures();
     let may_be_overdue = may_owe(state, now_ms);
     if may_be_overdue {
+        // The context is missing until this node has loaded the cluster's settings.
         let context = api.health.overdue_context(now_ms).unwrap_or_else(|| {
-            let empty_directory = Arc::default();
-            OverdueContext::new(now_ms, empty_directory)
+            let default_cluster_settings = Arc::default();
+            OverdueContext::new(now_ms, default_cluster_settings)
         });
         info.unfinished.overdue = Assessment::new(Some(task), state, &context).overdue_count();
     }
