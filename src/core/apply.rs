@@ -36,6 +36,7 @@ pub(crate) mod outcomes;
 mod parked;
 pub(crate) mod replay;
 mod schedule;
+mod spent;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub(crate) mod timers;
@@ -220,7 +221,7 @@ impl<V: View> Batch<'_, V> {
     /// Removes the record of a task whose retention has passed.
     pub(crate) fn expire(&mut self, key: TaskKey, at_ms: u64) -> Result<Reply, V::Error> {
         self.count_expiring_failures(key, at_ms)?;
-        if self.outlive_expiry(key, at_ms)? {
+        if self.keep_expiring_task_for_ledger(key, at_ms)? {
             return Ok(Reply::Done);
         }
         let (loaded, _) = self.load_task(key)?;

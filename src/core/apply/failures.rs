@@ -14,8 +14,11 @@ use xcron_types::limits::FAILED_MS_MAX;
 pub(crate) const NO_NOTE: &str = "";
 
 impl<V: View> Batch<'_, V> {
-    /// Updates the task's open failures (failed runs that still need attention) after an operation. `open_before` lists
-    /// the failures that were open before it, and `first_new` is the index of the first outcome that it added.
+    /// Updates the task's open failures (failed runs that still need attention) after an operation: closes those whose
+    /// work is now done, and keeps a count of those that no longer fit into the size-limited list.
+    ///
+    /// `open_before` lists the failures that were open before the operation, which has added the outcomes from the
+    /// index `first_new` on.
     pub(crate) fn track_failures(
         &mut self,
         key: TaskKey,
@@ -29,24 +32,11 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
 
-        // A redrive (a retry that a user requested) closes its failure if it succeeds, and reopens it otherwise.
-        for index in first_new..state.outcomes.len() {
-            let outcome = state.outcomes[index];
-            if !outcome.fire.trigger.is_redrive() {
-                continue;
-            }
-
-            if outcome.verdict == Verdict::Delivered {
-                state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, NO_NOTE);
-            } else if !state.failed.contains(&outcome) {
-                keep_failed(state, outcome);
-                state.expire_ms = state.expire_ms.map(|expire_ms| expire_ms.max(at_ms + FAILED_MS_MAX));
-            }
-        }
-
+        record_manual_retry_results(state, first_new, at_ms);
         if state.open_failures() == 0 {
             return Ok(());
         }
+
         summarise_evicted_failures(state, open_before, first_new);
         self.close_failures_done_by_other_runs(key, at_ms)
     }
@@ -86,15 +76,8 @@ impl<V: View> Batch<'_, V> {
         }
 
         // A rerun that is still waiting would repeat the work.
-        let rerun = state
-            .live
-            .iter()
-            .find(|live| state.run(live.fire) == run && live.attempts > 0 && !has_started(state, live));
-        if let Some(&rerun) = rerun {
-            let outcome = Outcome {
-                verdict: Verdict::Delivered,
-                ..failure(state, rerun.fire, rerun.attempts, (at_ms, reason))
-            };
+        if let Some(rerun) = waiting_rerun(state, run) {
+            let outcome = successful_outcome(state, &rerun, at_ms, reason);
             end_early(state, outcome, expire_ms, tally);
         }
 
@@ -104,9 +87,8 @@ impl<V: View> Batch<'_, V> {
         self.close_failures_done_by_other_runs(key, at_ms)?;
 
         // Only a run that was recorded as due but unsuccessful has anything to recover from.
-        if let Some(outcome) = recorded_outcome
-            && outcome.is_undone()
-        {
+        let unsuccessful_outcome = recorded_outcome.filter(Outcome::is_undone);
+        if let Some(outcome) = unsuccessful_outcome {
             self.raise_late_success(key, &outcome, at_ms, reason)?;
         }
         Ok(())
@@ -134,9 +116,7 @@ impl<V: View> Batch<'_, V> {
             state.resolve(run, resolved_by, at_ms, NO_NOTE);
 
             if let Some(retry) = queued_retry {
-                cancel_runs(state, |live| live.fire == retry, (at_ms, Reason::Cancelled), tally);
-                let expire_ms = at_ms.saturating_add(FAILED_MS_MAX);
-                finish_if_done(state, expire_ms);
+                cancel_queued_retry(state, retry, at_ms, tally);
                 has_cancelled_retry = true;
             }
         }
@@ -148,13 +128,34 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
+/// Closes or reopens the failures whose manual retry (redrive) has an outcome at the index `first_new` or later.
+/// Starting such a retry takes its failure off the list `state.failed`.
+fn record_manual_retry_results(state: &mut TaskState, first_new: usize, at_ms: u64) {
+    for index in first_new..state.outcomes.len() {
+        let outcome = state.outcomes[index];
+        if !outcome.fire.trigger.is_redrive() {
+            continue;
+        }
+
+        if outcome.verdict == Verdict::Delivered {
+            state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, NO_NOTE);
+        } else if !state.failed.contains(&outcome) {
+            // A retry that fails is listed when it ends, like any failed run. A cancelled or skipped one is not.
+            keep_failed(state, outcome);
+
+            // A finished task must stay for as long as its failure is kept.
+            state.expire_ms = state.expire_ms.map(|expire_ms| expire_ms.max(at_ms + FAILED_MS_MAX));
+        }
+    }
+}
+
 struct FailedRun {
     run: RunRef,
     /// The retry that a client has requested, if that has not started yet.
     queued_retry: Option<FireKey>,
 }
 
-/// The task's failed runs that would no longer need attention if another run did their work.
+/// The task's failed runs that a success of another run could close, as a backfill of the same due time does.
 fn closable_failures(state: &TaskState) -> Vec<FailedRun> {
     let mut failures = Vec::new();
     for failed in &state.failed {
@@ -168,16 +169,24 @@ fn closable_failures(state: &TaskState) -> Vec<FailedRun> {
         }
     }
 
-    // While a client's retry (a redrive) is pending, the run is among the unfinished ones instead.
-    for live in &state.live {
-        if live.fire.trigger.is_redrive() && !has_started(state, live) {
+    // While a client's retry (a redrive) is pending, the run is among the unfinished ones instead. A retry that is
+    // under way is left to finish.
+    for retry in state.live.iter().filter(|live| live.fire.trigger.is_redrive()) {
+        if !is_under_way(state, retry) {
+            let original_run = state.run(retry.fire);
             failures.push(FailedRun {
-                run: state.run(live.fire),
-                queued_retry: Some(live.fire),
+                run: original_run,
+                queued_retry: Some(retry.fire),
             });
         }
     }
     failures
+}
+
+/// Cancels a manual retry. If that was the task's last run, the task finishes, and is kept as long as a failed one.
+fn cancel_queued_retry(state: &mut TaskState, retry: FireKey, at_ms: u64, tally: &mut Tally) {
+    cancel_runs(state, |live| live.fire == retry, (at_ms, Reason::Cancelled), tally);
+    finish_if_done(state, at_ms.saturating_add(FAILED_MS_MAX));
 }
 
 /// Finds out how the work of the failed `run` has been done since. `None` means that its failure stays open.
@@ -195,18 +204,21 @@ fn covered_by(state: &TaskState, run: RunRef, success_covers_earlier: bool, at_m
             .filter(|ended| ended.verdict == Verdict::Delivered)
     };
 
-    // A failed backfill is resolved only by one that succeeds now. An earlier success does not count, because the
-    // client asked for this due time again.
-    let is_backfilled = successes()
-        .filter(|success| success.fire.is_backfill() && success.fire.due_ms == run.due_ms)
-        .any(|backfill| run.is_scheduled() || (run.is_backfill() && backfill.at_ms == at_ms));
+    // A successful backfill of the same due time does the work of a scheduled run. If `run` is itself a backfill, only
+    // a success of this very moment counts, because the client asked to repeat any earlier one.
+    let mut backfills = successes().filter(|success| success.fire.is_backfill() && success.fire.due_ms == run.due_ms);
+    let is_backfilled = if run.is_scheduled() {
+        backfills.next().is_some()
+    } else {
+        run.is_backfill() && backfills.any(|backfill| backfill.at_ms == at_ms)
+    };
     if is_backfilled {
         return Some(ResolvedBy::Backfill);
     }
 
-    // If a one-shot task was rescheduled and then delivered, a redrive of its earlier failure would only repeat that
+    // If a one-shot task was rescheduled and then delivered, retrying its earlier failure would only repeat that
     // request.
-    if is_plain_timer(state)
+    if is_one_shot_without_placeholders(state)
         && was_rescheduled_since(state, run)
         && successes().any(|success| success.run().is_scheduled() && success.fire.due_ms > run.due_ms)
     {
@@ -218,8 +230,8 @@ fn covered_by(state: &TaskState, run: RunRef, success_covers_earlier: bool, at_m
     is_covered_by_later_success.then_some(ResolvedBy::LaterRun)
 }
 
-/// Whether the task is a one-shot without placeholders, so that each of its runs sends the same request.
-fn is_plain_timer(state: &TaskState) -> bool {
+/// Whether the task is a one-shot whose runs all send the same request.
+fn is_one_shot_without_placeholders(state: &TaskState) -> bool {
     !state.is_recurring() && !state.extract.is_template
 }
 
@@ -231,7 +243,7 @@ fn was_rescheduled_since(state: &TaskState, run: RunRef) -> bool {
 
 /// Whether a receiver may be working on this run. A receiver that uses claims (it asks for the exclusive right to run
 /// each job) starts no work before its first report.
-fn has_started(state: &TaskState, live: &LiveFire) -> bool {
+fn is_under_way(state: &TaskState, live: &LiveFire) -> bool {
     if live.is_claimed() {
         return true;
     }
@@ -244,6 +256,16 @@ fn has_started(state: &TaskState, live: &LiveFire) -> bool {
     job.heard_ms.is_some() || !uses_claims
 }
 
+/// The entry of `run` among the task's unfinished runs, if it was attempted before and now waits for another attempt.
+fn waiting_rerun(state: &TaskState, run: RunRef) -> Option<LiveFire> {
+    let is_waiting_rerun = |live: &LiveFire| live.attempts > 0 && !is_under_way(state, live);
+    state
+        .live
+        .iter()
+        .copied()
+        .find(|live| state.run(live.fire) == run && is_waiting_rerun(live))
+}
+
 /// For a recurring task, replaces the failures that no longer fit into the size-limited list `state.failed` with one
 /// outcome that counts them.
 ///
@@ -254,7 +276,7 @@ fn summarise_evicted_failures(state: &mut TaskState, open_before: &[Outcome], fi
         return;
     }
 
-    // The operation may also have added failures and evicted them at once.
+    // Some cancelled runs count as failures. One operation can cancel so many that the first are evicted at once.
     let cancelled = state.outcomes[first_new..]
         .iter()
         .filter(|outcome| is_cancellation_kept_as_failure(outcome));
@@ -263,14 +285,17 @@ fn summarise_evicted_failures(state: &mut TaskState, open_before: &[Outcome], fi
         .chain(cancelled)
         .filter(|failed| is_dropped(state, failed));
     let Some(&oldest) = dropped.next() else { return };
-    let summary = summary_of(oldest, dropped, state.has_fixed_delay());
+
+    // Only a task with a fixed delay between its runs has its summary closed by a later success.
+    let closes_on_later_success = state.has_fixed_delay();
+    let summary = summary_of(oldest, dropped, closes_on_later_success);
 
     // The summary is kept in addition to the list's limit.
     state.failed.insert(0, summary);
 }
 
 /// Merges failed runs into one outcome that counts them.
-fn summary_of<'o>(oldest: Outcome, later: impl Iterator<Item = &'o Outcome>, has_fixed_delay: bool) -> Outcome {
+fn summary_of<'o>(oldest: Outcome, later: impl Iterator<Item = &'o Outcome>, closes_on_later_success: bool) -> Outcome {
     // A failure with no attempts is how the list marks a summary (see `Outcome::is_count`).
     let mut summary = Outcome {
         attempts: 0,
@@ -284,9 +309,9 @@ fn summary_of<'o>(oldest: Outcome, later: impl Iterator<Item = &'o Outcome>, has
         is_any_in_doubt |= failed.is_in_doubt();
     }
 
-    // Only with a fixed delay does a later success close a summary. That must not happen if the result of any of its
-    // runs is unknown.
-    summary.has_reported_doubt |= is_any_in_doubt && has_fixed_delay;
+    // If the result of any run is unknown (in doubt), a person must check it. This flag marks the whole summary as in
+    // doubt, which stops a later success from closing it.
+    summary.has_reported_doubt |= is_any_in_doubt && closes_on_later_success;
     summary
 }
 
@@ -315,6 +340,14 @@ pub(crate) fn failure(state: &TaskState, fire: FireKey, attempts: u16, (at_ms, r
         at_ms,
         edits: state.revision - state.tracking.id_revision(state.revision),
         has_reported_doubt: false,
+    }
+}
+
+/// Builds the outcome of a run that succeeds at `at_ms`.
+fn successful_outcome(state: &TaskState, run: &LiveFire, at_ms: u64, reason: Reason) -> Outcome {
+    Outcome {
+        verdict: Verdict::Delivered,
+        ..failure(state, run.fire, run.attempts, (at_ms, reason))
     }
 }
 

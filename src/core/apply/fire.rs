@@ -208,7 +208,10 @@ pub(crate) fn take(
     if of.fire.trigger != Trigger::Schedule || state.next_due_ms != Some(of.expected_ms) {
         return None;
     }
-    let shared = state.tracking.shared_due.filter(|shared| of.revision < shared.revision);
+    let shared = state
+        .tracking
+        .due_time_kept_by_edit
+        .filter(|shared| of.revision < shared.revision);
     let next_due_ms = shared.map_or(of.next_due_ms, |shared| shared.following_ms);
     if shared.is_some() && next_due_ms.is_some_and(|next_ms| next_ms <= of.fire.due_ms) {
         return None;

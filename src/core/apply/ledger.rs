@@ -3,7 +3,7 @@
 
 use crate::apply::failures::cancel_runs;
 use crate::apply::fire::finish_if_done;
-use crate::apply::write::{answered, is_done};
+use crate::apply::write::{answered as remember_request, is_done as is_repeated_request};
 use crate::apply::{Batch, TaskChange, View};
 use crate::op::ledger::{Action, LedgerOp};
 use crate::op::{Reply, Stamp};
@@ -14,23 +14,25 @@ use xcron_types::id::TaskKey;
 use xcron_types::limits::LEDGER_KEPT_MS;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies `op`. Replies `Changed` if its request was applied already, or the task has changed since the decision.
+    /// Applies an operation on a task's ledger: its record of which periods (days, weeks or months) are done. Refuses
+    /// with `Changed` if the request was applied already, or the task has changed since the leader read it.
     pub(super) fn apply_ledger_op(&mut self, op: &LedgerOp) -> Result<Reply, V::Error> {
         // An operation without a task only marks the group as upgraded, which the caller has done.
         let Some(key) = op.key else { return Ok(Reply::Done) };
-        let is_repeated_request = self.load_state(key)?.is_some_and(|state| is_done(state, op.stamp));
-        if is_repeated_request {
+        let state = self.load_state(key)?;
+        if state.is_some_and(|state| is_repeated_request(state, op.stamp)) {
             return Ok(Reply::Changed);
         }
 
         let at_ms = op.stamp.at_ms;
         let has_applied = match &op.action {
-            // A ledger is upgraded before any operation on its runs, so nothing is left to do.
+            // `snapshot_before` has already converted the ledger to the current storage format.
             Action::Upgrade => true,
             Action::RetryNow(run) => self.retry_now(key, run, op.stamp)?,
             Action::ResolveWaiting { run, note, expire_ms } => {
                 self.resolve_waiting_run(key, run, note, at_ms, *expire_ms)?
             }
+            // These two update a period in a retired ledger: one whose task was deleted or has lost its `period`.
             Action::ResolveRetired(index, note) => self.close_retired(key, *index, Some(note), at_ms)?,
             Action::Report { fire, has_succeeded } => self.record_retired(key, *fire, *has_succeeded, at_ms)?,
             Action::Import(id, ledger) => self.import_ledger(id, ledger.unpack(), at_ms)?,
@@ -40,9 +42,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         }
 
-        // Remember the request, so that a repetition is not applied again.
         if let Some(state) = self.state_mut(key) {
-            answered(state, op.stamp);
+            remember_request(state, op.stamp);
         }
         Ok(Reply::Done)
     }
@@ -91,16 +92,22 @@ impl<V: View> Batch<'_, V> {
             has_moved = true;
         }
 
+        // The response to the client names the retried run. It is built later from the stored state, so store which
+        // period (day, week or month) this request was about.
         state.remember_period_for_response(stamp, run.fire.trigger.period());
+
         if has_moved {
             loaded.refresh_dispatcher();
         }
         Ok(true)
     }
 
-    /// Keeps an expiring task as a tombstone (the record of a deleted task) if its retired ledger (the record of its
-    /// past periods) is still needed. Returns true in that case, and the caller must not remove the task.
-    pub(super) fn outlive_expiry(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
+    /// Keeps an expiring task as a tombstone (the record of a deleted task), to preserve its retired ledger (the record
+    /// of its past periods). Returns true if it does so, and the caller must then not remove the task.
+    ///
+    /// A finished task with such a ledger always gets another `LEDGER_KEPT_MS`. A task that is a tombstone already
+    /// stays for as long as one of its periods is unfinished.
+    pub(super) fn keep_expiring_task_for_ledger(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
         // The upgrade moves a deleted task's ledger to `retired_ledger`, if release 0.3.0 wrote it.
         self.upgrade_ledger_format(key)?;
         let (loaded, _) = self.load_task(key)?;
@@ -114,17 +121,17 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         }
 
-        // A finished task becomes a tombstone: its definition is dropped and its id is free, but its state stays.
         if state.life != Life::Deleted {
             state.life = Life::Deleted;
             state.failed = Vec::new();
             state.expire_ms = Some(at_ms + LEDGER_KEPT_MS);
-            ledger.id_reserved_until_ms = at_ms;
             loaded.definition = TaskChange::Drop;
+
+            // The reservation ends now, so that a new task can take the id at once.
+            ledger.id_reserved_until_ms = at_ms;
             return Ok(true);
         }
 
-        // A tombstone stays for as long as one of its periods is unfinished.
         let has_unclosed_period = ledger.oldest_unclosed().is_some();
         if has_unclosed_period {
             state.expire_ms = None;

@@ -1,16 +1,18 @@
 //! Applies deletes that record whether the callback was sent, re-creations of deleted tasks, and restarts of a task's
 //! `after` countdown. These wrap the basic operations in `write.rs`.
 
-use crate::apply::write::{answered, hold, is_done};
-use crate::apply::{Batch, Tally, View};
-use crate::op::{LifecycleOp, Rearm, Replace, Reply, Seen, Stamp, Start};
+use crate::apply::schedule::refresh_preconditions;
+use crate::apply::write::{answered as remember_request, hold as queue_run, is_done as is_repeated_request};
+use crate::apply::{Batch, View};
+use crate::op::{Delete, LifecycleOp, Rearm, Replace, Reply, Seen, Stamp, Start};
 use crate::task::lifecycle::{Deletion, Restarts};
 use crate::task::{Life, TaskState};
 use xcron_types::id::TaskKey;
+use xcron_types::tasks::Fired;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies an operation that deletes, re-creates or restarts a task. Replies `Changed` if the task is no longer in
-    /// the state for which the leader decided the operation.
+    /// Applies an operation that deletes or re-creates a task, or restarts its countdown (the delay in
+    /// `schedule.after`).
     pub(crate) fn apply_lifecycle_op(&mut self, op: &LifecycleOp<'_>) -> Result<Reply, V::Error> {
         match *op {
             LifecycleOp::Delete {
@@ -18,62 +20,77 @@ impl<V: View> Batch<'_, V> {
                 request,
                 fired,
                 generation,
-            } => {
-                // `fired` tells the client whether the callback was sent. If the leader has changed since that was
-                // decided, the new leader may have sent it.
-                if generation != self.group.generation {
-                    return Ok(Reply::Stale);
-                }
-
-                let reply = self.delete(delete)?;
-                if let Some(state) = self.state_if_done(delete.key, reply) {
-                    // Forget the restarts of the task's countdown, if it had any.
-                    state.lifecycle.set_series(None);
-                    state.lifecycle.add(Deletion {
-                        request,
-                        revision: delete.revision,
-                        fired: Some(fired),
-                    });
-                }
-                Ok(reply)
-            }
-            // The task is deleted already, so only this further request is recorded.
-            LifecycleOp::DeleteAgain { key, deletion } => {
-                let Some(state) = self.tombstone(key, deletion.revision)? else {
-                    return Ok(Reply::Changed);
-                };
-                if state.lifecycle.deletion_by(deletion.request).is_none() {
-                    state.lifecycle.add(deletion);
-                }
-                Ok(Reply::Done)
-            }
-            // A write that changes nothing is recorded too, so that its retry cannot undo a later delete.
-            LifecycleOp::Confirm { key, revision, stamp } => {
-                let (loaded, _) = self.load_task(key)?;
-                let Some(state) = loaded.state_at_revision(revision) else {
-                    return Ok(Reply::Changed);
-                };
-                let is_request_recorded = is_done(state, stamp);
-                if !is_request_recorded {
-                    answered(state, stamp);
-                }
-                Ok(Reply::Done)
-            }
-            LifecycleOp::Start(ref start) => self.start(start),
+            } => self.delete_and_remember_response(delete, request, fired, generation),
+            LifecycleOp::DeleteAgain { key, deletion } => self.remember_further_delete(key, deletion),
+            LifecycleOp::Confirm { key, revision, stamp } => self.remember_unchanged_write(key, revision, stamp),
+            LifecycleOp::Start(ref start) => self.create_or_recreate(start),
             LifecycleOp::Postpone {
                 key,
                 revision,
                 dues_past,
-                series,
+                series: restarts,
                 stamp,
-            } => self.postpone(key, revision, dues_past, series, stamp),
-            LifecycleOp::Rearm(ref rearm) => self.rearm(rearm),
+            } => self.restart_countdown(key, revision, dues_past, restarts, stamp),
+            LifecycleOp::Rearm(ref rearm) => self.restart_countdown_with_edit(rearm),
             LifecycleOp::Undelete(ref undelete) => self.undelete(undelete),
         }
     }
 
+    /// Deletes a task, and stores whether its callback `was_sent`, so that a retry of the request gets the same answer.
+    ///
+    /// Refuses with `Stale` if another leader has taken over since that was determined, because the new leader may have
+    /// sent the callback. `leader_generation` rises with each new leader.
+    fn delete_and_remember_response(
+        &mut self,
+        delete: &Delete,
+        idempotency_key: u128,
+        was_sent: Fired,
+        leader_generation: u64,
+    ) -> Result<Reply, V::Error> {
+        if leader_generation != self.group.generation {
+            return Ok(Reply::Stale);
+        }
+
+        let reply = self.delete(delete)?;
+        if let Some(state) = self.state_if_applied(delete.key, reply) {
+            // If clients kept postponing the task by restarting its delay, that series of restarts ends here.
+            state.lifecycle.set_series(None);
+            state.lifecycle.add(Deletion {
+                request: idempotency_key,
+                revision: delete.revision,
+                fired: Some(was_sent),
+            });
+        }
+        Ok(reply)
+    }
+
+    /// Records a delete of a task that is deleted already, so that its retry cannot delete a re-created task.
+    fn remember_further_delete(&mut self, key: TaskKey, deletion: Deletion) -> Result<Reply, V::Error> {
+        let Some(state) = self.tombstone(key, deletion.revision)? else {
+            return Ok(Reply::Changed);
+        };
+
+        if state.lifecycle.deletion_by(deletion.request).is_none() {
+            state.lifecycle.add(deletion);
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Records a write that changes nothing, so that its retry cannot undo a later delete.
+    fn remember_unchanged_write(&mut self, key: TaskKey, revision: u32, request: Stamp) -> Result<Reply, V::Error> {
+        let (loaded, _) = self.load_task(key)?;
+        let Some(state) = loaded.state_at_revision(revision) else {
+            return Ok(Reply::Changed);
+        };
+
+        if !is_repeated_request(state, request) {
+            remember_request(state, request);
+        }
+        Ok(Reply::Done)
+    }
+
     /// The task's state if `reply` says that the operation succeeded, otherwise `None`.
-    fn state_if_done(&mut self, key: TaskKey, reply: Reply) -> Option<&mut TaskState> {
+    fn state_if_applied(&mut self, key: TaskKey, reply: Reply) -> Option<&mut TaskState> {
         if reply == Reply::Done {
             self.state_mut(key)
         } else {
@@ -86,32 +103,32 @@ impl<V: View> Batch<'_, V> {
         Ok(state.filter(|state| state.life == Life::Deleted && state.revision == revision))
     }
 
-    /// Creates a task, replacing the tombstone of a deleted task with the same id if `start.revives` is set. The new
-    /// task has an empty history, and inherits only the ledger (the record of which periods are done) and the state
-    /// that keeps late requests and reports harmless.
-    fn start(&mut self, start: &Start<'_>) -> Result<Reply, V::Error> {
+    /// Creates a task, possibly in place of a deleted task with the same id. Refuses with `Changed` if the record of
+    /// that deleted task (its tombstone) is no longer the one that the leader read.
+    fn create_or_recreate(&mut self, start: &Start<'_>) -> Result<Reply, V::Error> {
         let key = start.create.key;
         let mut deleted_task = None;
-        if let Some(revision) = start.revives {
-            deleted_task = self.take_tombstone(key, revision)?;
+        if let Some(deleted_revision) = start.revives {
+            deleted_task = self.take_tombstone(key, deleted_revision)?;
             if deleted_task.is_none() {
                 return Ok(Reply::Changed);
             }
         }
 
         let reply = self.create(&start.create, start.delay_ms)?;
-        let Some(state) = self.state_if_done(key, reply) else {
+        let Some(state) = self.state_if_applied(key, reply) else {
             return Ok(reply);
         };
 
         if let Some(old) = deleted_task {
-            inherit_from_deleted(state, old, start.create.stamp.unwrap_or_default());
+            let create_request = start.create.stamp.unwrap_or_default();
+            inherit_from_deleted(state, old, create_request);
         }
 
-        // For a restartable countdown, this request begins the series of restarts that `max_wait` limits.
+        // Clients may keep restarting the task's delay, as in debouncing. Note when that series of restarts began.
         state.lifecycle.set_series(start.series);
 
-        // Have the inherited ledger matched to the new definition after this operation.
+        // An inherited ledger (the record of which periods are done) is adapted to the new definition afterwards.
         if state.ledger.is_some() {
             self.ledger_to_update = Some(key);
         }
@@ -120,6 +137,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Removes the record of a deleted task with this `revision`, and returns it. `None` if the id has no such record.
     fn take_tombstone(&mut self, key: TaskKey, revision: u32) -> Result<Option<TaskState>, V::Error> {
+        // A new task will inherit the ledger (the record of which periods are done), so convert an old format first.
         self.upgrade_ledger_format(key)?;
         let Some(tombstone) = self.tombstone(key, revision)? else {
             return Ok(None);
@@ -131,17 +149,18 @@ impl<V: View> Batch<'_, V> {
         tombstone.ledger = None;
         tombstone.retired_ledger = None;
         tombstone.expire_ms = Some(0);
-        self.expire(key, u64::MAX)?;
+        let end_of_time_ms = u64::MAX;
+        self.expire(key, end_of_time_ms)?;
 
         Ok(Some(taken))
     }
 
-    /// Moves the due time of a task whose `after` countdown a client has restarted. The task must still have this
-    /// `revision` and number of past due times. The old due time is not checked, so that concurrent restarts do not
-    /// make each other fail.
+    /// Moves a task's due time to `series.due_ms`, because a client has restarted its `after` countdown. `stamp` has
+    /// the request's idempotency key.
     ///
-    /// `stamp` has the request's idempotency key, and `series` the new due time.
-    fn postpone(
+    /// Refuses with `Changed` unless the task still has this `revision` and number of past due times. The old due time
+    /// is not checked, so that concurrent restarts do not make each other fail.
+    fn restart_countdown(
         &mut self,
         key: TaskKey,
         revision: u32,
@@ -156,8 +175,7 @@ impl<V: View> Batch<'_, V> {
         else {
             return Ok(Reply::Changed);
         };
-        let is_repeated_request = is_done(state, stamp);
-        if is_repeated_request {
+        if is_repeated_request(state, stamp) {
             return Ok(Reply::Done);
         }
 
@@ -175,21 +193,22 @@ impl<V: View> Batch<'_, V> {
         state.next_due_ms = Some(series.due_ms);
         state.lifecycle.set_series(Some(series));
 
-        // Remember the request, so that a repetition is recognised.
-        answered(state, stamp);
+        remember_request(state, stamp);
 
         if old_due_ms != series.due_ms {
             record_moved_due_time(state, old_due_ms);
-            // Interrupt the dispatcher only if no run is pending. Otherwise frequent restarts could keep that run from
-            // ever being sent.
+
+            // A refresh makes the dispatcher drop what it has read of the task, and read it again. With a run pending,
+            // frequent restarts could then keep that run from ever being sent.
             let is_idle = state.live.is_empty();
             loaded.refreshes_dispatcher |= is_idle;
         }
         Ok(Reply::Done)
     }
 
-    /// Restarts a countdown (a one-shot task with `schedule.after`), and stores its new definition.
-    fn rearm(&mut self, rearm: &Rearm<'_>) -> Result<Reply, V::Error> {
+    /// Restarts a countdown (a one-shot task with `schedule.after`), and stores its new definition. Refuses with
+    /// `Changed` if the task has changed since the leader read it.
+    fn restart_countdown_with_edit(&mut self, rearm: &Rearm<'_>) -> Result<Reply, V::Error> {
         let Replace {
             key, revision, due_ms, ..
         } = rearm.replace;
@@ -203,24 +222,24 @@ impl<V: View> Batch<'_, V> {
         let mut edit = rearm.replace.clone();
         let mut moved_from_ms = None;
 
-        // `seen` is the task's progress as the leader saw it. It is set only if the task keeps that progress.
-        if let Some(seen) = edit.seen {
-            if seen != Seen::of(state) {
+        // An edit that lets the task's runs continue names the position in the schedule that the leader has `seen`. Any
+        // other edit cancels all runs, wherever the schedule stands.
+        if let Some(expected_position) = edit.seen {
+            if expected_position != Seen::of(state) {
                 return Ok(Reply::Changed);
             }
 
-            moved_from_ms = take_old_due_time(state, rearm, tally);
-
-            // The state has just changed, so refresh the edit's preconditions. Otherwise `self.replace` would reject
-            // the operation after part of it was applied.
-            edit.seen = Some(Seen::of(state));
-
-            // With the old due time gone, none is left to skip because of a pause.
-            edit.passed = None;
+            // Take the old due time off the schedule, so that the edit does not cancel its run.
+            match state.next_due_ms.take() {
+                Some(old_due_ms) if rearm.keeps_due => queue_run(state, old_due_ms, edit.stamp.at_ms, tally),
+                Some(old_due_ms) if old_due_ms != due_ms => moved_from_ms = Some(old_due_ms),
+                _ => {}
+            }
+            refresh_preconditions(&mut edit, state);
         }
 
         let reply = self.replace(&edit, rearm.delay_ms)?;
-        if let Some(state) = self.state_if_done(key, reply) {
+        if let Some(state) = self.state_if_applied(key, reply) {
             // Remember when this series of consecutive restarts began, because `max_wait` counts from then.
             let since_ms = rearm.since_ms;
             state.lifecycle.set_series(Some(Restarts { since_ms, due_ms }));
@@ -237,19 +256,6 @@ fn record_moved_due_time(state: &mut TaskState, from_ms: u64) {
     state.moved_from_ms = state.moved_from_ms.max(from_ms);
 }
 
-/// Takes a restarted countdown's old due time off the schedule, so that the edit does not cancel it. Queues its run if
-/// the leader has decided to keep that. Otherwise the run moves, and the old time is returned if it differs from the
-/// new.
-fn take_old_due_time(state: &mut TaskState, rearm: &Rearm<'_>, tally: &mut Tally) -> Option<u64> {
-    let old_due_ms = state.next_due_ms.take()?;
-    if rearm.keeps_due {
-        hold(state, old_due_ms, rearm.replace.stamp.at_ms, tally);
-        return None;
-    }
-
-    (old_due_ms != rearm.replace.due_ms).then_some(old_due_ms)
-}
-
 /// Gives a new task the parts of the deleted task `old` that belong to their shared id: the revision count, the record
 /// of finished periods, and the memory of requests and jobs that keeps late duplicates harmless.
 fn inherit_from_deleted(state: &mut TaskState, old: TaskState, create_request: Stamp) {
@@ -257,14 +263,18 @@ fn inherit_from_deleted(state: &mut TaskState, old: TaskState, create_request: S
     if old.any_ledger().is_some() {
         state.retired_ledger = old.retired_ledger;
         state.ledger = old.ledger;
+
+        // The id's record of work continues with the ledger, and so does the numbering of its manual runs.
         state.manual_fires = old.manual_fires;
     }
 
     state.jobs = old.jobs;
+
+    // Keep the record of past deletes. The last one can no longer be undone.
     state.lifecycle = old.lifecycle;
     state.lifecycle.set_saved_for_undelete(None);
 
     // Take over the list of answered requests, and add the one that has created this task.
     state.answered = old.answered;
-    answered(state, create_request);
+    remember_request(state, create_request);
 }

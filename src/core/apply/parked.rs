@@ -85,10 +85,13 @@ fn try_to_park(state: &mut TaskState, run: &ParkedRun) -> bool {
         return false;
     };
 
-    // An edit may have fixed the request. A run that a pause or another run blocks would miss its wake-up.
+    // An edit may have fixed the request, so it is worth trying again soon.
     let was_edited = state.revision != run.revision;
+    // A run that must wait for a pause or another run would miss its wake-up. Without its backoff, it starts as soon as
+    // it is free.
     let is_blocked = || state.must_stay(live);
     if was_edited || is_blocked() {
+        // Choose a time just after the client's latest write, or the run would seem to have been in flight during it.
         let written_ms = state.last_write_ms().unwrap_or(0);
         bring_forward(state, run, written_ms.saturating_add(AFTER_WRITE_MS));
         return false;

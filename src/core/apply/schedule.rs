@@ -3,32 +3,45 @@
 
 use crate::apply::failures::cancel_runs;
 use crate::apply::fire::{cancel, keep_failed, skip};
-use crate::apply::write::{hold, pass};
+use crate::apply::write::{hold as queue_run, pass as try_skip_paused_due_times};
 use crate::apply::{Batch, Tally, View};
 use crate::op::tracking::{NextDue, ScheduleChange};
 use crate::op::{Replace, Reply, Seen, Touch};
 use crate::reason::Reason;
-use crate::task::tracking::SharedDue;
+use crate::task::tracking::KeptDueTime;
 use crate::task::{FireKey, LiveFire, TaskState};
 
 impl<V: View> Batch<'_, V> {
-    pub(crate) fn postpone_past_due_times(
+    /// Postpones the task's next run at a client's request (a touch), and records the due times that it jumps over as
+    /// skipped.
+    ///
+    /// For example, postponing an hourly task's 09:00 run to 11:30 skips two due times, of which 10:00 is the first.
+    pub(crate) fn postpone_and_skip_due_times(
         &mut self,
-        touch: &Touch,
-        from_ms: u64,
-        count: u64,
+        request: &Touch,
+        first_skipped_ms: u64,
+        skipped_count: u64,
     ) -> Result<Reply, V::Error> {
-        let reply = self.touch_due(touch)?;
-        let (loaded, tally) = self.load_task(touch.key)?;
-        if reply == Reply::Done
-            && let Some(state) = &mut loaded.state
-        {
-            skip(state, from_ms, count, Reason::Asked, touch.stamp.at_ms, tally);
+        let reply = self.touch_due(request)?;
+        let is_postponed = reply == Reply::Done;
+
+        let (loaded, tally) = self.load_task(request.key)?;
+        if is_postponed && let Some(state) = &mut loaded.state {
+            let requested_ms = request.stamp.at_ms;
+            skip(
+                state,
+                first_skipped_ms,
+                skipped_count,
+                Reason::Asked,
+                requested_ms,
+                tally,
+            );
         }
         Ok(reply)
     }
 
     /// Replaces a task's definition by one with another schedule, and keeps or cancels its runs as the leader decided.
+    /// Refuses with `Changed` if the task has changed since that decision.
     pub(crate) fn change_schedule(
         &mut self,
         replace: &Replace<'_>,
@@ -37,7 +50,7 @@ impl<V: View> Batch<'_, V> {
         let at_ms = replace.stamp.at_ms;
         let revision = replace.revision;
 
-        // The task must still have the previous revision, and the progress that the leader saw.
+        // The task must still have the previous revision, and the position in its schedule that the leader saw.
         let (loaded, tally) = self.load_task(replace.key)?;
         let Some(state) = loaded.state_at_revision(revision.saturating_sub(1)) else {
             return Ok(Reply::Changed);
@@ -47,45 +60,54 @@ impl<V: View> Batch<'_, V> {
         }
 
         // Skip the due times that have passed during a pause, provided that the leader's count of them still fits.
-        let is_pause_as_expected = pass(state, replace.passed, at_ms, tally);
-        if !is_pause_as_expected {
+        if !try_skip_paused_due_times(state, replace.passed, at_ms, tally) {
             return Ok(Reply::Changed);
         }
 
-        handle_old_due_time(state, change.next, at_ms, tally);
+        keep_or_end_old_due_time(state, change.next, at_ms, tally);
         cancel_as_failures(state, &change.cancelled, at_ms, tally);
 
-        if change.resets_runs {
+        // A new schedule counts its runs towards `max_runs` from zero.
+        if change.resets_run_count {
             state.begun = 0;
         }
 
         // A request for a kept due time may be in flight. When it ends, the task must continue at the new schedule's
         // following due time rather than the old one's.
-        let shared_due = match change.next {
-            NextDue::Keep { following_ms } => Some(SharedDue { revision, following_ms }),
+        let kept_due_time = match change.next {
+            NextDue::Keep { following_ms } => Some(KeptDueTime { revision, following_ms }),
             _ => None,
         };
-        state.tracking.edit(|tracked| tracked.shared_due = shared_due);
+        state
+            .tracking
+            .edit(|tracked| tracked.due_time_kept_by_edit = kept_due_time);
 
-        // The lines above changed the state, so the precondition `seen` may no longer match it. Refresh `seen`, or
-        // `self.replace` would reject the operation after part of it was applied.
-        let refreshed = Replace {
-            seen: Some(Seen::of(state)),
-            passed: None,
-            ..replace.clone()
-        };
-        self.replace(&refreshed, change.jitter_ms)
+        let mut edit = replace.clone();
+        refresh_preconditions(&mut edit, state);
+        self.replace(&edit, change.jitter_ms)
     }
 }
 
+/// Makes `edit` expect the task's current `state`, after the caller has dealt with the old due times itself.
+/// [`Batch::replace`] would otherwise reject an operation of which a part is applied already.
+pub(super) fn refresh_preconditions(edit: &mut Replace<'_>, state: &TaskState) {
+    edit.seen = Some(Seen::of(state));
+
+    // No due time that has passed during a pause is left to skip.
+    edit.passed = None;
+}
+
 /// Keeps, cancels, queues or drops the old schedule's next due time, as the leader has decided for a schedule edit.
-fn handle_old_due_time(state: &mut TaskState, decision: NextDue, at_ms: u64, tally: &mut Tally) {
+/// `tally` counts the resulting outcomes for the metrics.
+fn keep_or_end_old_due_time(state: &mut TaskState, decision: NextDue, at_ms: u64, tally: &mut Tally) {
     let Some(due_ms) = state.next_due_ms.take() else { return };
 
     match decision {
         NextDue::Keep { .. } => state.next_due_ms = Some(due_ms),
         NextDue::Cancel => {
+            // Count the due time among those that the task has behind it. `queue_run` and `skip` do that themselves.
             state.dues_past += 1;
+
             let keep_other_runs = |_: &LiveFire| true;
             let next_run = FireKey::scheduled(due_ms);
             cancel(state, keep_other_runs, Some(next_run), (at_ms, Reason::Updated), tally);
@@ -97,8 +119,7 @@ fn handle_old_due_time(state: &mut TaskState, decision: NextDue, at_ms: u64, tal
                 state.tracking.edit(|tracked| tracked.spent_due_times.push(original_ms));
             }
 
-            // Queue the run, and skip the due times that have passed since.
-            hold(state, due_ms, at_ms, tally);
+            queue_run(state, due_ms, at_ms, tally);
             skip(state, missed_from_ms, missed, Reason::Misfire, at_ms, tally);
         }
         NextDue::DropSilently => {}

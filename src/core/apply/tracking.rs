@@ -4,7 +4,8 @@
 //! Release 0.2.0 has no tracking, and all replicas must write the same bytes. A group therefore starts tracking at the
 //! first operation that 0.2.0 cannot read, which is proposed only when no 0.2.0 node is left.
 
-use crate::apply::write::{answered, is_done};
+use crate::apply::spent::{ScheduleSnapshot, track_schedule};
+use crate::apply::write::{answered as remember_request, is_done as is_repeated_request};
 use crate::apply::{Batch, View};
 use crate::auxiliary::Freeze;
 use crate::auxiliary::{AuxKey, AuxRow, CausesKept, GroupTracking, LedgersKept};
@@ -16,14 +17,10 @@ use crate::secondary_index;
 use crate::task::lifecycle::{ClearedState, Restarts};
 use crate::task::parked::ParkedRun;
 use crate::task::tracking::{Execution, ExecutionStatus, Tracking};
-use crate::task::{FireKey, Life, LongJob, Outcome, PauseState, RunRef, TaskState};
+use crate::task::{Life, LongJob, Outcome, PauseState, RunRef, TaskState};
 use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
-use xcron_types::limits::{SPENT_DUES_MAX, STOPPING_SILENCE_MS};
-
-/// How long a due time that was skipped or run early is remembered after it has passed. A calendar change can move a
-/// run by this much, and must not make that run happen again.
-const SPENT_MS: u64 = 62 * 24 * 60 * 60 * 1_000;
+use xcron_types::limits::STOPPING_SILENCE_MS;
 
 /// A snapshot of a task before an operation, for comparison afterwards. Taking one allocates nothing for an ordinary
 /// task.
@@ -31,9 +28,7 @@ pub(crate) struct TaskSnapshot {
     pub(super) key: TaskKey,
     /// The parked runs, which are kept out of the state during the operation.
     pub(super) parked: Vec<ParkedRun>,
-    revision: u32,
-    next_due_ms: Option<u64>,
-    moved_from_ms: u64,
+    schedule: ScheduleSnapshot,
     outcome_count: usize,
     has_retired_ledger: bool,
     failed: Vec<Outcome>,
@@ -44,21 +39,21 @@ pub(crate) struct TaskSnapshot {
 }
 
 impl TaskSnapshot {
-    /// Copies the parts of `state` that are compared after an operation. The parked runs (those in a long backoff) are
-    /// moved out instead, and the caller puts back the ones that still wait.
+    /// Copies the parts of `state` that show, by comparison after an operation, which runs and jobs it has ended and
+    /// what a delete has cleared.
+    ///
+    /// The parked runs (those in a long backoff) are moved out instead, and the caller puts back those that still wait.
     fn take(key: TaskKey, state: &mut TaskState) -> Self {
         Self {
             key,
             parked: state.tracking.take_parked(),
-            revision: state.revision,
-            next_due_ms: state.next_due_ms,
-            moved_from_ms: state.moved_from_ms,
+            schedule: ScheduleSnapshot::of(state),
             outcome_count: state.outcomes.len(),
             has_retired_ledger: state.retired_ledger.is_some(),
             failed: state.failed.clone(),
             life: state.life,
             pause: state.pause.clone(),
-            countdown_restarts: state.lifecycle.series(),
+            countdown_restarts: state.lifecycle.countdown_restarts(),
             jobs: state
                 .jobs
                 .running()
@@ -91,19 +86,20 @@ impl<V: View> Batch<'_, V> {
         Ok((key, row.unwrap_or_default()))
     }
 
-    /// Applies one of the operations that keep account of runs and their workers, or set a marker of the Raft group.
-    /// Replies `Changed` if the operation's task has changed since the leader read it.
+    /// Passes a [`TrackingOp`] to its handler. These operations serve various purposes, and have in common that they
+    /// need run tracking: the records of workers and failures that release 0.3.0 introduced.
     pub(crate) fn apply_tracking_op(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
-            // `Batch::apply` handles these itself, before and after this call.
+            // The caller turns run tracking on before this call (`Start`), and afterwards indexes a run that begins a
+            // long backoff (`Park`).
             TrackingOp::Start | TrackingOp::Park(_) => Ok(Reply::Done),
 
-            // Markers of the whole group.
+            // Markers of the whole Raft group. It may keep the causes of failures once all replicas can read them.
             TrackingOp::KeepCauses => self.mark_replicas_as_upgraded(),
             TrackingOp::Freeze(stage) => self.advance_freeze(stage),
             TrackingOp::RaiseGeneration(generation_min) => self.set_next_leader_generation_min(generation_min),
 
-            // Long jobs and their workers.
+            // Long jobs and their workers. `Release` frees the runs that wait behind a silent worker.
             TrackingOp::Report(ref report) => self.apply_job_report(report),
             TrackingOp::SaveOutput {
                 key,
@@ -117,7 +113,7 @@ impl<V: View> Batch<'_, V> {
                 not_before_ms,
             } => self.stop_waiting_for_silent_workers(key, at_ms, not_before_ms),
 
-            // Retrying and failed runs.
+            // Retrying and failed runs. `Wake` ends a long backoff early.
             TrackingOp::Wake { ref run, at_ms } => self.wake(run, at_ms),
             TrackingOp::Resolve {
                 key,
@@ -137,7 +133,7 @@ impl<V: View> Batch<'_, V> {
                 touch: ref request,
                 from_ms,
                 count,
-            } => self.postpone_past_due_times(request, from_ms, count),
+            } => self.postpone_and_skip_due_times(request, from_ms, count),
             TrackingOp::Reindex { key, revision } => self.index_as_recurring(key, revision),
         }
     }
@@ -164,8 +160,10 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// Stops the task's workers from blocking other runs if their next report is overdue at `at_ms`. No report counts
-    /// as overdue before `not_before_ms`.
+    /// Stops the task's workers from blocking other runs if their next report is overdue at `at_ms`. The task has one
+    /// record, an execution, for each worker. Refuses with `Changed` if the task is gone.
+    ///
+    /// No report counts as overdue before `not_before_ms`, which gives workers time to reach a new leader.
     fn stop_waiting_for_silent_workers(
         &mut self,
         key: TaskKey,
@@ -178,12 +176,14 @@ impl<V: View> Batch<'_, V> {
 
         state
             .tracking
-            .edit_executions(|worker| release(worker, at_ms, not_before_ms));
+            .edit_executions(|worker| give_up_if_overdue(worker, at_ms, not_before_ms));
         Ok(Reply::Done)
     }
 
-    /// Gives an imported task its exported due time, unless its next due time is no longer `expected_ms`.
-    /// `restarts_since_ms` is when clients began to restart the task's countdown, if they have.
+    /// Gives an imported task its exported due time. Refuses with `Changed` unless it is still due at `expected_ms`.
+    ///
+    /// Clients can keep postponing a task by restarting its delay, as in debouncing. `restarts_since_ms` is when they
+    /// began to do so, if they have.
     fn set_imported_due_time(
         &mut self,
         key: TaskKey,
@@ -197,7 +197,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         };
 
-        set_position(state, due_ms, restarts_since_ms);
+        set_next_due_time(state, due_ms, restarts_since_ms);
         loaded.refresh_dispatcher();
         Ok(Reply::Done)
     }
@@ -213,13 +213,14 @@ impl<V: View> Batch<'_, V> {
     }
 
     fn resolve_by_person(&mut self, key: TaskKey, run: RunRef, note: &str, stamp: Stamp) -> Result<Reply, V::Error> {
-        let is_open =
-            |state: &&mut TaskState| !is_done(state, stamp) && state.failed.iter().any(|failed| failed.run() == run);
+        let is_open = |state: &&mut TaskState| {
+            !is_repeated_request(state, stamp) && state.failed.iter().any(|failed| failed.run() == run)
+        };
         let Some(state) = self.load_state(key)?.filter(is_open) else {
             return Ok(Reply::Changed);
         };
         state.resolve(run, ResolvedBy::Person, stamp.at_ms, note);
-        answered(state, stamp);
+        remember_request(state, stamp);
         Ok(Reply::Done)
     }
 
@@ -235,8 +236,8 @@ impl<V: View> Batch<'_, V> {
         Ok(self.load_state(key)?.map(|state| TaskSnapshot::take(key, state)))
     }
 
-    /// Clears a deleted task's tracking state: its record of resolved failures, workers and used-up due times. If the
-    /// task was not deleted yet in the snapshot `before`, first saves what is needed to undo the delete.
+    /// Clears a deleted task's tracking state, such as its records of workers and resolved failures. If the task was
+    /// not deleted yet in the snapshot `before`, first saves what is needed to undo the delete.
     fn clear_tracking(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
         let undelete_needs_state = before.life != Life::Deleted
             && self
@@ -253,18 +254,8 @@ impl<V: View> Batch<'_, V> {
             // The delete has ended the running jobs. Record their workers, which may still be busy after an undelete.
             track_jobs(state, op, before);
 
-            // The failures of periods are left out, because the task's ledger keeps them.
-            let failed = before
-                .failed
-                .iter()
-                .filter(|failed| failed.fire.trigger.period().is_none());
-            state.lifecycle.set_saved_for_undelete(Some(Box::new(ClearedState {
-                runs: state.outcomes[before.outcome_count..].to_vec(),
-                failed: failed.copied().collect(),
-                pause: before.pause.clone(),
-                tracking: state.tracking.clone(),
-                series: before.countdown_restarts,
-            })));
+            let saved = state_for_undelete(state, before);
+            state.lifecycle.set_saved_for_undelete(Some(Box::new(saved)));
         }
 
         state.tracking = Tracking::default();
@@ -273,8 +264,8 @@ impl<V: View> Batch<'_, V> {
 
     /// Updates the task's tracking state and its ledger after `op`, by comparing the task with the snapshot `before`.
     ///
-    /// The tracking state records resolved failures, the workers on the task's jobs, and used-up due times. The ledger
-    /// records which periods (days, weeks or months) are done.
+    /// The tracking state records resolved failures, the workers on the task's jobs, and the due times that were
+    /// skipped or run early. The ledger records which periods (days, weeks or months) are done.
     pub(crate) fn track(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
         // A task that was deleted or has lost its `period` keeps a retired ledger, which still records successes.
         if before.has_retired_ledger {
@@ -293,9 +284,10 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
-        // An operation that sets a due time may be wrapped in a precondition on the task's calendar.
+        // An operation that sets a due time may be wrapped in a precondition on the task's calendar. Deletes, attempts
+        // and job reports never are, so the steps that look only for those take `op` as it is.
         let unwrapped_op = op.bare();
-        track_schedule(state, unwrapped_op, before);
+        track_schedule(state, unwrapped_op, &before.schedule);
         track_jobs(state, op, before);
 
         // A run that was cancelled while its request was in flight can still succeed, which resolves its failure.
@@ -330,6 +322,21 @@ fn is_restorable_from_last_outcome(tombstone: &TaskState, before: &TaskSnapshot)
         && before.jobs.is_empty()
         && before.pause.is_none()
         && before.countdown_restarts.is_none()
+}
+
+/// Collects what a delete takes from a task, given its state after the delete (`tombstone`) and `before` it.
+fn state_for_undelete(tombstone: &TaskState, before: &TaskSnapshot) -> ClearedState {
+    let runs_ended_by_delete = &tombstone.outcomes[before.outcome_count..];
+    let is_kept_by_ledger = |failure: &Outcome| failure.fire.trigger.period().is_some();
+    let failures = before.failed.iter().filter(|failure| !is_kept_by_ledger(failure));
+
+    ClearedState {
+        runs: runs_ended_by_delete.to_vec(),
+        failed: failures.copied().collect(),
+        pause: before.pause.clone(),
+        tracking: tombstone.tracking.clone(),
+        series: before.countdown_restarts,
+    }
 }
 
 /// The task whose tracking state must be updated after `op`, if any.
@@ -377,7 +384,7 @@ pub(crate) fn execution_of(state: &TaskState, job: &LongJob) -> Execution {
     }
 }
 
-fn set_position(state: &mut TaskState, due_ms: u64, restarts_since_ms: Option<u64>) {
+fn set_next_due_time(state: &mut TaskState, due_ms: u64, restarts_since_ms: Option<u64>) {
     let old_ms = state.next_due_ms.replace(due_ms);
     state
         .tracking
@@ -389,7 +396,7 @@ fn set_position(state: &mut TaskState, due_ms: u64, restarts_since_ms: Option<u6
 }
 
 /// Stops counting a worker as active once its next report is overdue at `at_ms`.
-fn release(execution: &mut Execution, at_ms: u64, not_before_ms: u64) {
+fn give_up_if_overdue(execution: &mut Execution, at_ms: u64, not_before_ms: u64) {
     let (until_ms, next_status) = match &mut execution.status {
         ExecutionStatus::Resumed { until_ms } => (until_ms, ExecutionStatus::Silent),
         ExecutionStatus::Stopping { until_ms, .. } => (until_ms, ExecutionStatus::Ended),
@@ -402,121 +409,13 @@ fn release(execution: &mut Execution, at_ms: u64, not_before_ms: u64) {
     }
 }
 
-fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
-    if state.revision != before.revision {
-        track_edit(state, op, before);
-    } else if state.next_due_ms != before.next_due_ms && state.is_recurring() {
-        track_spent_dues(state, op, before);
-    }
-}
-
-/// Records how an edit affects the ids of the task's runs and its used-up due times, and keeps the edit's notes.
-fn track_edit(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
-    // `carried` counts the earlier revisions whose runs continue. A run's id is derived from a revision, which must
-    // then stay the same, or receivers could not recognise a retry.
-    let keeps_run_ids = state.carried > 0;
-    let has_skipped_early_run = skips_early_run(op, before);
-
-    state.tracking.edit(|tracked| {
-        let old_revision_in_ids = tracked.id_revision(before.revision);
-        tracked.id_revision = keeps_run_ids.then_some(old_revision_in_ids);
-
-        // The skipped run has used up its original due time, so the task must not run then either.
-        if has_skipped_early_run {
-            tracked.spent_due_times.push(before.moved_from_ms);
-        }
-
-        tracked.notes = match op {
-            Op::ChangeSchedule(_, change) => change.notes.clone(),
-            _ => Vec::new(),
-        };
-    });
-}
-
-/// Whether the edit `op` skips a run that a client had brought forward, because its new time passed during a pause.
-fn skips_early_run(op: &Op<'_>, before: &TaskSnapshot) -> bool {
-    let (Op::Replace(edit) | Op::ReplaceDelayed(edit, _) | Op::ChangeSchedule(edit, _)) = op else {
-        return false;
-    };
-
-    let skips_paused_due_times = edit.passed.is_some();
-    skips_paused_due_times && before.next_due_ms.is_none_or(|due_ms| due_ms < before.moved_from_ms)
-}
-
-/// After the next due time has changed, records the due times that were skipped or run early, so that no later change of
-/// the schedule runs them again.
-///
-/// For example, if a client moves the 18:00 run to 15:00, then 18:00 is spent once the task has gone past that run.
-fn track_spent_dues(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
-    // The due time that the run had before a client moved it, or 0 if it was not moved.
-    let original_ms = before.moved_from_ms;
-    let is_past_early_run = has_passed_early_run(state, before);
-    let is_original_overwritten = has_overwritten_original_due(state, original_ms);
-
-    // A calendar change may have added due times before the one that an early run replaced. Marking the task's calendar
-    // version as outdated makes the leader look for them.
-    let was_early_run_sent = is_past_early_run && before.next_due_ms.is_some_and(|due_ms| was_just_sent(state, due_ms));
-    if was_early_run_sent && state.next_due_ms.is_some() && state.pause.is_none() {
-        state.calendar_ms = state.calendar_ms.saturating_sub(1);
-    }
-
-    // Replicas must not read a clock, so old entries expire by the time of the latest outcome.
-    let latest_outcome_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
-    state.tracking.edit(|tracked| {
-        // This record of a schedule edit concerned only the previous due time.
-        tracked.shared_due = None;
-
-        let spent = &mut tracked.spent_due_times;
-        spent.retain(|due_ms| due_ms.saturating_add(SPENT_MS) > latest_outcome_ms);
-        if let Op::SkipNext(skip) = op {
-            spent.push(skip.expected_ms);
-        }
-        if is_original_overwritten {
-            spent.push(original_ms);
-        }
-        if is_past_early_run {
-            spent.push(original_ms);
-        }
-
-        spent.sort_unstable();
-        let excess = spent.len().saturating_sub(SPENT_DUES_MAX);
-        spent.drain(..excess);
-    });
-}
-
-/// Whether the next run had been brought forward, and the schedule has now moved beyond that run's original due time.
-fn has_passed_early_run(state: &TaskState, before: &TaskSnapshot) -> bool {
-    let original_ms = before.moved_from_ms;
-    let was_brought_forward = before.next_due_ms.is_some_and(|due_ms| due_ms < original_ms);
-
-    was_brought_forward && state.next_due_ms.is_none_or(|due_ms| due_ms > original_ms)
-}
-
-/// Whether a second move of the next run has overwritten `original_ms`, the due time that the first move replaced. A
-/// move back to that time does not count.
-fn has_overwritten_original_due(state: &TaskState, original_ms: u64) -> bool {
-    original_ms != 0 && original_ms < state.moved_from_ms && state.next_due_ms != Some(original_ms)
-}
-
-/// Whether the scheduled run at `due_ms` has made the task's latest attempt, or is running as a job.
-fn was_just_sent(state: &TaskState, due_ms: u64) -> bool {
-    let fire = FireKey::scheduled(due_ms);
-    state.attempts.last().is_some_and(|attempt| attempt.fire == fire) || state.jobs.get(fire).is_some()
-}
-
 /// Updates the executions (the records of workers' work) for the jobs that `op` has ended or started, and then the flag
 /// that says whether the task's queued runs are blocked.
 fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
-    let at_ms = if let Op::Job(op) = op
-        && let JobOp::TimeOut { at_ms, .. } = **op
-    {
-        at_ms
-    } else {
-        state.outcomes.last().map_or(0, |outcome| outcome.at_ms)
-    };
+    let ended_ms = job_end_ms(state, op);
     for job in &before.jobs {
         if state.jobs.get(job.fire).is_none() {
-            track_ended_job(state, job, at_ms);
+            track_ended_job(state, job, ended_ms);
         }
     }
 
@@ -533,6 +432,7 @@ fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
         });
     }
 
+    // Active jobs are the running ones, and the ended ones whose workers may still be busy.
     let is_held_by_pause = state.pause.is_some() && !state.live.is_empty();
     let blocks_queued_runs = is_held_by_pause || (is_exclusive && state.active_jobs().next().is_some());
     if blocks_queued_runs != state.tracking.blocks_queued_runs {
@@ -542,7 +442,22 @@ fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
     }
 }
 
+/// The time at which `op` has ended a job, if it has. Replicas must not read a clock, so this is the time of the latest
+/// outcome. A timeout brings its own time, because it leaves no outcome if the run is retried.
+fn job_end_ms(state: &TaskState, op: &Op<'_>) -> u64 {
+    if let Op::Job(op) = op
+        && let JobOp::TimeOut { at_ms, .. } = **op
+    {
+        return at_ms;
+    }
+
+    state.outcomes.last().map_or(0, |outcome| outcome.at_ms)
+}
+
 /// Records the state of the worker whose job has just ended. The worker may not know of that end, and may go on working.
+///
+/// `worker` was built from the job while that was running, and has no claim (the exclusive right to run the job). A
+/// running worker has a stored record only if it has made such a claim, which the new record takes over.
 fn track_ended_job(state: &mut TaskState, worker: &Execution, at_ms: u64) {
     let Some(&ended_job) = state.jobs.ended().iter().rfind(|job| job.fire == worker.fire) else {
         return;
@@ -557,7 +472,6 @@ fn track_ended_job(state: &mut TaskState, worker: &Execution, at_ms: u64) {
     };
 
     state.tracking.edit(|tracked| {
-        // The new record replaces that of the worker which had claimed the job.
         let claim_holder = tracked
             .executions
             .iter()

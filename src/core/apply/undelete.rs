@@ -1,14 +1,14 @@
 //! Turns a tombstone (the record of a deleted task) back into its task. `features/undelete.rs` has the overview.
 
 use crate::apply::fire::{conclude, finish_if_done};
-use crate::apply::write::answered;
-use crate::apply::{Batch, TaskChange, View};
+use crate::apply::write::answered as remember_request;
+use crate::apply::{Batch, Tally, TaskChange, View};
 use crate::features::undelete::{cleared_state, is_cancelled_by_delete};
 use crate::op::{Continuation, LifecycleOp, Op, Reply, Undelete};
 use crate::secondary_index::WITH_PERIOD;
 use crate::stored::extract_as;
 use crate::task::tracking::Tracked;
-use crate::task::{Life, TaskState, TaskView, Trigger, Verdict};
+use crate::task::{Life, Outcome, TaskState, TaskView, Trigger, Verdict};
 
 impl<V: View> Batch<'_, V> {
     /// The task that this operation is about to delete, so that the replay of a backup can export it.
@@ -22,52 +22,50 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Brings a deleted task back, with the next due time and progress that the leader has planned in
-    /// `op.continuation`. Replies `Changed` if the task's id was written again since that decision.
+    /// `op.continuation`. Refuses with `Changed` if the task's id was written again since that decision.
     pub(super) fn undelete(&mut self, op: &Undelete<'_>) -> Result<Reply, V::Error> {
-        // The state keeps an extract of the definition, in the format that all replicas understand.
-        let extract = extract_as(&op.task, self.is_tracking()?);
+        // The state keeps an extract of the definition, with the labels under which the task is indexed. Release 0.2.0
+        // computes it differently, and all replicas must agree.
+        let replicas_are_newer_than_0_2 = self.is_tracking()?;
+        let extract = extract_as(&op.task, replicas_are_newer_than_0_2);
         let has_period = extract.labels.contains(&WITH_PERIOD);
 
         self.upgrade_ledger_format(op.key)?;
         let (loaded, tally) = self.load_task(op.key)?;
-        if !op.checked.is_still_latest_write(loaded.state.as_ref()) {
+        let delete_to_undo = op.checked;
+        if !delete_to_undo.is_still_latest_write(loaded.state.as_ref()) {
             return Ok(Reply::Changed);
         }
 
-        // If the tombstone has expired, the task starts from an empty state.
+        // If the record of the deleted task has expired, the task starts from an empty state.
         let state = loaded
             .state
             .get_or_insert_with(|| TaskState::new(TaskState::NO_DUE, op.target));
-        reopen(state, op.checked.revision);
+        reopen(state, delete_to_undo.revision);
         state.target = op.target;
         state.extract = extract;
         state.delay_ms = op.delay_ms;
 
         let plan = &op.continuation;
         restore_progress(state, plan);
+        remember_request(state, op.stamp);
 
-        // Remember the request, so that a repetition is recognised.
-        answered(state, op.stamp);
-
-        // Record the runs that are in doubt, or that were missed while the task was deleted.
-        let first_new = state.outcomes.len();
-        let mut failures = state.failed.clone();
-        for outcome in &plan.outcomes {
-            conclude(state, *outcome, tally);
-        }
-        let added = &state.outcomes[first_new..];
-        failures.extend(added.iter().filter(|outcome| outcome.verdict == Verdict::Failed));
+        // Record the runs that may have been sent before the delete, or that were missed while the task was deleted.
+        let first_new_outcome = state.outcomes.len();
+        let all_failures = record_outcomes(state, &plan.outcomes, tally);
         if !has_period {
             finish_if_done(state, op.expire_ms);
         }
 
         loaded.definition = TaskChange::Put(op.task.to_vec());
-        loaded.first_new_outcome = first_new;
+        loaded.first_new_outcome = first_new_outcome;
         tally.created += 1;
 
         // With `period`, have the task's ledger matched to the restored definition after this operation.
         self.ledger_to_update = has_period.then_some(op.key);
-        self.track_failures(op.key, &failures, first_new)?;
+
+        // The task's list of failures has a size limit. Keep a count of those that did not fit.
+        self.track_failures(op.key, &all_failures, first_new_outcome)?;
         Ok(Reply::Done)
     }
 }
@@ -92,12 +90,18 @@ fn reopen(state: &mut TaskState, deleted_revision: u32) {
     state.lifecycle.set_series(countdown_restarts);
     state.lifecycle.set_saved_for_undelete(None);
 
-    // The new revision counts as one more edit across which runs are carried over. They therefore keep their ids, and
-    // late reports still count.
+    begin_revision_keeping_runs(state, deleted_revision);
+}
+
+/// Gives an undeleted task its next revision. Runs from before the delete keep their ids, and their reports still
+/// count.
+fn begin_revision_keeping_runs(state: &mut TaskState, deleted_revision: u32) {
     state.revision = deleted_revision.saturating_add(1);
+
+    // `carried` is the number of earlier revisions whose reports are accepted.
     state.carried = state.carried.saturating_add(1);
     state.tracking.edit(|tracked| {
-        tracked.id_revision = Some(tracked.id_revision(deleted_revision));
+        tracked.keep_run_ids_of(deleted_revision);
         forget_outdated_records(tracked);
     });
 }
@@ -106,7 +110,7 @@ fn reopen(state: &mut TaskState, deleted_revision: u32) {
 fn forget_outdated_records(tracked: &mut Tracked) {
     tracked.notes.clear();
     tracked.redriven.clear();
-    tracked.shared_due = None;
+    tracked.due_time_kept_by_edit = None;
 }
 
 /// Gives an undeleted task the next due time, counters and pause that the leader has planned.
@@ -118,4 +122,18 @@ fn restore_progress(state: &mut TaskState, plan: &Continuation) {
     state.moved_from_ms = plan.moved_from_ms.unwrap_or(0);
     state.pause.clone_from(&plan.pause);
     state.templated.note_success(plan.last_success_ms);
+}
+
+/// Adds `outcomes` to the task's history. Returns its old and new failures, including those that no longer fit into the
+/// size-limited list `state.failed`.
+fn record_outcomes(state: &mut TaskState, outcomes: &[Outcome], tally: &mut Tally) -> Vec<Outcome> {
+    let first_new = state.outcomes.len();
+    let mut failures = state.failed.clone();
+    for outcome in outcomes {
+        conclude(state, *outcome, tally);
+    }
+
+    let added = &state.outcomes[first_new..];
+    failures.extend(added.iter().filter(|outcome| outcome.verdict == Verdict::Failed));
+    failures
 }

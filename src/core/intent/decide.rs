@@ -101,7 +101,7 @@ pub fn decide_with<V: View>(
     let mut decision = match &state {
         None => decider.without_task()?,
         Some(state) if state.life == Life::Deleted => decider.deleted(state)?,
-        Some(state) => match decider.catch_up(state)? {
+        Some(state) => match decider.decide_calendar_update(state)? {
             Some(moved) => return Ok(moved),
             None => decider.with_task(state)?,
         },

@@ -17,7 +17,8 @@ pub fn needs(op: &Op<'_>) -> u16 {
 }
 
 impl Op<'_> {
-    /// The feature that a node's release must have to read this operation.
+    /// The feature that a node's release must have to read this operation. A feature is a set of formats that came with
+    /// one release. Features are ordered by release, so the greater of two is the one to wait for.
     fn feature(&self) -> Feature {
         match self {
             Self::Lead { .. }
@@ -41,6 +42,7 @@ impl Op<'_> {
             Self::Edit(edit) => edit.feature(),
             Self::Trim { .. } => Feature::HistoryTrim,
             Self::Migrated { .. } => Feature::Migration,
+            // `Continuity` covers restores from a backup, which may withhold a run, and freezes of the cluster.
             Self::Attempted(settle, _) if settle.result == crate::op::AttemptResult::Withheld => Feature::Continuity,
             Self::Attempted(..) => Feature::Responses,
             Self::Job(op) => match **op {
@@ -53,6 +55,7 @@ impl Op<'_> {
                 | JobOp::Cancel { .. } => Feature::Jobs,
             },
             Self::Alert(op) => op.feature(),
+            // `Charging` counts stored output against a namespace's quota.
             Self::Runs(RunsOp::DropOutput(_)) => Feature::Charging,
             Self::Runs(RunsOp::Start | RunsOp::RemoveRuns { .. } | RunsOp::RemoveCounts { .. }) => Feature::Runs,
             Self::Lifecycle(
@@ -65,7 +68,8 @@ impl Op<'_> {
             ) => Feature::Lifecycle,
             Self::Lifecycle(LifecycleOp::Undelete(_)) => Feature::Undeletes,
             Self::Calendar(op) => op.feature(),
-            Self::With(_, op) => op.feature().max(Feature::Calendars),
+            // This wrapper, which adds a check of the calendar's version, came with calendars.
+            Self::With(_, wrapped) => wrapped.feature().max(Feature::Calendars),
             Self::Period(op) => op.change.feature(),
             Self::Ledger(_) => Feature::Ledgers,
             Self::Turn(_) => Feature::FlowTurns,
@@ -102,7 +106,7 @@ impl AlertOp {
             | Self::NotSent { .. }
             | Self::Discard { .. } => Feature::Alerts,
             Self::Shared(op) => op.feature(),
-            // These came together with the quota on stored output, in the feature `Charging`.
+            // `Charging` is named after counting stored output against a quota. These two merely shipped with it.
             Self::EditRules { .. } | Self::Close { .. } => Feature::Charging,
             Self::ReportOverdue(_) | Self::ResolveExpired(..) => Feature::Overdue,
         }

@@ -98,9 +98,12 @@ impl From<JobTicket> for StoredTicket {
 }
 
 impl From<StoredTicket> for JobTicket {
-    fn from((key, revision, fire, attempt, expected_ms, skipped, next_due_ms, terms, expire_ms): StoredTicket) -> Self {
-        // The stored format is frozen, so `edits` was added in the upper half of the revision's field.
-        let (revision, edits) = widened::split(revision);
+    fn from(stored: StoredTicket) -> Self {
+        let (key, revision_and_edits, fire, attempt, expected_ms, skipped, next_due_ms, terms, expire_ms) = stored;
+
+        // The stored format cannot gain fields, so one `u64` holds two `u32`s: the task's revision, and the number of
+        // edits that have raised it without changing the run's id.
+        let (revision, edits) = widened::split(revision_and_edits);
         Self {
             key,
             revision,

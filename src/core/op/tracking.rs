@@ -130,7 +130,7 @@ pub struct ScheduleChange {
     /// The unfinished runs to cancel. All others continue.
     pub(crate) cancelled: Vec<FireKey>,
     /// Whether the count of runs toward `max_runs` restarts at 0.
-    pub(crate) resets_runs: bool,
+    pub(crate) resets_run_count: bool,
     pub(crate) notes: Vec<String>,
 }
 

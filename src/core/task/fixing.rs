@@ -24,7 +24,7 @@ impl TaskState {
     /// the run's first attempt. Before that, returns the values that an attempt would pin now.
     pub fn fixed(&self, fire: FireKey) -> Fixed {
         if let Some(templated) = &self.templated.0
-            && let Some((_, pinned)) = templated.runs.iter().find(|(key, _)| *key == run_key(fire))
+            && let Some((_, pinned)) = templated.runs.iter().find(|(key, _)| *key == key_across_retries(fire))
         {
             return *pinned;
         }
@@ -60,26 +60,37 @@ impl TaskState {
             return;
         }
 
+        // If placeholders were only just turned on, the last success is known only from the recent history. Store it
+        // before it drops out of that.
         self.templated.note_success(self.last_success_ms());
-        let mut pinned = self.fixed(fire);
+
+        let inputs = self.inputs_of_attempt(fire, revision);
+        let run = key_across_retries(fire);
+        let runs_to_keep = self.retryable_runs_except(run);
+        self.templated.pin(run, inputs, &runs_to_keep);
+    }
+
+    /// The placeholder inputs with which an attempt was sent under `revision`.
+    fn inputs_of_attempt(&self, fire: FireKey, revision: u32) -> Fixed {
+        let mut inputs = self.fixed(fire);
 
         // The task may have been edited while the attempt was in flight. Keep the revision that was sent.
-        pinned.revision = pinned.revision.min(revision);
+        inputs.revision = inputs.revision.min(revision);
+        inputs
+    }
 
+    fn retryable_runs_except(&self, excluded: RunKey) -> Vec<RunKey> {
         let unfinished = self.live.iter().map(|live| live.fire);
         let failed = self.failed.iter().map(|failed| failed.fire);
-        let other_open_runs: Vec<RunKey> = unfinished
+        unfinished
             .chain(failed)
-            .map(run_key)
-            .filter(|key| *key != run_key(fire))
-            .collect();
-
-        let pinned_runs = &mut self.templated.0.get_or_insert_default().runs;
-        pinned_runs.retain(|(key, _)| other_open_runs.contains(key));
-        pinned_runs.push((run_key(fire), pinned));
+            .map(key_across_retries)
+            .filter(|key| *key != excluded)
+            .collect()
     }
 }
 
-fn run_key(fire: FireKey) -> RunKey {
+/// The key that a run shares with its manual retries, each of which has a `FireKey` of its own.
+fn key_across_retries(fire: FireKey) -> RunKey {
     (fire.due_ms, fire.origin(0).beside)
 }

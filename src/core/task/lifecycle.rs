@@ -107,7 +107,7 @@ impl Lifecycle {
         }
     }
 
-    pub(crate) fn series(&self) -> Option<Restarts> {
+    pub(crate) fn countdown_restarts(&self) -> Option<Restarts> {
         self.0.as_ref()?.series
     }
 
@@ -125,7 +125,7 @@ impl Lifecycle {
     /// The time of the first of the countdown's consecutive restarts with no run in between. `None` if `next_due_ms`
     /// was not set by a restart.
     pub fn series_since_ms(&self, next_due_ms: Option<u64>) -> Option<u64> {
-        let series = self.series()?;
+        let series = self.countdown_restarts()?;
         (Some(series.due_ms) == next_due_ms).then_some(series.since_ms)
     }
 

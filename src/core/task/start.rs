@@ -42,14 +42,18 @@ impl TaskState {
     }
 
     /// Decides whether an unfinished run of a task without `period` may start, or why it must wait.
+    ///
+    /// A run can wait behind a job (work that a receiver has accepted with a 202, and is still doing), or behind an
+    /// earlier scheduled run that is unfinished, for example because it is being retried.
     fn run_admission(&self, live: &LiveFire) -> Admission {
         let is_scheduled = live.fire.trigger == Trigger::Schedule;
 
-        // A pause cannot stop a run that is under way. A queued run stops only if the pause has set
-        // `blocks_queued_runs`, which pauses from release 0.2.0 did not.
+        // A pause cannot stop a run that is under way. Pauses from release 0.2.0 also let queued runs through, so newer
+        // ones set a stored flag to stop those.
         let is_under_way = live.is_claimed() || live.is_running();
         let is_queued = matches!(live.phase, Phase::Queued { .. });
-        let obeys_pause = is_scheduled && !is_under_way && (self.tracking.blocks_queued_runs || !is_queued);
+        let pause_stops_queued_runs = self.tracking.blocks_queued_runs;
+        let obeys_pause = is_scheduled && !is_under_way && (pause_stops_queued_runs || !is_queued);
 
         if obeys_pause && self.pause.is_some() {
             Admission::Paused
@@ -76,24 +80,29 @@ impl TaskState {
         }
     }
 
-    /// Decides whether `run` of a task with `period` may start, or why it must wait. `None` asks about the next due
-    /// time, which only queues the runs of its periods, so that nothing but a pause delays it.
+    /// Decides whether `run` may start, or why it must wait, for a task whose runs each process one period (a day, week
+    /// or month).
+    ///
+    /// Pass `None` to ask about the schedule's next due time. That sends no request itself, so only a pause delays it.
     fn period_admission(&self, ledger: &PeriodLedger, run: Option<&LiveFire>, trigger: Trigger) -> Admission {
-        // A period waits while any job is at work, or while another period's job has gone silent and may still be.
-        let waits_for_job = |period: PeriodRun| {
-            self.active_jobs().next().is_some() || ledger.silent_job.is_some_and(|job| job.period_index != period.index)
-        };
-
         if run.is_some_and(LiveFire::is_running) {
-            // Nothing holds back a job that has started already.
+            // Nothing holds back a run that has started already.
             Admission::Start
         } else if trigger.is_scheduled() && self.pause.is_some() {
             Admission::Paused
-        } else if trigger.period().is_some_and(waits_for_job) {
+        } else if let Some(period) = trigger.period()
+            && self.may_collide_with_job(ledger, period)
+        {
             Admission::BehindJob
         } else {
             Admission::Start
         }
+    }
+
+    /// Whether a receiver may still be busy with a long job of this task, so that `period` must wait. A job that has
+    /// stopped sending heartbeats may still be running, and blocks all periods but its own.
+    fn may_collide_with_job(&self, ledger: &PeriodLedger, period: PeriodRun) -> bool {
+        self.active_jobs().next().is_some() || ledger.silent_job.is_some_and(|job| job.period_index != period.index)
     }
 
     /// Whether this run must wait because of a pause, an earlier run or a job.

@@ -30,6 +30,13 @@ pub struct Fixed {
 }
 
 impl Templated {
+    /// Stores the `inputs` of `run`, and forgets those of all runs that are not in `runs_to_keep`.
+    pub(super) fn pin(&mut self, run: RunKey, inputs: Fixed, runs_to_keep: &[RunKey]) {
+        let pinned_runs = &mut self.0.get_or_insert_default().runs;
+        pinned_runs.retain(|(key, _)| runs_to_keep.contains(key));
+        pinned_runs.push((run, inputs));
+    }
+
     pub fn note_success(&mut self, due_ms: Option<u64>) {
         if due_ms.is_some() {
             let last_ms = &mut self.0.get_or_insert_default().last_success_ms;

@@ -38,7 +38,7 @@ pub struct Tracked {
     /// The revision from which this and all later revisions derive run ids, so that ids survive edits. `None` means
     /// that each revision uses its own number.
     pub(crate) id_revision: Option<u32>,
-    pub(crate) shared_due: Option<SharedDue>,
+    pub(crate) due_time_kept_by_edit: Option<KeptDueTime>,
     /// Due times that were skipped or run ahead of time, and must not run again. Trimmed to `SPENT_DUES_MAX` whenever a
     /// due time passes.
     pub(crate) spent_due_times: Vec<u64>,
@@ -64,7 +64,7 @@ pub struct Tracked {
 
 static EMPTY: Tracked = Tracked {
     id_revision: None,
-    shared_due: None,
+    due_time_kept_by_edit: None,
     spent_due_times: Vec::new(),
     blocks_queued_runs: false,
     manual_runs: Vec::new(),
@@ -78,7 +78,7 @@ static EMPTY: Tracked = Tracked {
 /// Records that the next due time survived a schedule change. Needed because an attempt already in flight would
 /// otherwise set the following due time from the old schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SharedDue {
+pub(crate) struct KeptDueTime {
     /// The first revision with the new schedule.
     pub(crate) revision: u32,
     /// The due time that follows in the new schedule.
@@ -172,6 +172,11 @@ impl Tracked {
     /// The revision from which to derive the ids of runs started under `revision`.
     pub fn id_revision(&self, revision: u32) -> u32 {
         self.id_revision.map_or(revision, |first| first.min(revision))
+    }
+
+    /// Makes later revisions derive the same run ids as `revision`, so that receivers still recognise a retry.
+    pub(crate) fn keep_run_ids_of(&mut self, revision: u32) {
+        self.id_revision = Some(self.id_revision(revision));
     }
 
     /// The executions whose workers may still be working although their job has ended. These count toward `overlap` and

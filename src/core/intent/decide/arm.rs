@@ -30,19 +30,11 @@ enum RestartEffect {
     StartOver,
 }
 
-impl RestartEffect {
-    fn of(state: &TaskState, is_counting_down: bool, keeps_due_runs: bool) -> Self {
-        let has_unfinished_run = state.live.iter().any(|run| run.fire.trigger == Trigger::Schedule);
-        let must_cancel_run = has_unfinished_run && !keeps_due_runs;
-
-        if is_counting_down && !must_cancel_run {
-            Self::MoveRun
-        } else if keeps_due_runs {
-            Self::AddRun
-        } else {
-            Self::StartOver
-        }
-    }
+/// The result of restarting a countdown.
+struct RestartPlan {
+    effect: RestartEffect,
+    /// The new due time, and the time from which `max_wait` counts.
+    restarts: Restarts,
 }
 
 impl Task {
@@ -53,17 +45,17 @@ impl Task {
 }
 
 impl<V: View> Decider<'_, V> {
-    /// Decides a `PUT` that creates a task. `deleted` is the revision of the id's deleted task, or `None` if the id is
-    /// unused.
+    /// Decides a `PUT` that creates a task. `options` are the request's parameters, such as `restart`. `deleted` is the
+    /// revision of the id's deleted task, or `None` if the id is unused.
     pub(super) fn start(&self, definition: &Definition, options: Arming, deleted: Option<u32>) -> Decided<V> {
         // Masked secrets (`***`) are rejected, because there is no old definition to take their values from.
         let definition = without_hidden(definition, None)?.into_owned();
         let created_ms = self.created_ms()?;
 
-        // With `restart`, the task is a countdown that later requests can postpone, and this request begins that
-        // series.
+        // With `restart`, the task is debounced: each further request starts its delay again. `series` records when the
+        // first of these requests came, and the due time that the latest has set.
         let series = if options.restarts {
-            Some(self.restart_series(&definition, options, Countdown::New)?)
+            Some(self.countdown_after_restart(&definition, options, Countdown::New)?)
         } else {
             None
         };
@@ -84,6 +76,7 @@ impl<V: View> Decider<'_, V> {
                 task: stored::encode_task(&task).into(),
                 due_ms,
                 target: task.callback_target(),
+                // The request's idempotency key and time.
                 stamp: Some(self.stamp()),
             },
             // The task's jitter.
@@ -99,8 +92,8 @@ impl<V: View> Decider<'_, V> {
         Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Start(start)), response))
     }
 
-    /// Decides a `PUT` on an existing task, restarting its countdown (the delay in `schedule.after`) if `options` asks
-    /// for that.
+    /// Decides a `PUT` on an existing task. `options` are the request's parameters, which may ask to restart the task's
+    /// countdown (the delay in `schedule.after`).
     pub(super) fn put_or_restart(
         &self,
         definition: &Definition,
@@ -114,8 +107,9 @@ impl<V: View> Decider<'_, V> {
             return self.restart(definition, options, state);
         }
 
-        // Log even a write that changes nothing, so that its retry cannot re-create the task after a delete.
         Ok(match self.put(definition, condition, state)? {
+            // The task already has this definition. Record the request in the Raft log all the same, so that its retry
+            // cannot re-create the task after a delete.
             Decision::Already(written) => {
                 let confirm = LifecycleOp::Confirm {
                     key: self.key,
@@ -134,20 +128,54 @@ impl<V: View> Decider<'_, V> {
         start_ms <= self.at.now_ms + TOUCH_BEFORE_MS
     }
 
-    /// Decides the restart of a countdown: its new due time, and whether the runs that are already due still happen.
-    ///
-    /// A countdown is a one-shot task with `schedule.after`. Each restart postpones it, as in debouncing, but
-    /// `max_wait` limits the total delay.
+    /// Decides a `PUT` that restarts a task's countdown (the delay in `schedule.after`), as in debouncing. Proposes
+    /// `Postpone` if only the due time changes, and otherwise `Rearm`, which also stores a new revision.
     fn restart(&self, definition: &Definition, options: Arming, state: &TaskState) -> Decided<V> {
         let old = self.task(state)?;
 
         // Masked secrets (`***`) keep their old values.
         let definition = &without_hidden(definition, Some(&old.definition))?;
 
-        // Check for recorded restarts as well as for an `after` schedule, because an import turns a countdown's
-        // schedule into a fixed time.
-        let was_countdown = matches!(old.definition.schedule, Schedule::After { .. })
-            || state.lifecycle.series_since_ms(state.next_due_ms).is_some();
+        let RestartPlan { effect, restarts } = self.plan_restart(&old, definition, options, state)?;
+
+        if effect == RestartEffect::MoveRun && old.definition.is_same(definition) {
+            let postpone = LifecycleOp::Postpone {
+                key: self.key,
+                revision: state.revision,
+                dues_past: state.dues_past,
+                series: restarts,
+                stamp: self.stamp(),
+            };
+            return Ok(Decision::Propose(Op::Lifecycle(postpone), written(state.revision)));
+        }
+
+        // If the task's runs continue, the operation is valid only while the schedule stands where it does now.
+        let expected_position = match effect {
+            RestartEffect::MoveRun | RestartEffect::AddRun => Some(Seen::of(state)),
+            RestartEffect::StartOver => None,
+        };
+        let old_due_time_still_runs = effect == RestartEffect::AddRun && state.next_due_ms.is_some();
+        let rearm = Rearm {
+            replace: self.replacement(old, definition, (restarts.due_ms, expected_position), state)?,
+            // The task's jitter.
+            delay_ms: self.delay_ms(definition),
+            keeps_due: old_due_time_still_runs,
+            since_ms: restarts.since_ms,
+        };
+        let written = written(rearm.replace.revision);
+        Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Rearm(rearm)), written))
+    }
+
+    /// Computes the due time of a task whose countdown (the delay in `schedule.after`) a client restarts, and what
+    /// becomes of its current runs. The request's option `max_wait` limits how long restarts can postpone a run.
+    fn plan_restart(
+        &self,
+        old: &Task,
+        definition: &Definition,
+        options: Arming,
+        state: &TaskState,
+    ) -> Result<RestartPlan, Rejection> {
+        let was_countdown = is_countdown(old, state);
 
         // Treat a run that is about to be due as due: it would be sent before this restart is committed.
         let is_due = |start_ms| self.is_imminent(start_ms) && state.pause.is_none();
@@ -157,50 +185,37 @@ impl<V: View> Decider<'_, V> {
         } else {
             Countdown::New
         };
-        let mut series = self.restart_series(definition, options, countdown)?;
+        let mut restarts = self.countdown_after_restart(definition, options, countdown)?;
 
         // With `max_wait`, keep the runs that are due. Otherwise continuous restarts would cancel every run that
         // `max_wait` forces.
         let keeps_due_runs = was_countdown && options.max_wait_ms.is_some() && state.life == Life::Pending;
-        let effect = RestartEffect::of(state, is_counting_down, keeps_due_runs);
-        let kept_due_ms = match effect {
-            RestartEffect::AddRun => state.next_due_ms,
-            RestartEffect::MoveRun | RestartEffect::StartOver => None,
+        let has_unfinished_run = state.live.iter().any(|run| run.fire.trigger == Trigger::Schedule);
+        let must_cancel_run = has_unfinished_run && !keeps_due_runs;
+        let effect = if is_counting_down && !must_cancel_run {
+            RestartEffect::MoveRun
+        } else if keeps_due_runs {
+            RestartEffect::AddRun
+        } else {
+            RestartEffect::StartOver
         };
 
         // Make the new due time later than any already used, because two runs with one due time would have the same id.
-        let keeps_progress = effect != RestartEffect::StartOver;
-        if keeps_progress && let Some(last_used_ms) = state.latest_due_ms().max(kept_due_ms) {
-            series.due_ms = series.due_ms.max(last_used_ms + 1);
-        }
-
-        // An unchanged definition needs no new revision.
-        if effect == RestartEffect::MoveRun && old.definition.is_same(definition) {
-            let postpone = LifecycleOp::Postpone {
-                key: self.key,
-                revision: state.revision,
-                dues_past: state.dues_past,
-                series,
-                stamp: self.stamp(),
-            };
-            return Ok(Decision::Propose(Op::Lifecycle(postpone), written(state.revision)));
-        }
-
-        // A task that keeps its progress must still have that same progress when the operation is applied.
-        let seen = keeps_progress.then(|| Seen::of(state));
-        let rearm = Rearm {
-            replace: self.replacement(old, definition, (series.due_ms, seen), state)?,
-            delay_ms: self.delay_ms(definition),
-            keeps_due: kept_due_ms.is_some(),
-            since_ms: series.since_ms,
+        // A task that starts over gets new ids anyway.
+        let last_used_ms = match effect {
+            RestartEffect::MoveRun => state.latest_due_ms(),
+            RestartEffect::AddRun => state.latest_due_ms().max(state.next_due_ms),
+            RestartEffect::StartOver => None,
         };
-        let written = written(rearm.replace.revision);
-        Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Rearm(rearm)), written))
+        if let Some(last_used_ms) = last_used_ms {
+            restarts.due_ms = restarts.due_ms.max(last_used_ms + 1);
+        }
+        Ok(RestartPlan { effect, restarts })
     }
 
     /// Computes a countdown's due time after this restart. Restarts with no run in between form a series, and the due
     /// time is at most `max_wait` after the series' first restart.
-    fn restart_series(
+    fn countdown_after_restart(
         &self,
         definition: &Definition,
         options: Arming,
@@ -226,4 +241,11 @@ impl<V: View> Decider<'_, V> {
         let due_ms = now_ms.saturating_add(after_ms).min(latest_allowed_ms);
         Ok(Restarts { since_ms, due_ms })
     }
+}
+
+/// Whether the task has an `after` schedule, or had one before an import turned it into a fixed time. Only the recorded
+/// restarts show the latter.
+fn is_countdown(task: &Task, state: &TaskState) -> bool {
+    matches!(task.definition.schedule, Schedule::After { .. })
+        || state.lifecycle.series_since_ms(state.next_due_ms).is_some()
 }

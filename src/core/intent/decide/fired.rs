@@ -46,10 +46,12 @@ pub(super) fn fired<V: View>(
     sends: Sends,
     now_ms: u64,
 ) -> Result<Fired, V::Error> {
+    // A receiver that is running a long job has certainly got the callback.
     if state.is_running() {
         return Ok(Fired::Yes);
     }
 
+    // An unfinished (live) run that a client has started, such as a manual one, may be in flight at any moment.
     // `Trigger::Result` is the notification of a run's result, which xcron starts by itself.
     let is_started_by_client = |live: &LiveFire| !matches!(live.fire.trigger, Trigger::Schedule | Trigger::Result);
     if state.live.iter().any(is_started_by_client) {
@@ -65,24 +67,26 @@ pub(super) fn fired<V: View>(
         outcomes: state.outcomes.clone(),
         attempts: state.attempts.clone(),
     };
-    let mut unread_pages = state.pages.end;
+
+    // Pages are numbered from 0, oldest first. Those before `pages.first` have been discarded.
+    let mut page_number = state.pages.end;
     loop {
         let fired = history.verdict();
 
         // Stop reading history at an outcome from before the latest due time, because older outcomes cannot concern
         // that run.
         let oldest = history.outcomes.first();
-        let has_read_enough = unread_pages == 0 || oldest.is_some_and(|oldest| oldest.at_ms < history.latest_due_ms());
+        let has_read_enough = page_number == 0 || oldest.is_some_and(|oldest| oldest.at_ms < history.latest_due_ms());
         if has_read_enough || fired == Fired::Yes {
             return Ok(fired);
         }
 
-        unread_pages -= 1;
-        let may_read = unread_pages >= state.pages.first && state.pages.end - unread_pages <= DELETE_PAGES_MAX;
+        page_number -= 1;
+        let may_read = page_number >= state.pages.first && state.pages.end - page_number <= DELETE_PAGES_MAX;
         if !may_read {
             return Ok(Fired::Maybe);
         }
-        let Some(page) = view.page(key, unread_pages)? else {
+        let Some(page) = view.page(key, page_number)? else {
             return Ok(Fired::Maybe);
         };
         history.outcomes.splice(..0, page.outcomes);
@@ -124,7 +128,8 @@ impl SendHistory<'_> {
             .map(|live| self.unfinished_run_was_sent(live))
             .chain(ended.map(|outcome| self.ended_run_was_sent(outcome)))
             .chain(self.state.next_due_ms.map(|due_ms| self.was_sent_unrecorded(due_ms)))
-            .chain([self.was_sent_before_move(latest_ms)]);
+            // A client may have moved the next run just as its old due time came.
+            .chain([self.was_sent_before_rescheduling(latest_ms)]);
 
         let strongest = verdicts.max_by_key(|verdict| match verdict {
             Fired::No => 0,
@@ -144,7 +149,7 @@ impl SendHistory<'_> {
     }
 
     /// Whether a run was sent at its original due time before a client moved it. Such a send leaves no outcome.
-    fn was_sent_before_move(&self, latest_ms: u64) -> Fired {
+    fn was_sent_before_rescheduling(&self, latest_ms: u64) -> Fired {
         let state = self.state;
         let written_ms = state.answered.last().map_or(u64::MAX, |write| write.at_ms);
         match state.moved_from_ms {
@@ -174,12 +179,14 @@ impl SendHistory<'_> {
         self.any_attempt_was_sent(outcome.fire, outcome.attempts, !outcome.is_sent)
     }
 
-    /// Whether the run `fire` was sent, judging by the records of its attempts. `is_last_unsent` means that the last
-    /// attempt is known to have sent nothing.
+    /// Whether the run `fire` was sent, judging by the records of its attempts.
+    ///
+    /// `is_last_unsent` means that the run's own state rules out a send by its last attempt. The records alone cannot
+    /// do that, because an attempt gets its record only when it has ended.
     fn any_attempt_was_sent(&self, fire: FireKey, attempt_count: u16, is_last_unsent: bool) -> Fired {
         let records = || self.attempts.iter().filter(move |record| record.fire == fire);
 
-        // A job or a response proves that the receiver got the request.
+        // A job or a response proves that the receiver got the request. `Reason::None` stands for no response.
         let got_response = |record: &AttemptRecord| !matches!(record.reason, Reason::None(_));
         if self.state.was_job(fire) || records().any(got_response) {
             return Fired::Yes;

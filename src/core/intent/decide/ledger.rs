@@ -12,8 +12,10 @@ use crate::task::{Life, TaskState};
 use xcron_types::json::malformed;
 
 impl<V: View> Decider<'_, V> {
-    /// Decides a request to import or purge a period ledger, or to mark a period as resolved after its task was deleted
-    /// or has lost its `period`. `None` for any other request.
+    /// Decides a request to import or purge a ledger (a task's record of which days, weeks or months are done), or to
+    /// resolve a period in a retired ledger. `None` for any other request. A refused request is an error.
+    ///
+    /// A ledger is retired when its task is deleted or loses its `period` setting.
     pub(super) fn decide_ledger_request(
         &self,
         state: Option<&TaskState>,
@@ -39,7 +41,8 @@ impl<V: View> Decider<'_, V> {
             _ => return Ok(None),
         };
 
-        let op = action.on(self.key, self.stamp());
+        let request_key_and_time = self.stamp();
+        let op = action.on(self.key, request_key_and_time);
         let response = state.map(|state| written(state.revision));
         Ok(response.map(|response| Decision::Propose(op, response)))
     }
@@ -82,11 +85,12 @@ impl<V: View> Decider<'_, V> {
 /// The labels of the periods on which the ledgers disagree: keeping `stored` would repeat work that `imported` has closed,
 /// or drop work that it has not.
 ///
-/// Periods are numbered consecutively. A ledger covers those from `first` on, and its due times have reached those
-/// before `next`.
+/// Periods are numbered consecutively. A ledger begins at the period `first`, and `next` is the first that has not come
+/// due. A period is unopened at first, then open, and closed once it has succeeded or was resolved.
 fn conflicts(stored: &PeriodLedger, imported: &PeriodLedger) -> Vec<String> {
     // Check every period that `imported` records, and any gap between those and the start of `stored`.
     let end_index = imported.recorded_indexes().end.max(stored.first);
+    let is_rerun_requested = |index| stored.latest_run(index).round != 0;
 
     let mut labels = Vec::new();
     for index in imported.first..end_index {
@@ -94,8 +98,8 @@ fn conflicts(stored: &PeriodLedger, imported: &PeriodLedger) -> Vec<String> {
             // `imported` has yet to run this period, but `stored` begins after it.
             (imported.next..stored.first).contains(&index)
         } else if imported.is_closed(index) {
-            // The period is done, but `stored` would run it although nobody has asked for a rerun.
-            !stored.is_closed(index) && stored.latest_run(index).round == 0
+            // The period is done, but `stored` would run it again unasked.
+            !stored.is_closed(index) && !is_rerun_requested(index)
         } else {
             // The period is unfinished, but `stored` does not know of it.
             index < stored.first || stored.mark(index) == Mark::Unopened

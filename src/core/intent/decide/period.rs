@@ -14,6 +14,15 @@ use xcron_schedule::Day;
 use xcron_types::json::must_be;
 use xcron_types::limits::PERIOD_FIRST_DAYS_MAX;
 
+/// How a write changes a task's `period` setting.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PeriodChange {
+    /// The task is new, or had no `period`.
+    Added,
+    /// The task had `period` already. `had_first` tells whether that included `period.first`.
+    Edited { had_first: bool },
+}
+
 impl<V: View> Decider<'_, V> {
     /// Decides a request about the periods of a task, such as a run, a retry or a resolve.
     pub(super) fn decide_period_request(&self, state: &TaskState) -> Decided<V> {
@@ -48,6 +57,8 @@ impl<V: View> Decider<'_, V> {
         stored: Option<&TaskState>,
     ) -> Result<(), Undecided<V::Error>> {
         let intent = self.intent_without_options();
+
+        // This also finds the retired ledger of a task that was deleted or has lost its `period`.
         let ledger = stored.and_then(TaskState::any_ledger);
         let may_set_period = intent.period().is_some() || matches!(intent, Intent::Patch(..));
         if ledger.is_none() && !may_set_period {
@@ -64,12 +75,14 @@ impl<V: View> Decider<'_, V> {
         }
 
         let Some((mut task, mut rule)) = task_with_period(op) else {
+            // `op` deletes the task, stores a definition without `period`, or leaves the definition alone.
             return match state_with_period {
-                Some(state) => self.prepare_retiring(op, state),
+                Some(state) => self.prepare_if_retiring_ledger(op, state),
                 None => Ok(()),
             };
         };
 
+        // A change of unit, as from days to weeks, passes only if the old ledger can be discarded.
         if let Some(ledger) = ledger
             && ledger.unit != rule.unit
         {
@@ -97,7 +110,9 @@ impl<V: View> Decider<'_, V> {
         self.import_ledger(imported, stored).map(drop)
     }
 
-    /// The empty ledger (record of finished periods) that tells a task with the new period `rule` where to start.
+    /// Builds the empty ledger (record of finished periods) that tells a task at which period to start. `rule` is the
+    /// task's new `period` setting.
+    ///
     /// `None` if the ledger in the `stored` state simply continues. Fails if an existing task cannot get `period` now.
     fn initial_ledger_if_needed(
         &self,
@@ -108,20 +123,24 @@ impl<V: View> Decider<'_, V> {
         let reusable_ledger = stored
             .and_then(TaskState::any_ledger)
             .filter(|ledger| ledger.unit == rule.unit);
-        let existing = stored.filter(|state| state.life != Life::Deleted);
 
-        // The write adds `period` to a task that had none.
-        if let Some(state) = existing
-            && state.ledger.is_none()
-        {
-            let knows_first = rule.first.is_some() || reusable_ledger.is_some();
-            self.check_adding(state, knows_first)?;
-        }
+        let change = match stored.filter(|state| state.life != Life::Deleted) {
+            None => PeriodChange::Added,
+            Some(task_without_period) if task_without_period.ledger.is_none() => {
+                let knows_first_period = rule.first.is_some() || reusable_ledger.is_some();
+                self.check_can_add_period(task_without_period, knows_first_period)?;
+                PeriodChange::Added
+            }
+            Some(state) => {
+                let old_rule = self.task(state)?.definition.period;
+                let had_first = old_rule.is_some_and(|old| old.first.is_some());
+                PeriodChange::Edited { had_first }
+            }
+        };
 
-        // Building the ledger validates `period.first`, the first period to run. Do so only if that setting takes
-        // effect, so that a stored definition does not become invalid as it ages.
-        let state_with_period = existing.filter(|state| state.ledger.is_some());
-        if self.first_takes_effect(rule, reusable_ledger, state_with_period)? {
+        // Building a ledger rejects a `period.first` that is too long ago. Build none for a ledger that continues, so
+        // that a stored definition does not become invalid as it ages.
+        if reusable_ledger.is_none_or(|ledger| moves_ledger_start(rule, ledger, change)) {
             self.initial_ledger(task.clone())
         } else {
             Ok(None)
@@ -141,37 +160,12 @@ impl<V: View> Decider<'_, V> {
         Err(Rejection::PeriodConflict(message.to_owned()).into())
     }
 
-    /// Whether `period.first` of the new `rule` decides at which period the task's ledger (its record of finished
-    /// periods) starts. If not, the stored `ledger` continues unchanged. `state_with_period` is the task's state if the
-    /// task has `period` already.
-    fn first_takes_effect(
-        &self,
-        rule: &PeriodRule,
-        ledger: Option<&PeriodLedger>,
-        state_with_period: Option<&TaskState>,
-    ) -> Result<bool, Undecided<V::Error>> {
-        let old_first = match state_with_period {
-            Some(state) => self.task(state)?.definition.period.and_then(|old| old.first),
-            None => None,
-        };
-        let Some(ledger) = ledger else { return Ok(true) };
-        let is_left_from_earlier = state_with_period.is_none();
-
-        Ok(match rule.first {
-            // A ledger that records nothing yet follows every change of `first`, including its removal.
-            Some(first) if ledger.is_unused() => first != ledger.first,
-            None => ledger.is_unused() && old_first.is_some(),
-            // A ledger that is left from a deleted task or a removed `period` can only skip ahead.
-            Some(first) => is_left_from_earlier && first > ledger.next,
-        })
-    }
-
-    /// Checks a delete, or an edit that removes `period`. Either retires the task's ledger: this record of its periods
-    /// is kept, but starts no more runs.
+    /// Checks a delete, or an edit that removes `period`, and ignores other operations. Those two retire the task's
+    /// ledger: this record of its periods is kept, but starts no more runs.
     ///
     /// If the ledger must be brought up to date first, replaces `op` with that update. The leader decides the client's
     /// request again once the update is applied.
-    fn prepare_retiring(&self, op: &mut Op<'_>, state: &TaskState) -> Result<(), Undecided<V::Error>> {
+    fn prepare_if_retiring_ledger(&self, op: &mut Op<'_>, state: &TaskState) -> Result<(), Undecided<V::Error>> {
         let new_definition = op.task();
         let is_edit = new_definition.is_some();
         let is_delete = matches!(
@@ -192,6 +186,8 @@ impl<V: View> Decider<'_, V> {
             return Err(conflict("the job of a period is running: wait for it, or cancel its run").into());
         }
 
+        // A retired ledger has no schedule, so it must first record the periods that have come due. After a restore
+        // from a backup, it must also mark those that the old cluster may have run.
         let latest_restore = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
         if keeps_ledgers
             && let Some(update) = due::before_retiring(&self.task(state)?, state, latest_restore, self.at.now_ms)
@@ -201,10 +197,12 @@ impl<V: View> Decider<'_, V> {
         Ok(())
     }
 
-    /// Checks that `period` can be added to an existing task. `knows_first` means that `period.first` or a period
-    /// ledger kept from the task's past says which periods are already done.
-    fn check_adding(&self, old: &TaskState, knows_first: bool) -> Result<(), Rejection> {
-        let has_run = old.counts.total() > old.counts.cancelled || old.manual_fires > 0;
+    /// Checks that an existing task can get the `period` setting, with which it runs once for each day, week or month.
+    /// `knows_first` means that the first period to run is known, from `period.first` or from the task's earlier
+    /// records.
+    fn check_can_add_period(&self, old: &TaskState, knows_first: bool) -> Result<(), Rejection> {
+        let scheduled_outcomes = &old.counts;
+        let has_run = scheduled_outcomes.total() > scheduled_outcomes.cancelled || old.manual_fires > 0;
         if has_run && !knows_first {
             let message =
                 "`period.first` is required, because this task has run: name the first period that it has not done";
@@ -216,7 +214,8 @@ impl<V: View> Decider<'_, V> {
             return Err(Rejection::PeriodConflict(message.to_owned()));
         }
 
-        // A run that is about to start could be sent before this edit is committed.
+        // A run that is about to start could be sent before this edit is committed, so the task counts as sending
+        // (firing) already.
         let is_about_to_start = old.next_start_ms().is_some_and(|start_ms| self.is_imminent(start_ms));
         if is_about_to_start && old.pause.is_none() {
             return Err(Rejection::Firing);
@@ -256,4 +255,17 @@ fn task_with_period(op: &Op<'_>) -> Option<(Task, Box<PeriodRule>)> {
     let task = stored::decode_task(op.task()?).expect("a release reads what it writes");
     let rule = task.definition.period.clone()?;
     Some((task, rule))
+}
+
+/// Whether the new `period.first` in `rule` changes the period at which the stored `ledger` starts or continues.
+fn moves_ledger_start(rule: &PeriodRule, ledger: &PeriodLedger, change: PeriodChange) -> bool {
+    let next_due_period = ledger.next;
+
+    match rule.first {
+        // A ledger that records nothing yet follows every change of `first`, including its removal.
+        Some(wanted_start) if ledger.is_unused() => wanted_start != ledger.first,
+        None => ledger.is_unused() && matches!(change, PeriodChange::Edited { had_first: true }),
+        // A ledger that is left from a deleted task or a removed `period` can only skip ahead.
+        Some(wanted_start) => change == PeriodChange::Added && wanted_start > next_due_period,
+    }
 }

@@ -45,42 +45,48 @@ impl<V: View> Decider<'_, V> {
             return Ok(false);
         }
 
-        let (Some(new_table), Ok(Some(old_table))) = (self.timetable(new, old)?, old.timetable()) else {
+        let (Some(new_table), Ok(Some(old_table))) = (self.timetable_after_edit(new, old)?, old.timetable()) else {
             return Ok(false);
         };
         if new_table == old_table {
             return Ok(true);
         }
 
-        // A mere rewording must not restart the count towards `max_runs`, as a new schedule does. A task with that
-        // limit is therefore also compared by its next due times.
+        // Different timetables can still give the same due times. That matters with `max_runs`, whose count a new
+        // schedule restarts, so such a task is also compared by its next due times.
         let next_dues = |table| dues_after(table, self.at.now_ms).take(DUES_COMPARED);
         Ok(bounds.runs_max != 0 && next_dues(&new_table).eq(next_dues(&old_table)))
     }
 
-    /// Whether this edit must go through [`Self::change_schedule`], which keeps or cancels each unfinished run. A
-    /// one-shot task that gets a different due time starts afresh instead.
+    /// Whether this edit must go through [`Self::change_schedule`], which keeps or cancels each unfinished run.
     pub(super) fn needs_decision_on_runs(
         &self,
         old: &Task,
-        due_ms: u64,
+        new_due_ms: u64,
         is_same_schedule: bool,
         state: &TaskState,
     ) -> Result<bool, Undecided<V::Error>> {
-        let is_due_time_open =
-            state.next_due_ms == Some(due_ms) || state.live.iter().any(|live| live.fire == FireKey::scheduled(due_ms));
         let affects_runs = if old.definition.schedule.is_periodic() {
-            !is_same_schedule || self.open_runs() == Some(OpenRuns::Cancel)
+            !is_same_schedule || self.requested_keep_or_cancel() == Some(OpenRuns::Cancel)
         } else {
-            !is_same_schedule && is_due_time_open
+            // A one-shot task with another due time simply starts afresh. But a new schedule may begin at the very time
+            // of the pending run, which must then not be sent twice.
+            !is_same_schedule && has_pending_run_at(state, new_due_ms)
         };
+        if !affects_runs {
+            return Ok(false);
+        }
 
-        // Release 0.2.0 cannot apply that operation. A group starts tracking once all its replicas are newer.
-        Ok(affects_runs && self.is_tracking()?)
+        // Release 0.2.0 cannot apply the operation that `change_schedule` proposes.
+        let replicas_are_newer_than_0_2 = self.is_tracking()?;
+        Ok(replicas_are_newer_than_0_2)
     }
 
     /// Decides an edit of the schedule: which runs are cancelled, what is due next, and which warnings to return.
     /// `new_first_ms` is the new schedule's first due time.
+    ///
+    /// An edit that keeps the schedule (`is_same_schedule`) comes here if the client asks to cancel the unfinished
+    /// runs.
     pub(super) fn change_schedule(
         &self,
         old: Task,
@@ -90,27 +96,14 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
     ) -> Decided<V> {
         let after_pause = self.skip_paused_due_times(&old, state)?;
+        let edit = self.schedule_edit(&old, definition, new_first_ms, &after_pause)?;
 
-        let was_periodic = old.definition.schedule.is_periodic();
-        let edit = ScheduleEdit {
-            old_timetable: old.timetable().ok().flatten(),
-            new_timetable: self.timetable(definition, &old)?,
-            new_first_ms,
-            state: &after_pause.state,
-            old_next_ms: after_pause.next_due_ms,
-            moved_from_ms: after_pause.moved_from_ms,
-            keep_or_cancel: if was_periodic { self.open_runs() } else { None },
-            has_jobs: old.definition.callback.completion().is_some(),
-            has_fixed_delay: definition.schedule.is_fixed_delay() || old.definition.schedule.is_fixed_delay(),
-            timezone: definition.timezone().or(old.definition.timezone()),
-            now_ms: self.at.now_ms,
-        };
+        let runs_towards_max = if is_same_schedule { state.begun } else { 0 };
+        let (old_due_treatment, new_due_ms) = edit.next_due(runs_towards_max).ok_or(Rejection::Finished)?;
 
-        let runs_begun = if is_same_schedule { state.begun } else { 0 };
-        let (next, due_ms) = edit.next_due(runs_begun).ok_or(Rejection::Finished)?;
-
-        // If the old next due time has already come, the edit turns it into a run, which it may also cancel.
-        let queued_ms = match next {
+        // The edit turns old due times that have come into runs, which it may also cancel: the next one, and one that
+        // came just before a pause.
+        let queued_ms = match old_due_treatment {
             NextDue::QueueRun { .. } => after_pause.next_due_ms,
             _ => None,
         };
@@ -118,23 +111,56 @@ impl<V: View> Decider<'_, V> {
 
         let notes = [
             edit.warn_of_cancelled_runs(&cancelled),
-            edit.warn_of_second_run(due_ms, queued_ms)
+            edit.warn_of_second_run(new_due_ms, queued_ms)
                 .map(|note| with_advice(note, definition)),
-            edit.warn_of_dropped_run(next, due_ms)
+            edit.warn_of_dropped_run(old_due_treatment, new_due_ms)
                 .map(|note| with_advice(note, definition)),
         ];
         let change = ScheduleChange {
             jitter_ms: self.delay_ms(definition),
-            next,
+            next: old_due_treatment,
             cancelled,
-            resets_runs: !is_same_schedule,
+            resets_run_count: !is_same_schedule,
             notes: notes.into_iter().flatten().collect(),
         };
 
-        let replace = self.replacement(old, definition, (due_ms, Some(Seen::of(state))), state)?;
+        // The operation is valid only while the old schedule stands where it does now.
+        let expected_position = Some(Seen::of(state));
+        let replace = self.replacement(old, definition, (new_due_ms, expected_position), state)?;
         let response = written(replace.revision);
         let op = Op::ChangeSchedule(replace, Box::new(change));
         Ok(Decision::Propose(op, response))
+    }
+
+    /// Collects the facts about the `old` task and its `new` definition that decide what becomes of its runs.
+    /// `after_pause` is where the task stands once the due times that have passed during a pause are skipped.
+    fn schedule_edit<'e>(
+        &self,
+        old: &'e Task,
+        new: &'e Definition,
+        new_first_ms: u64,
+        after_pause: &'e AfterPause,
+    ) -> Result<ScheduleEdit<'e>, Undecided<V::Error>> {
+        // A client can choose to keep or cancel the unfinished runs only for a recurring task.
+        let keep_or_cancel = if old.definition.schedule.is_periodic() {
+            self.requested_keep_or_cancel()
+        } else {
+            None
+        };
+
+        Ok(ScheduleEdit {
+            old_timetable: old.timetable().ok().flatten(),
+            new_timetable: self.timetable_after_edit(new, old)?,
+            new_first_ms,
+            state: &after_pause.state,
+            old_next_ms: after_pause.next_due_ms,
+            moved_from_ms: after_pause.moved_from_ms,
+            keep_or_cancel,
+            has_jobs: old.definition.callback.completion().is_some(),
+            has_fixed_delay: new.schedule.is_fixed_delay() || old.definition.schedule.is_fixed_delay(),
+            timezone: new.timezone().or(old.definition.timezone()),
+            now_ms: self.at.now_ms,
+        })
     }
 
     /// Computes where the task stands once the due times that have passed during a pause are skipped.
@@ -145,24 +171,27 @@ impl<V: View> Decider<'_, V> {
             moved_from_ms: state.moved_from_ms,
             due_before_pause_ms: None,
         };
-        let Some(skipped) = self.passed(task, state)? else {
+        let passed_during_pause = self.passed(task, state)?;
+        let Some(skipped) = passed_during_pause else {
             return Ok(after_pause);
         };
 
         // If a run was brought forward and then skipped by the pause, its original due time must not run either.
+        // `moved_from_ms` is that time, or 0 if the run was not moved.
         let original_ms = std::mem::take(&mut after_pause.moved_from_ms);
         if original_ms > self.at.now_ms {
             let tracking = &mut after_pause.state.tracking;
             tracking.edit(|tracked| tracked.spent_due_times.push(original_ms));
         }
 
+        // A due time that came before the pause began is not skipped, and still gets its run.
         after_pause.due_before_pause_ms = state.next_due_ms.filter(|due_ms| *due_ms < skipped.from_ms);
         after_pause.next_due_ms = skipped.next_due_ms;
         Ok(after_pause)
     }
 
     /// The client's choice whether this edit keeps or cancels the task's unfinished runs, if it has made one.
-    fn open_runs(&self) -> Option<OpenRuns> {
+    fn requested_keep_or_cancel(&self) -> Option<OpenRuns> {
         if let Intent::WithOpenRuns(_, choice) = self.request.intent {
             Some(choice)
         } else {
@@ -175,7 +204,12 @@ impl<V: View> Decider<'_, V> {
         self.request.intent.bare()
     }
 
-    fn timetable(&self, definition: &Definition, old: &Task) -> Result<Option<Timetable>, Undecided<V::Error>> {
+    /// The timetable that the task `old` has with its new `definition`. Intervals may count from the task's creation.
+    fn timetable_after_edit(
+        &self,
+        definition: &Definition,
+        old: &Task,
+    ) -> Result<Option<Timetable>, Undecided<V::Error>> {
         let timetable = self.with_calendar(definition)?.timetable(self.seed(), old.created_ms);
         Ok(timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?)
     }
@@ -249,15 +283,14 @@ impl ScheduleEdit<'_> {
             return choice == OpenRuns::Keep;
         }
 
-        // A long job may finish. With a fixed delay, there are no due times by which to judge the run.
-        if live.is_running() || self.may_be_starting_job(live) || self.has_fixed_delay {
+        // A long job may finish.
+        if live.is_running() || self.may_be_starting_job(live) {
             return true;
         }
 
-        // Only the kind of run matters here, so any revision will do.
-        let run = live.fire.run(0);
-        let is_from_schedule = run.is_scheduled() || run.is_backfill();
-        !is_from_schedule || self.keeps_due_time(live.fire.due_ms)
+        // A run that stands for a due time survives if the new schedule keeps that time. Other runs cannot be judged
+        // like this, and neither can those of a fixed delay, which has no set times.
+        self.has_fixed_delay || !stands_for_due_time(live.fire) || self.keeps_due_time(live.fire.due_ms)
     }
 
     /// Whether a receiver may have accepted this run as a long job, although that is not recorded yet.
@@ -275,25 +308,26 @@ impl ScheduleEdit<'_> {
             return Some((NextDue::DropSilently, self.first_unspent()?));
         };
         if self.has_fixed_delay && self.state.first_in_line().is_some() {
-            // With a fixed delay, each run schedules the next. This due time waits behind an unfinished run, so nothing
-            // was sent for it, and making it a run would start a second sequence of runs.
+            // An unfinished run is first in line, so nothing was sent for the due time behind it. With a fixed delay,
+            // each run schedules the next, and making that due time a run would start a second sequence of runs.
             return Some((NextDue::DropSilently, self.first_unspent()?));
         }
 
         let is_due = old_next_ms <= self.now_ms;
-        let is_moved_by_client = self.moved_from_ms != 0;
-        let is_cancelled_by_client = is_due && self.keep_or_cancel == Some(OpenRuns::Cancel);
         let fits_new_schedule = self.fits_new_schedule(old_next_ms);
-        let first_due_ms = if is_cancelled_by_client {
-            self.first_due_after_cancelling(old_next_ms, fits_new_schedule, runs_begun)
-        } else {
-            self.first_unspent()
-        };
+
+        // The client cancels the unfinished runs. Queue the due run, so that the caller cancels it with the others.
+        if is_due && self.keep_or_cancel == Some(OpenRuns::Cancel) {
+            let first_due_ms = self.first_due_after_cancelling(old_next_ms, fits_new_schedule, runs_begun);
+            return Some((self.queue_due_run(old_next_ms, first_due_ms), first_due_ms?));
+        }
 
         // A run that is due or was moved stays next if it fits, even if the new schedule would begin with another time.
+        let first_due_ms = self.first_unspent();
+        let is_moved_by_client = self.moved_from_ms != 0;
         let stays_next = first_due_ms == Some(old_next_ms) || (fits_new_schedule && (is_due || is_moved_by_client));
-        if stays_next && !is_cancelled_by_client {
-            let following_ms = self.unspent_after(self.covered_until_ms(old_next_ms), runs_begun + 1);
+        if stays_next {
+            let following_ms = self.unspent_after(self.later_of_due_and_original_ms(old_next_ms), runs_begun + 1);
             return Some((NextDue::Keep { following_ms }, old_next_ms));
         }
 
@@ -320,13 +354,13 @@ impl ScheduleEdit<'_> {
 
     /// The time after which the schedule continues once the run at `due_ms` is done. For a run that a client has
     /// brought forward, that is its original due time.
-    fn covered_until_ms(&self, due_ms: u64) -> u64 {
+    fn later_of_due_and_original_ms(&self, due_ms: u64) -> u64 {
         due_ms.max(self.moved_from_ms)
     }
 
     /// The new schedule's first due time that does not bring back the run that the client cancels with this edit.
     fn first_due_after_cancelling(&self, cancelled_ms: u64, fits_new_schedule: bool, runs_begun: u64) -> Option<u64> {
-        if self.new_first_ms > self.covered_until_ms(cancelled_ms) {
+        if self.new_first_ms > self.later_of_due_and_original_ms(cancelled_ms) {
             return self.first_unspent();
         }
 
@@ -406,13 +440,16 @@ impl ScheduleEdit<'_> {
     /// time that this edit turns into a run.
     fn warn_of_second_run(&self, due_ms: u64, queued_ms: Option<u64>) -> Option<String> {
         // Also get the last due time from the old schedule, because newer outcomes may have evicted its outcome.
+        let was_ever_due = self.state.dues_past > 0;
         let last_scheduled_ms = match &self.old_timetable {
-            Some(old) if self.state.dues_past > 0 => old.previous(self.now_ms + 1),
+            Some(old) if was_ever_due => old.previous(self.now_ms + 1),
             _ => None,
         };
         let previous_ms = self.state.latest_due_ms().max(queued_ms).max(last_scheduled_ms);
+
+        // If a client has brought the next run forward, the schedule continues after that run's original time.
         let following_ms = match &self.new_timetable {
-            Some(new) if due_ms != TaskState::NO_DUE => new.next_after(self.covered_until_ms(due_ms)),
+            Some(new) if due_ms != TaskState::NO_DUE => new.next_after(self.later_of_due_and_original_ms(due_ms)),
             _ => None,
         };
 
@@ -474,6 +511,18 @@ fn with_advice(note: String, definition: &Definition) -> String {
     } else {
         note
     }
+}
+
+/// Whether this is a scheduled run, a backfill, or a manual retry of one of those.
+fn stands_for_due_time(fire: FireKey) -> bool {
+    let any_revision = 0;
+    let original_run = fire.run(any_revision);
+    original_run.is_scheduled() || original_run.is_backfill()
+}
+
+/// Whether `due_ms` is the task's next due time, or that of an unfinished scheduled run.
+fn has_pending_run_at(state: &TaskState, due_ms: u64) -> bool {
+    state.next_due_ms == Some(due_ms) || state.live.iter().any(|live| live.fire == FireKey::scheduled(due_ms))
 }
 
 fn dues_after(table: &Timetable, after_ms: u64) -> impl Iterator<Item = u64> {

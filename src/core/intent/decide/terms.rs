@@ -18,7 +18,7 @@ impl<V: View> Decider<'_, V> {
     /// that time first.
     ///
     /// Applying that operation replies `Changed`, so the leader discards the response and decides the write again.
-    pub(super) fn catch_up(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
+    pub(super) fn decide_calendar_update(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
         let ignores_due_time = matches!(
             self.request.intent,
             Intent::Create(_)
@@ -39,17 +39,19 @@ impl<V: View> Decider<'_, V> {
         let Ok(Some(timetable)) = task.timetable() else {
             return Ok(None);
         };
-        let Some(since_ms) = timetable.business().map(|business| business.calendar.since_ms) else {
+        let Some(business_days) = timetable.business() else {
             return Ok(None);
         };
 
-        // Remember which version of the calendar this decision has read, so that apply can detect a later change.
+        // Remember which version of the calendar was read, so that the operation is refused if the calendar changes
+        // before it is applied. A version is identified by the time since which it has been in force.
         let seen = SeenCalendar {
             id: calendar_id,
-            since_ms,
+            since_ms: business_days.calendar.since_ms,
         };
         self.calendar.set(Some(seen));
 
+        // The new calendar may leave the task without a due time. It then finishes, and expires at this time.
         let expire_ms = self.finished_expire_ms(&task, state);
         let Some(update) = catch_up(self.key, &timetable, state, expire_ms) else {
             return Ok(None);
@@ -63,6 +65,9 @@ impl<V: View> Decider<'_, V> {
 
     /// Returns the definition with the dates of the calendar that it names loaded into its `attached` field. A deleted
     /// calendar is accepted only for a task that already uses it.
+    ///
+    /// Also notes the calendar's version in `self.calendar`, so that the client's write is not applied if the calendar
+    /// changes before the write is committed.
     pub(super) fn with_calendar<'d>(
         &self,
         definition: &'d Definition,
@@ -72,7 +77,7 @@ impl<V: View> Decider<'_, V> {
         };
         let id = CalendarId::of(self.request.id.namespace(), &used.name);
 
-        // A decision on an existing task begins by reading that task's calendar. So a deleted calendar that was read
+        // A write to an existing task begins by reading that task's calendar. So a deleted calendar that was read
         // before is one that the task already uses.
         let was_read_before = self.calendar.get().is_some_and(|seen| seen.id == id);
 
@@ -81,7 +86,7 @@ impl<V: View> Decider<'_, V> {
             _ => return Err(Rejection::UnknownCalendar(used.name.clone()).into()),
         };
 
-        // Remember the first version that this decision has read, so that apply can detect a change since then.
+        // The first read counts. A version is identified by the time since which it has been in force.
         if !was_read_before {
             let since_ms = calendar.since_ms;
             self.calendar.set(Some(SeenCalendar { id, since_ms }));
@@ -132,7 +137,7 @@ impl<V: View> Decider<'_, V> {
             return decision;
         };
 
-        let calendar = if sets_next_due_time(&op) {
+        let calendar_version = if sets_next_due_time(&op) {
             self.calendar.get()
         } else {
             None
@@ -141,16 +146,18 @@ impl<V: View> Decider<'_, V> {
             Some(initial) if response.is_new => Some((initial.clone(), self.received_ms)),
             _ => None,
         };
-        if calendar.is_none() && initial_state.is_none() {
+        if calendar_version.is_none() && initial_state.is_none() {
             return Decision::Propose(op, response);
         }
 
-        let terms = Terms {
+        // Applying the wrapper checks the calendar version, applies `op`, and gives a new task its initial state.
+        let extras = Terms {
             key: self.key,
-            calendar,
+            calendar: calendar_version,
             outset: initial_state,
         };
-        Decision::Propose(Op::With(Box::new(terms), Box::new(op)), response)
+        let wrapped_op = Op::With(Box::new(extras), Box::new(op));
+        Decision::Propose(wrapped_op, response)
     }
 }
 

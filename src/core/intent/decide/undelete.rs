@@ -35,10 +35,10 @@ impl<V: View> Decider<'_, V> {
         }
 
         let now_ms = self.at.now_ms;
-        let exported: InitialState = definition.outset.as_deref().cloned().unwrap_or_default();
+        let exported = exported_progress(definition);
         let mut task = Task {
             id: self.request.id.clone(),
-            // Masked secrets (`***`) are rejected, because the delete has discarded their values.
+            // Fails on a hidden secret (`***`), because there is no old definition to take its value from.
             definition: without_hidden(definition, None)?.into_owned(),
             created_ms: exported.created_ms.unwrap_or(now_ms).min(now_ms),
             revision: checked.revision.saturating_add(1),
@@ -78,6 +78,8 @@ impl<V: View> Decider<'_, V> {
             stamp: self.stamp(),
             expire_ms: self.undeleted_expire_ms(&task.definition),
         })));
+
+        // With no ledger (record of finished periods) to continue, a task with `period` needs an initial one.
         if !has_ledger {
             self.reconcile_with_ledger(&mut op, tombstone)?;
         }
@@ -106,7 +108,7 @@ fn assumed_tombstone(
     task: &Task,
     timetable: Option<&Timetable>,
     exported: &InitialState,
-    request: CheckedDelete,
+    delete_to_undo: CheckedDelete,
     now_ms: u64,
 ) -> TaskState {
     // An export has no next due time for a one-shot task whose only run had begun. That run was due by now.
@@ -115,11 +117,13 @@ fn assumed_tombstone(
         Schedule::After { after_ms } => Some(task.created_ms.saturating_add(after_ms).min(now_ms)),
         _ => None,
     };
-    let next_due_ms = request.exported_due_ms.or(begun_one_shot_ms);
+    let next_due_ms = delete_to_undo.exported_due_ms.or(begun_one_shot_ms);
 
+    // Planning never looks at the callback's target.
     let mut state = TaskState::new(TaskState::NO_DUE, Target::default());
-    state.revision = request.revision;
-    state.begun = exported.runs.into();
+    state.revision = delete_to_undo.revision;
+    let runs_towards_max = u64::from(exported.runs);
+    state.begun = runs_towards_max;
 
     // `is_touched` means that a client has moved the next run. That must be so if the run is in the future, but not at
     // the schedule's next time.
@@ -135,6 +139,29 @@ fn assumed_tombstone(
         state.dues_past = 1;
     }
     state
+}
+
+/// The creation time, run count, last success and pause that an export has added to the definition.
+fn exported_progress(definition: &Definition) -> InitialState {
+    definition.outset.as_deref().cloned().unwrap_or_default()
+}
+
+/// Builds the outcome of `count` due times from `first_due_ms` on, which passed while the task was deleted.
+fn missed_outcome(state: &TaskState, first_due_ms: u64, count: u64, policy: MisfirePolicy, now_ms: u64) -> Outcome {
+    // The policy `all` wants every run, so the missed ones become a failure that a person sees and can backfill.
+    let (verdict, reason) = match policy {
+        MisfirePolicy::All => (Verdict::Failed, Reason::Missed),
+        _ => (Verdict::Skipped, Reason::Misfire),
+    };
+
+    let attempts = 0;
+    let defaults = failure(state, FireKey::scheduled(first_due_ms), attempts, (now_ms, reason));
+    Outcome {
+        count,
+        verdict,
+        is_sent: false,
+        ..defaults
+    }
 }
 
 /// Computes the state with which an undeleted task continues, by advancing a copy of its tombstone from the delete to
@@ -154,11 +181,10 @@ impl ContinuationPlanner<'_> {
     /// `self.state` begins as the tombstone, the state that the delete left behind. `exported` is the task's progress
     /// in the backup from which `definition` comes.
     fn plan(mut self, definition: &Definition, exported: InitialState) -> Continuation {
-        // Put back what the delete cleared.
-        let cleared = cleared_state(&self.state);
-        self.state.pause = cleared.pause;
-        self.state.tracking = cleared.tracking;
-        self.resume_runs(cleared.runs, definition);
+        let before_delete = cleared_state(&self.state);
+        self.state.pause = before_delete.pause;
+        self.state.tracking = before_delete.tracking;
+        self.resume_runs(before_delete.runs, definition);
 
         if self.state.lifecycle.saved_for_undelete().is_none() {
             // The delete has saved no pause, so use the backup's.
@@ -176,6 +202,7 @@ impl ContinuationPlanner<'_> {
         Continuation {
             next_due_ms: self.state.next_due_ms,
             moved_from_ms: is_moved_by_client.then_some(self.state.moved_from_ms),
+            // How many due times the task has behind it, and how many runs count towards `max_runs`.
             dues_past: self.state.dues_past,
             begun: self.state.begun,
             last_success_ms: exported.last_success_ms,
@@ -193,8 +220,11 @@ impl ContinuationPlanner<'_> {
         }
     }
 
-    /// Undoes the effect of a delete on the runs that it has `cancelled`. The last scheduled one gives the task its
-    /// next due time back. The others were unfinished at the delete, and are recorded as in doubt (possibly sent).
+    /// Restores a task's runs when a user undoes its delete.
+    ///
+    /// The delete has recorded a `cancelled` outcome for each unfinished run, and a last one for the schedule's next
+    /// due time. A request may have been in flight at that moment. Such a run is not repeated, but recorded as in doubt
+    /// (possibly sent), for a person to check.
     fn resume_runs(&mut self, mut cancelled: Vec<Outcome>, definition: &Definition) {
         let is_scheduled = |run: &Outcome| run.fire.trigger == Trigger::Schedule;
         let next_index = cancelled.iter().rposition(is_scheduled);
@@ -203,20 +233,18 @@ impl ContinuationPlanner<'_> {
         // With a fixed delay, the next run cannot have been sent while an earlier one was unfinished.
         let was_waiting_for_earlier_run = definition.schedule.is_fixed_delay() && cancelled.iter().any(is_scheduled);
 
-        // With `period`, the ledger already records which runs are possibly done.
-        let has_period = definition.period.is_some();
-        if !has_period {
+        // A task with `period` has its own record of which days, weeks or months are possibly done.
+        let must_record_doubt = definition.period.is_none();
+        if must_record_doubt {
             for run in cancelled {
                 let run_count = 1;
                 self.put_in_doubt(run, run_count);
             }
         }
 
-        // The delete counted the next due time as past, which is undone here.
         let Some(next_run) = next_run else { return };
-        self.state.next_due_ms = Some(next_run.fire.due_ms);
-        self.state.dues_past = self.state.dues_past.saturating_sub(1);
-        if !has_period && !was_waiting_for_earlier_run && self.may_have_run(&next_run) {
+        self.rewind_schedule_to(next_run.fire.due_ms);
+        if must_record_doubt && !was_waiting_for_earlier_run && self.may_have_been_sent_before_delete(&next_run) {
             self.advance_past_doubtful_runs(next_run);
         } else {
             // The run stays next, but its date may have become a holiday in the meantime.
@@ -225,8 +253,14 @@ impl ContinuationPlanner<'_> {
         }
     }
 
+    /// Makes the due time that the delete has cancelled the next one again, and no longer counts it as past.
+    fn rewind_schedule_to(&mut self, due_ms: u64) {
+        self.state.next_due_ms = Some(due_ms);
+        self.state.dues_past = self.state.dues_past.saturating_sub(1);
+    }
+
     /// Whether this run, which the delete cancelled, may have been sent before the delete.
-    fn may_have_run(&self, run: &Outcome) -> bool {
+    fn may_have_been_sent_before_delete(&self, run: &Outcome) -> bool {
         let stopped_ms = self.state.pause.as_ref().map_or(run.at_ms, |pause| pause.at_ms);
         let sendable_to_ms = match self.state.lifecycle.fired(self.state.revision) {
             Some(Fired::No) => 0,
@@ -275,36 +309,27 @@ impl ContinuationPlanner<'_> {
         }
     }
 
-    /// Applies the `misfire` policy to the due times that passed while the task was deleted. The dispatcher would
-    /// otherwise treat them as overlaps.
+    /// Records the due times that passed while a recurring task was deleted as skipped or failed, according to its
+    /// `misfire` policy, and moves its schedule past them.
     fn apply_misfire_policy(&mut self, policy: MisfirePolicy) {
         let Some(due_ms) = self.state.next_due_ms else { return };
         if self.timetable.is_none() {
             return;
         }
 
+        let (later_count, latest_ms) = self.dues_after(due_ms, self.now_ms);
+        let passed_count = 1 + later_count;
+
         // The latest missed due time still runs, unless the policy is `skip` and that time is long past.
-        let (count_without_latest, latest_ms) = self.dues_after(due_ms, self.now_ms);
         let jitter_ms = self.state.delay_ms;
         let skips_latest = policy == MisfirePolicy::Skip && latest_ms + jitter_ms + MISFIRE_MS_MIN < self.now_ms;
-        let count = count_without_latest + u64::from(skips_latest);
+        let count = if skips_latest { passed_count } else { passed_count - 1 };
         if count == 0 {
             return;
         }
 
-        // The policy `all` wants every run, so the missed ones become a failure that a person sees and can backfill.
-        let (verdict, reason) = match policy {
-            MisfirePolicy::All => (Verdict::Failed, Reason::Missed),
-            _ => (Verdict::Skipped, Reason::Misfire),
-        };
-        let attempts = 0;
-        let missed = failure(&self.state, FireKey::scheduled(due_ms), attempts, (self.now_ms, reason));
-        self.outcomes.push(Outcome {
-            count,
-            verdict,
-            is_sent: false,
-            ..missed
-        });
+        let missed = missed_outcome(&self.state, due_ms, count, policy, self.now_ms);
+        self.outcomes.push(missed);
 
         // Stopping just short of the latest due time makes it the next one.
         let passed_until_ms = if skips_latest { latest_ms } else { latest_ms - 1 };

@@ -17,7 +17,7 @@ impl Definition {
             bounds,
             callback,
             owner,
-            outset,
+            outset: initial_state,
             period,
             overdue_after_ms,
             retry,
@@ -38,7 +38,7 @@ impl Definition {
             Feature::Periods.used_if(period.is_some()),
             Feature::Overdue.used_if(overdue_after_ms.is_some()),
             Feature::Recovery.used_if(retry.is_some_and(|policy| policy.is_persistent())),
-            Feature::InitialState.used_if(outset.is_some()),
+            Feature::InitialState.used_if(initial_state.is_some()),
         ])
     }
 }
@@ -65,12 +65,14 @@ impl Schedule {
             Self::Manual => Feature::Schedules,
         };
 
-        // `Feature::Schedules` covers the additions to the classic Linux cron syntax of the first release.
+        // `Feature::Schedules` covers the additions to the classic Linux cron syntax of the first release. A line is a
+        // cron expression with its time zone.
         let mut cron_expressions = self.lines().chain(exclude.iter().filter_map(Exclusion::line));
         let has_newer_syntax =
             *dialect != Dialect::Linux || !cron_expressions.all(|(expression, _)| is_classic(expression));
 
-        // A time zone for the whole schedule is newer too, as is `CRON_TZ=` overriding a zone that an exclusion uses.
+        // A time zone for the whole schedule is newer too. So is this mix: `timezone` is Europe/Berlin and applies to
+        // an exclusion, while the main expression overrides it with `CRON_TZ=UTC`.
         let has_newer_timezone = timezone.is_some() || self.overrides_exclusion(bounds);
 
         Feature::newest([
