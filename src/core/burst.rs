@@ -40,15 +40,16 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    /// The time that each run adds to a burst, in nanoseconds, and the limit that is the bottleneck. `None` if the flow
-    /// is paused, or has neither a rate limit nor a measured speed.
+    /// The average time between two runs, in nanoseconds, when a backlog is sent as fast as possible, and the limit
+    /// that is the bottleneck. `None` if the flow is paused, or has neither a rate limit nor a measured speed.
     pub fn run_ns(&self) -> Option<(u64, BurstLimit)> {
         // A paused flow has no pace.
         let pace = self.pace?;
         let nodes = self.nodes.max(1);
         let runs_per_request = u64::from(self.batch_max.max(1));
 
-        // Each limit on requests sets a shortest time between two of them.
+        // Each limit on requests sets a shortest time between two of them. For a concurrency limit, that time is
+        // unknown (`None`) until the target's response time has been measured.
         let rate_ns = pace.rate.map(|rate| rate.interval_us() * 1_000);
         let concurrency_ns = pace.concurrency.and_then(|limit| self.request_gap_ns(limit.into()));
         let quota_rate_ns = self.quota.attempts_per_second.map(|rate| gap_ns(rate.into()));
@@ -109,8 +110,9 @@ pub fn pick(
     capacity: &Capacity,
     language: Language,
 ) -> Option<Burst> {
-    let bottleneck = capacity.run_ns();
-    let sending_ms = |runs: u64| bottleneck.map(|(ns_per_run, _)| runs.saturating_mul(ns_per_run) / 1_000_000);
+    // Both are `None` if the flow is paused, or its speed is unknown.
+    let (ns_per_run, bottleneck) = capacity.run_ns().unzip();
+    let sending_ms = |runs: u64| ns_per_run.map(|ns| runs.saturating_mul(ns) / 1_000_000);
     let end_ms = |start_ms: u64, runs: u64| start_ms.saturating_add(sending_ms(runs).unwrap_or(0));
 
     // Each burst is its start time and its number of runs.
@@ -127,27 +129,24 @@ pub fn pick(
         WhichBurst::Largest => bursts.into_iter().rev().max_by_key(|(_, runs)| *runs)?,
         WhichBurst::Last => bursts.pop()?,
     };
-    let is_due_in_one_second = counted.seconds[&at_ms] == runs;
+    let are_due_in_same_second = counted.seconds[&at_ms] == runs;
     let runs = if counted.is_estimate { rounded(runs) } else { runs };
     let is_paused = capacity.pace.is_none();
-    let limited_by = if is_paused {
-        Some(BurstLimit::Pause)
-    } else {
-        bottleneck.map(|(_, limit)| limit)
-    };
+    let limited_by = if is_paused { Some(BurstLimit::Pause) } else { bottleneck };
 
-    let (namespace, target) = parts_of(flow_key);
+    // A flow is a set of tasks that share rate limits. By default, it is named after their callbacks' target.
+    let (namespace, flow_name) = parts_of(flow_key);
     let mut burst = Burst {
         at: Timestamp::from_millis(at_ms),
         namespace: namespace.to_owned(),
-        target: target.to_owned(),
+        target: flow_name.to_owned(),
         fires: runs,
         estimated: counted.is_estimate,
         ends_at: sending_ms(runs).map(|ms| Timestamp::from_millis(at_ms.saturating_add(ms))),
         limited_by,
         text: String::new(),
     };
-    burst.text = in_words(&burst, is_due_in_one_second, capacity, language);
+    burst.text = in_words(&burst, are_due_in_same_second, capacity, language);
     Some(burst)
 }
 
@@ -158,10 +157,10 @@ fn rounded(number: u64) -> u64 {
 }
 
 /// Describes a burst in two sentences: how many runs are due, and when they will have been sent.
-fn in_words(burst: &Burst, is_due_in_one_second: bool, capacity: &Capacity, language: Language) -> String {
+fn in_words(burst: &Burst, are_due_in_same_second: bool, capacity: &Capacity, language: Language) -> String {
     let format_second = |ms: u64| format!("{}Z", &rfc3339_ms(ms)[..19]);
 
-    let due_template = match (burst.estimated, is_due_in_one_second) {
+    let due_template = match (burst.estimated, are_due_in_same_second) {
         (true, true) => language.t("About {} runs for {} are due at {}."),
         (false, true) => language.t("{} runs for {} are due at {}."),
         (true, false) => language.t("About {} runs for {} are due, the first at {}."),
@@ -195,14 +194,16 @@ fn in_words(burst: &Burst, is_due_in_one_second: bool, capacity: &Capacity, lang
         max => language.t("{}, in batches of {}").with(bottleneck).with(max).into(),
     };
 
-    let run_ns = capacity.run_ns().map_or(0, |(ns, _)| ns);
+    let ns_per_run = capacity.run_ns().map_or(0, |(ns_per_run, _bottleneck)| ns_per_run);
     let end_ms = burst.ends_at.unwrap_or(burst.at).as_millis();
-    let sentence = language
+    let rounded_end = format_second(end_ms.saturating_add(500));
+    language
         .t("{} At {} ({}), they end at {}.")
         .with(due_sentence)
-        .with(rate(run_ns));
-    let rounded_end = format_second(end_ms.saturating_add(500));
-    sentence.with(limit).with(rounded_end).into()
+        .with(rate(ns_per_run))
+        .with(limit)
+        .with(rounded_end)
+        .into()
 }
 
 /// Formats the rate of one run per `run_ns`, such as `90/m`. Uses the shortest time unit that has at least ten runs, or

@@ -52,19 +52,22 @@ pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
     let named_calendar = definition.bounds.calendar.as_ref();
     let calendar = named_calendar.and_then(|used| used.attached.as_ref());
     let period = period_of_run(task, state, fire);
+    let (period_start_ms, period_end_ms) = period.as_ref().map_or((0, 0), |entry| entry.span_ms);
 
     let values = Values {
         task: task.id.id(),
         period: period.as_ref().map(|entry| entry.run.label()).unwrap_or_default(),
-        span_ms: period.as_ref().map_or((0, 0), |entry| entry.span_ms),
+        period_start_ms,
+        period_end_ms,
         run: fire.id(task.id.key(), fixed_inputs.revision).to_string(),
         due_ms: period.map_or(fire.due_ms, |entry| entry.due_ms),
+        // A later run may have succeeded first. The range from `last_success` to `due` must not run backwards.
         last_success_ms: last_success_ms.unwrap_or(start_ms).min(fire.due_ms),
-        clock: timezone_or_utc(definition),
+        timezone: timezone_or_utc(definition),
         calendar: calendar.map(|calendar| calendar.as_of(fixed_inputs.calendar_ms)),
     };
-    rewritten(&definition.callback, |_, context, text| {
-        render_text(text, context, &values)
+    map_texts(&definition.callback, |_field, escaping, text| {
+        render_text(text, escaping, &values)
     })
 }
 
@@ -135,9 +138,9 @@ fn uses(callback: &Callback, test: impl Fn(&Placeholder<'_>) -> bool) -> bool {
     is_used
 }
 
-/// Visits each text that [`rewritten`] would replace.
+/// Visits each text that [`map_texts`] would replace.
 fn for_each_text(callback: &Callback, mut visit: impl FnMut(&str, EscapeContext, &str)) {
-    rewritten(callback, |field, context, text| {
+    map_texts(callback, |field, context, text| {
         visit(field, context, text);
         String::new()
     });
@@ -156,28 +159,30 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
         return Err(Invalid::new(Fault::BadTemplate, message).into());
     }
 
-    let samples = Values {
+    let sample_values = Values {
         task: "",
         run: String::new(),
         due_ms: SAMPLE_MS,
         period: String::new(),
-        span_ms: (SAMPLE_MS, SAMPLE_MS),
+        period_start_ms: SAMPLE_MS,
+        period_end_ms: SAMPLE_MS,
         last_success_ms: SAMPLE_MS,
-        clock: timezone_or_utc(definition),
+        timezone: timezone_or_utc(definition),
         calendar: None,
     };
 
-    let mut placeholder_number = 0;
+    // A callback may have only so many placeholders, and the error names the first that exceeds the limit.
+    let mut count_so_far = 0;
     let mut result = Ok(());
-    for_each_text(callback, |field, context, template| {
+    for_each_text(callback, |field, escaping, template| {
         for piece in pieces(template) {
             let Piece::Placeholder(text, parsed) = piece else {
                 continue;
             };
-            placeholder_number += 1;
+            count_so_far += 1;
 
             let checked = match parsed {
-                Ok(placeholder) => check_placeholder(&placeholder, placeholder_number, context, definition, &samples),
+                Ok(placeholder) => check_placeholder(&placeholder, count_so_far, escaping, definition, &sample_values),
                 Err(message) => Err(PlaceholderError::Malformed(message)),
             };
             // Only the first error is reported.
@@ -189,15 +194,16 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
     result
 }
 
-/// Checks that the task can have this placeholder. `number` is its position in the callback, counted from 1.
+/// Checks that the task can have this placeholder. `number` is its position in the callback, counted from 1. The
+/// placeholder is tried out on `sample_values`, which stand in for those of a real run.
 fn check_placeholder(
     placeholder: &Placeholder<'_>,
     number: usize,
     context: EscapeContext,
     definition: &Definition,
-    samples: &Values<'_>,
+    sample_values: &Values<'_>,
 ) -> Result<(), PlaceholderError> {
-    let sample = placeholder.value(samples).map_err(PlaceholderError::Malformed)?;
+    let sample = placeholder.value(sample_values).map_err(PlaceholderError::Malformed)?;
     if number > PLACEHOLDERS_MAX {
         return Err(PlaceholderError::TooMany);
     }
@@ -212,7 +218,9 @@ fn check_placeholder(
 
     let has_period = definition.period.is_some();
     match placeholder.name {
+        // A run processes the time since `last_success`, so overlapping runs would process some of it twice.
         Name::LastSuccess if definition.overlap == Overlap::Allow => Err(PlaceholderError::ExcludesOverlap),
+        // With `period`, each run has its own range of time already.
         Name::LastSuccess if has_period => Err(PlaceholderError::ExcludesPeriod),
         Name::Period | Name::PeriodStart | Name::PeriodEnd if !has_period => Err(PlaceholderError::NeedsPeriod),
         _ if context == EscapeContext::Header && !sample.is_ascii() => Err(PlaceholderError::NotAscii),
@@ -278,7 +286,7 @@ fn timezone_or_utc(definition: &Definition) -> LocalClock {
 
 /// Copies the callback, passing each text that may contain placeholders through `replace`. `replace` gets the field's
 /// path, the escaping context and the text.
-fn rewritten(callback: &Callback, mut replace: impl FnMut(&str, EscapeContext, &str) -> String) -> Callback {
+fn map_texts(callback: &Callback, mut replace: impl FnMut(&str, EscapeContext, &str) -> String) -> Callback {
     let mut copy = callback.clone();
 
     let (origin, path_and_query) = split_origin(&callback.url);
@@ -344,7 +352,8 @@ impl EscapeContext {
         }
     }
 
-    /// Escapes a placeholder's value, so that it cannot change the structure of the text around it.
+    /// Escapes a placeholder's value, so that it cannot change the structure of the text around it. Control characters
+    /// need no escape, because [`Placeholder::value`] rejects them.
     fn escaped(self, value: &str) -> String {
         let mut escaped = String::with_capacity(value.len());
         for c in value.chars() {

@@ -56,21 +56,22 @@ impl TableSize {
 }
 
 impl Usage {
-    /// Computes the table's size after writing `value` under `key`. Each entry counts as its stored bytes plus its
-    /// `surcharge`.
+    /// Computes the size that a table of the cluster settings (`directory`) has after writing `value` under `key`. Each
+    /// entry counts as its stored bytes plus the `extra_bytes` that are sent with it, such as a rule's hashes.
     fn after<R: Resource>(
         directory: &Directory,
         table_name: &'static str,
         key: &str,
         value: &R,
-        surcharge: fn(&R) -> usize,
+        extra_bytes: fn(&R) -> usize,
     ) -> Self {
         let table = R::table(directory);
         let size = |key: &str, value: &R| {
-            key.len() + surcharge(value) + postcard::to_stdvec(value).map_or(0, |bytes| bytes.len())
+            key.len() + extra_bytes(value) + postcard::to_stdvec(value).map_or(0, |bytes| bytes.len())
         };
         let bytes = size(key, value);
 
+        let (own_namespace, _) = parts_of(key);
         let mut namespace = TableSize { entries: 1, bytes };
         let mut cluster = namespace;
         for (other_key, other) in table {
@@ -80,7 +81,8 @@ impl Usage {
 
             let other_bytes = size(other_key, other);
             cluster.add_entry(other_bytes);
-            if parts_of(other_key).0 == parts_of(key).0 {
+            let (other_namespace, _) = parts_of(other_key);
+            if other_namespace == own_namespace {
                 namespace.add_entry(other_bytes);
             }
         }
@@ -157,8 +159,10 @@ impl Directory {
         rules.filter_map(move |(name, rule)| rule.channels.iter().any(|own| own == channel).then_some(name))
     }
 
-    /// Checks references and size limits for an edit of a channel, a rule or a calendar. Other edits always pass.
+    /// Checks references and size limits for an edit of an alert channel or rule, or of a calendar, which has the same
+    /// limits. Other edits always pass.
     pub fn check_alerting(&self, edit: &Edit) -> Result<(), Conflict> {
+        // An edit may be wrapped in a tag that says who manages the entry (its owner), which plays no part here.
         match edit.without_owner() {
             Edit::RemoveChannel(key) => {
                 if let Some(rule) = self.users_of(key).next() {

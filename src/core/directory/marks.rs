@@ -65,17 +65,18 @@ impl Restored {
         (created_ms < until_ms && (is_once || due_ms < until_ms)).then_some(from_ms)
     }
 
-    /// If the restore forbids sending `attempt`, returns the result to record instead. Runs that a person requested
-    /// after the restore are always sent.
+    /// Returns the result to record in place of sending `attempt`, or `None` if the restore allows sending it.
+    /// `created_ms` is the task's creation time.
     ///
-    /// A restore withholds an at-most-once run that the old cluster may have sent, and fails a run that should have
-    /// started before `fail_before_ms`. `created_ms` is the task's creation time.
+    /// The result is `Withheld` for an at-most-once run that the old cluster may have sent, and `Failed` for a run from
+    /// the backup that should have started before `fail_before_ms`.
     pub fn withholds(&self, created_ms: u64, at_most_once: bool, attempt: &DueAttempt) -> Option<AttemptResult> {
         let fire = attempt.fire;
+        let planned_start_ms = attempt.not_before_ms;
 
-        // The due time of a backfill or redrive is old on purpose, so use the time of its attempt.
+        // A replay (a backfill or manual retry) has an old due time on purpose, so use the time of its attempt.
         let run_ms = if fire.trigger.is_replay() {
-            attempt.not_before_ms
+            planned_start_ms
         } else {
             fire.due_ms
         };
@@ -84,9 +85,18 @@ impl Restored {
             return Some(AttemptResult::Withheld);
         }
 
+        // Tasks that were created after the restore, and runs that a person has requested since, are not from the
+        // backup.
         let restored_ms = self.at_ms;
-        let is_from_backup = created_ms < restored_ms && (fire.trigger.is_scheduled() || run_ms < restored_ms);
-        (is_from_backup && attempt.not_before_ms < self.fail_before_ms).then_some(AttemptResult::Failed)
+        let is_new_task = created_ms >= restored_ms;
+        let is_new_request = !fire.trigger.is_scheduled() && run_ms >= restored_ms;
+        if is_new_task || is_new_request {
+            return None;
+        }
+
+        // Unlike the due time, the planned start allows for jitter and for the backoff before a retry.
+        let is_too_late = planned_start_ms < self.fail_before_ms;
+        is_too_late.then_some(AttemptResult::Failed)
     }
 
     /// Whether the old cluster may have sent the run at `run_ms` between the backup and the restore.
@@ -270,6 +280,7 @@ impl Directory {
     pub fn backup_findings(&self, secrets: &[String], now_ms: u64) -> Vec<ClusterProblem> {
         let mut problems = Vec::new();
 
+        // The continuous backup (`xcron backup follow`, the follower) records its progress and its current problem.
         if let Some(continuous_backup) = self.followed() {
             if continuous_backup.restorable_ms + LAG_MS_MAX < now_ms {
                 let since = rfc3339_ms(continuous_backup.restorable_ms);
@@ -281,8 +292,10 @@ impl Directory {
         }
 
         if let Some(restore) = self.restored() {
-            // Long after the restore, another secret is a deliberate rotation.
-            let is_recent = self.firing_held_ms.is_some() || now_ms < restore.at_ms + SECRET_CHECKED_MS;
+            // A restore is not complete while it keeps runs on hold. Long after it, a secret that differs from the
+            // backup's is a deliberate rotation.
+            let are_runs_on_hold = self.firing_held_ms.is_some();
+            let is_recent = are_runs_on_hold || now_ms < restore.at_ms + SECRET_CHECKED_MS;
             if is_recent && is_other_secret(&restore.secrets, secrets) {
                 let message = OTHER_SECRET.to_owned();
                 problems.push(ClusterProblem::Other { message });

@@ -33,16 +33,21 @@ impl Directory {
     /// Checks whether an API token of `namespace` may make `edit` to the cluster settings. The edit must concern only
     /// that namespace, which may use only a fair share of the cluster's limits on flows, tokens and other entries.
     pub fn allows(&self, namespace: &str, edit: &Edit) -> Result<(), Denied> {
-        let is_own = |token: &Token| token.namespace.as_deref() == Some(namespace);
+        let is_in_namespace = |token: &Token| token.namespace.as_deref() == Some(namespace);
+        let is_foreign_flow = |key: &str| {
+            let (flow_namespace, _) = parts_of(key);
+            flow_namespace != namespace
+        };
 
+        // An edit may be wrapped in a tag that says who manages the entry (its owner). That tag grants no rights.
         match edit.without_owner() {
-            Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) if parts_of(key).0 != namespace => Err(Denied::NotOwn),
+            Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) if is_foreign_flow(key) => Err(Denied::NotOwn),
             // Removing a limit or a pause needs no room.
             Edit::PaceFlow(_, pace) if *pace == Pace::default() => Ok(()),
             Edit::PauseFlow(_, None) => Ok(()),
-            Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) => self.allows_flow(key),
-            Edit::AddToken(_, token) if is_own(token) => self.allows_token(token),
-            Edit::RemoveToken(name) if self.tokens.get(name).is_some_and(is_own) => Ok(()),
+            Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) => self.check_room_for_flow(key),
+            Edit::AddToken(_, token) if is_in_namespace(token) => self.check_room_for_token(token),
+            Edit::RemoveToken(name) if self.tokens.get(name).is_some_and(is_in_namespace) => Ok(()),
             _ if edit.namespace() == Some(namespace) => match self.beyond_share(edit) {
                 Some(table) => Err(Denied::Share(table)),
                 None => Ok(()),
@@ -51,7 +56,7 @@ impl Directory {
         }
     }
 
-    fn allows_token(&self, new: &Token) -> Result<(), Denied> {
+    fn check_room_for_token(&self, new: &Token) -> Result<(), Denied> {
         // Expired tokens do not count, because they are removed when space is needed.
         let valid = self
             .tokens
@@ -67,7 +72,7 @@ impl Directory {
 
     /// Checks that a namespace may store limits for one more flow (a group of tasks that share a rate limit). A flow
     /// that has limits already always passes.
-    fn allows_flow(&self, key: &str) -> Result<(), Denied> {
+    fn check_room_for_flow(&self, key: &str) -> Result<(), Denied> {
         if self.flows.contains_key(key) {
             return Ok(());
         }

@@ -4,7 +4,7 @@ use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::Mark;
 use crate::features::periods::list::waits;
 use crate::features::periods::notes::clock_of;
-use crate::task::TaskView;
+use crate::task::{TaskState, TaskView};
 use xcron_schedule::period::Unit;
 use xcron_schedule::{Day, Timetable};
 use xcron_types::language::Language;
@@ -27,12 +27,7 @@ pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Itera
     let daily_openings = std::iter::from_fn(move || {
         let due_ms = next_ms?;
 
-        // A rescheduled run opens the period of the due time that it replaces, or of the last due time that it was
-        // postponed past. `moved_from_ms` is 0 for any other run. `previous` excludes its argument, hence the added
-        // millisecond.
-        let scheduled_ms = timetable
-            .previous(due_ms.max(state.moved_from_ms) + 1)
-            .unwrap_or(due_ms);
+        let scheduled_ms = regular_due_ms(timetable, state, due_ms);
         let period_index = period_dates.period_at(scheduled_ms);
         let opens_period = (first_unreached..=period_index).any(|index| ledger.mark(index) == Mark::Unopened);
         first_unreached = first_unreached.max(period_index + 1);
@@ -44,6 +39,16 @@ pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Itera
     });
 
     Some(daily_openings.take(DAYS_SEARCHED).flatten())
+}
+
+/// The time on the schedule for which the run at `due_ms` stands. That is `due_ms` itself, unless a client has moved
+/// the run. A moved run stands for its original due time, or for the last one that it was postponed past.
+fn regular_due_ms(timetable: &Timetable, state: &TaskState, due_ms: u64) -> u64 {
+    // `moved_from_ms` is later than `due_ms` only for a run that was brought forward.
+    let latest_ms = due_ms.max(state.moved_from_ms);
+
+    // `previous` excludes its argument.
+    timetable.previous(latest_ms + 1).unwrap_or(due_ms)
 }
 
 /// Describes a task's `period` in sentences for people: how often it runs, which tasks it needs, and why periods are

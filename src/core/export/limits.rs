@@ -66,8 +66,8 @@ impl QuotaLine {
     pub const DEFAULT: &str = "*";
 }
 
-/// Returns the export lines of the flows, quotas and calendars of the namespace `only`, or of all namespaces. The
-/// default quota belongs to no namespace.
+/// Exports the cluster settings (`directory`) that restrict when tasks run: flow limits, quotas and calendars, one per
+/// line. Covers the namespace `only`, or all namespaces. The default quota belongs to no namespace.
 pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
     let is_wanted = |namespace: &str| only.is_none_or(|only| only == namespace);
     let mut text = String::new();
@@ -82,7 +82,8 @@ pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
                 concurrency: limits.pace.concurrency,
                 paused: limits.pause.clone().map(|pause| FlowPauseLine { note: pause.note }),
             };
-            text += &line("flow", &flow, directory.owner("flow", key));
+            let managed_by = directory.owner("flow", key);
+            text += &line("flow", &flow, managed_by);
         }
     }
 

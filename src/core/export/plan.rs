@@ -157,7 +157,7 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
 
     let mut losses = Vec::new();
 
-    if has_runs_beyond_definition(state) {
+    if has_unexported_runs(state) {
         losses.push(Loss::OpenRuns);
     }
     if state.open_failures > 0 {
@@ -176,9 +176,11 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     }
 
     // A task with a ledger (a record of its periods) does not lose its unfinished, failed or missed runs: the import
-    // marks their periods as in doubt (possibly done), for a person to check.
+    // marks their periods as in doubt (possibly done), for a person to check. Only the losses that concern its future
+    // runs remain.
     if outline.ledger.is_some() {
-        losses.retain(|loss| matches!(loss, Loss::DisplacedRun | Loss::OtherNextRun));
+        let concerns_future_run = |loss: &Loss| matches!(loss, Loss::DisplacedRun | Loss::OtherNextRun);
+        losses.retain(concerns_future_run);
     }
 
     // A schedule that has ended leaves nothing to import. A task with a ledger is still needed for its periods, and has
@@ -192,7 +194,7 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
 
 /// Whether the task had unfinished runs that its exported definition does not bring back. The definition covers only
 /// the retrying run of a one-shot task.
-pub(super) fn has_runs_beyond_definition(state: &ReadState<'_>) -> bool {
+pub(super) fn has_unexported_runs(state: &ReadState<'_>) -> bool {
     let runs_in_definition = usize::from(state.retrying);
     state.open_runs > runs_in_definition
 }
@@ -279,15 +281,17 @@ fn plan_once(
 
     let due_immediately = || with_one_shot_schedule(&task.definition, outline, "after", "0s");
     let Some(at_ms) = parse_time_ms(outline.schedule.at.as_ref()) else {
-        // Release 0.1.0 exported the original countdown of a one-shot task whose run had already begun.
+        // Without a time (`at`), the schedule is a delay (`after`). Release 0.1.0 exported the full delay even if it
+        // had run out, which shows in the lack of a next due time.
         if overdue == Overdue::Fire && state.next_due_at.is_none() {
             task.definition = due_immediately();
         }
         return;
     };
 
-    // A run that has not begun must still start within its misfire grace.
-    if state.retrying || !is_past_grace(outline, at_ms, now_ms) {
+    // `misfire.grace` limits how late a run's first attempt may start, and does not apply to retries.
+    let had_first_attempt = state.retrying;
+    if had_first_attempt || !is_past_grace(outline, at_ms, now_ms) {
         task.when_past = Some(due_immediately());
     }
 }
@@ -305,11 +309,11 @@ fn is_past_grace(outline: &DefinitionOutline, due_ms: u64, now_ms: u64) -> bool 
 /// The time that an import allows itself to create a task with a fixed delay and to move its first run.
 const DELAYED_RUN_LEAD_MS: u64 = 60_000;
 
-/// Plans the touches (requests that move the next run) that give a recurring task its exported next due time. Returns
-/// what the import cannot carry over, if anything.
+/// Plans the requests that give an imported recurring task its exported next due time. Returns what the import cannot
+/// carry over, if anything. `outline` has the parsed fields of the task's definition.
 ///
-/// A new task is due at its schedule's first due time. A touch moves that run, and the schedule then continues after
-/// the later of the old and the new time.
+/// A new task is due at its schedule's first due time. If the export differs, a further request (a touch) moves that
+/// run.
 fn plan_periodic(
     task: &mut PlannedTask,
     outline: &DefinitionOutline,
@@ -344,10 +348,7 @@ fn plan_periodic(
 
     let Some(first_due_ms) = first_due_ms else {
         // The last run was moved beyond the end of the schedule.
-        task.definition = with_one_shot_schedule(&task.definition, outline, "at", &rfc3339_ms(exported_due_ms));
-
-        // Drop the patch that would bring the recurring schedule back.
-        task.original = None;
+        convert_to_one_shot(task, outline, exported_due_ms);
         return Ok(None);
     };
 
@@ -356,6 +357,13 @@ fn plan_periodic(
     } else {
         Ok(plan_regular_run(task, &timetable, exported_due_ms, first_due_ms))
     }
+}
+
+fn convert_to_one_shot(task: &mut PlannedTask, outline: &DefinitionOutline, due_ms: u64) {
+    task.definition = with_one_shot_schedule(&task.definition, outline, "at", &rfc3339_ms(due_ms));
+
+    // The import would otherwise restore the original, recurring schedule.
+    task.original = None;
 }
 
 /// Plans the import of a recurring task whose schedule cannot be evaluated here. That is left to the node, which either
@@ -369,7 +377,8 @@ fn plan_unknown_schedule(
     moved_to_ms: Option<u64>,
     now_ms: u64,
 ) -> Option<Loss> {
-    // The plan may set the next due time directly, but only a real move records which due time the run replaces.
+    // A planned `position` sets the next due time directly, which usually makes a move needless. But if the 18:00 run
+    // was moved to 15:00, only repeating that move tells the cluster not to run at 18:00 as well.
     let sets_due_time_directly = task.position.is_some();
     let replaces_due_time = state.moved_from.is_some();
     if let Some(moved_to_ms) = moved_to_ms
@@ -384,7 +393,7 @@ fn plan_unknown_schedule(
 }
 
 /// Plans the import of a recurring task whose exported due time has passed. `first_ms` is the schedule's first due time
-/// after the import.
+/// after the import, or `None` if the schedule has ended by then.
 ///
 /// Returns what the import loses. A paused task would have skipped the run anyway, so it loses nothing unless its
 /// schedule has ended.
@@ -399,10 +408,12 @@ fn plan_past_run(
     // A run that was brought forward has used up its original due time, so the task continues after that time.
     if let Some(moved_from_ms) = parse_time_ms(state.moved_from.as_ref()) {
         match timetable.next_after(moved_from_ms) {
-            Some(following_ms) if first_ms.is_none_or(|due_ms| due_ms < following_ms) => {
-                task.move_next_run_to(following_ms);
+            Some(following_ms) => {
+                let is_already_past_original = first_ms.is_some_and(|due_ms| due_ms >= following_ms);
+                if !is_already_past_original {
+                    task.move_next_run_to(following_ms);
+                }
             }
-            Some(_) => {}
             None => has_ended = true,
         }
     }
@@ -416,27 +427,26 @@ fn plan_past_run(
     }
 }
 
-/// Plans the requests that give an imported task the run that a client had moved to `moved_to_ms`. `first_ms` is the
-/// due time that the task would have without them. Returns a loss if the moved run takes the place of that regular one.
+/// Plans the requests that give an imported task the run that a client had moved to `moved_to_ms`. The import can only
+/// move the new task's first run, which is due at `first_ms`. Returns a loss if that run should have happened too.
 ///
-/// After a move, the schedule continues after the later of the run's old and new time.
+/// A move uses up all due times until the later of the run's old and new time, and the schedule continues from there.
 fn plan_moved_run(task: &mut PlannedTask, state: &ReadState<'_>, moved_to_ms: u64, first_ms: u64) -> Option<Loss> {
-    let moved_from_ms = parse_time_ms(state.moved_from.as_ref());
+    let original_ms = parse_time_ms(state.moved_from.as_ref());
 
-    // For example, Wednesday's run was brought forward to Monday, and the new task is first due on Tuesday. Moving the
-    // run to Wednesday and then to Monday makes the schedule continue on Thursday, as it would have.
-    if let Some(from_ms) = moved_from_ms
-        && from_ms > moved_to_ms.max(first_ms)
+    if let Some(original_ms) = original_ms
+        && original_ms > moved_to_ms.max(first_ms)
     {
-        task.move_next_run_to(from_ms);
-    }
-    if moved_to_ms != first_ms || !task.touches.is_empty() {
+        // A direct move would leave the original due time on the schedule, so go by way of that time to use it up.
+        task.move_next_run_to(original_ms);
+        task.move_next_run_to(moved_to_ms);
+    } else if moved_to_ms != first_ms {
         task.move_next_run_to(moved_to_ms);
     }
 
-    // For example, today's 09:00 run was postponed to 15:00, and the import is at noon. The only run that the new task
-    // can move there is tomorrow's, which is then lost.
-    let displaces_first_run = moved_from_ms.is_some_and(|from_ms| from_ms.max(moved_to_ms) < first_ms);
+    // The first run is lost if the client's move had not used it up. For example, today's 09:00 run was postponed to
+    // 15:00, and an import at noon has only tomorrow's run to move there.
+    let displaces_first_run = original_ms.is_some_and(|original_ms| original_ms.max(moved_to_ms) < first_ms);
     displaces_first_run.then_some(Loss::DisplacedRun)
 }
 

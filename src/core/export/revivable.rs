@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use crate::export::ReadLine;
-use crate::export::plan::{definition, has_runs_beyond_definition};
+use crate::export::plan::{definition, has_unexported_runs};
 use crate::form::merge::merge;
 use xcron_types::id::DEFAULT;
 use xcron_types::json::Timestamp;
@@ -62,12 +62,14 @@ impl RevivableTask {
         let Outline { task, state } = serde_json::from_slice(text)?;
 
         let is_only_ledger = task.callback.is_none();
-        let has_open_work = has_runs_beyond_definition(&line.state) || line.state.open_failures > 0;
-        let may_have_work = has_open_work || task.period.is_some();
+        let has_unfinished_or_failed_runs = has_unexported_runs(&line.state) || line.state.open_failures > 0;
+        let may_have_work = has_unfinished_or_failed_runs || task.period.is_some();
         if line.state.life == "finished" && (is_only_ledger || !may_have_work) {
             return Ok(None);
         }
 
+        // The line only counts such runs, so it cannot restore them. With `period`, its ledger lists them.
+        let has_unrestorable_work = has_unfinished_or_failed_runs && task.period.is_none();
         Ok(Some(Self {
             id: task.id,
             namespace: task.namespace.unwrap_or_else(|| DEFAULT.to_owned()),
@@ -75,18 +77,19 @@ impl RevivableTask {
             revision: state.revision,
             next_due_at: state.next_due_at,
             definition: undelete_body(&line, state.created_at),
-            // With `period`, the exported ledger has the unfinished work, so the line can restore it.
-            has_open_work: has_open_work && task.period.is_none(),
+            has_open_work: has_unrestorable_work,
         }))
     }
 }
 
-/// The exported definition, with the schedule as its client wrote it, the task's progress and its pause.
+/// Builds the body of an undelete request: the exported definition with the schedule as its client wrote it, the task's
+/// pause, and its `progress` (facts about its past, such as its creation time).
 fn undelete_body(line: &ReadLine<'_>, created_at: Option<Timestamp>) -> String {
     let mut body = definition(line);
 
-    // If the export has rewritten the schedule, `original` has the client's version together with the progress. A merge
-    // patch combines objects, so the rewritten schedule is removed first.
+    // An export may rewrite the schedule so that a new task continues where this one stood, for example by lowering
+    // `max_runs`. `original` then has the client's version together with the progress. A merge patch combines objects,
+    // so the rewritten schedule is removed first.
     if let Some(original) = line.original {
         body = merge(&body, r#"{"schedule":null}"#);
         body = merge(&body, original.get());

@@ -157,6 +157,7 @@ fn smtp_target_of(url: &str) -> Result<String, Invalid> {
         return Err(not_smtp());
     }
 
+    // Read the port from the original URL, because the HTTP form hides an explicit port 80 as its default.
     let port = Url::parse(url).map_err(|_| not_smtp())?.port().unwrap_or(default_port);
     Ok(format!("{scheme}://{}:{port}", server.host_str().unwrap_or_default()))
 }

@@ -23,16 +23,18 @@ pub(crate) fn of_patch(patch: &str) -> Feature {
         .value()
         .and_then(|given| schedule::from_spec(given.clone(), now_ms).ok());
     let fields = json::fields(patch.as_bytes());
+    let mentions_owner = !owner.is_keep();
 
     Feature::newest([
         schedule.map_or(Feature::Base, |(schedule, bounds)| schedule.feature(&bounds)),
         callback.value().map_or(Feature::Base, of_callback),
-        Feature::Owners.used_if(!owner.is_keep()),
+        Feature::Owners.used_if(mentions_owner),
         Feature::Periods.used_if(PeriodFields::NAMES.iter().any(|name| fields.contains_key(*name))),
         Feature::Overdue.used_if(fields.contains_key("overdue_after")),
         // Persistent retries are part of the feature for recovering from outages.
         Feature::Recovery.used_if(names_persistent_retry(patch)),
         Feature::FixedDelay.used_if(json::value_at(patch, "schedule.fixed_delay").is_some()),
+        // A secret mark is `***` in place of a stored secret.
         Feature::SecretMarks.used_if(has_secret_mark_in_url(patch)),
     ])
 }
@@ -43,7 +45,8 @@ fn names_persistent_retry(patch: &str) -> bool {
         || json::value_at(patch, "retry.persistent").is_some_and(|value| value != "null")
 }
 
-/// The newest feature among the callback fields that the patch sets or removes.
+/// The newest feature among the callback fields that the patch sets or removes, which determines the oldest release
+/// that can apply it. A field that the patch leaves out keeps its value (`is_keep`), and needs no feature.
 fn of_callback(patch: &CallbackPatch) -> Feature {
     let CallbackPatch {
         secret_headers,

@@ -5,7 +5,8 @@ use crate::task::Callback;
 use xcron_types::json::{Fault, Invalid, malformed};
 use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, URL_BYTES_MAX};
 
-/// Rejects a callback that exceeds a size limit, unless the excess was already in the `stored` callback.
+/// Rejects a callback whose content type, headers or URLs exceed their size limits. Older releases allowed larger
+/// content types and headers, so those pass if the excess was already in the `stored` callback.
 pub fn check(callback: &Callback, stored: Option<&Callback>) -> Result<(), Invalid> {
     let content_type = &callback.content_type;
     if content_type.as_ref().map_or(0, String::len) > CONTENT_TYPE_BYTES_MAX
@@ -20,7 +21,7 @@ pub fn check(callback: &Callback, stored: Option<&Callback>) -> Result<(), Inval
         return Err(too_many_headers());
     }
 
-    // Check URL lengths again, because replacing `***` with a stored secret can make a URL longer.
+    // Parsing has checked each URL as the client sent it, but replacing `***` with a stored secret can make it longer.
     match callback.urls().find(|(_, url)| url.len() > URL_BYTES_MAX) {
         Some((field, _)) => Err(Invalid::new(
             Fault::BadUrl,

@@ -37,8 +37,9 @@ pub(super) struct Values<'v> {
     pub(super) due_ms: u64,
     pub(super) last_success_ms: u64,
     pub(super) period: String,
-    pub(super) span_ms: (u64, u64),
-    pub(super) clock: LocalClock,
+    pub(super) period_start_ms: u64,
+    pub(super) period_end_ms: u64,
+    pub(super) timezone: LocalClock,
     pub(super) calendar: Option<CalendarVersion<'v>>,
 }
 
@@ -122,15 +123,17 @@ impl<'t> Placeholder<'t> {
             Name::Run => return Ok(values.run.clone()),
             Name::Due => values.due_ms,
             Name::Period => return Ok(values.period.clone()),
-            Name::PeriodStart => values.span_ms.0,
-            Name::PeriodEnd => values.span_ms.1,
+            Name::PeriodStart => values.period_start_ms,
+            Name::PeriodEnd => values.period_end_ms,
             Name::LastSuccess => values.last_success_ms,
         };
 
-        match values.clock.write(at_ms, &self.shifts, values.calendar, self.format) {
+        // For `{{due-1d:%Y-%m-%d}}`, this shifts the time back by a day, and formats it as a local date.
+        let formatted = values.timezone.write(at_ms, &self.shifts, values.calendar, self.format);
+        match formatted {
             Ok(value) if value.len() > PLACEHOLDER_BYTES_MAX => Err(too_long()),
             Ok(value) if value.contains(char::is_control) => Err("must not produce a control character".to_owned()),
-            written => written.map_err(|error| format!("cannot be formatted: {error}")),
+            other => other.map_err(|error| format!("cannot be formatted: {error}")),
         }
     }
 }
