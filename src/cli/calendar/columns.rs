@@ -11,7 +11,7 @@ use crate::calendar::words::{self, Column, DayType};
 /// One row of a table.
 pub(super) struct Row {
     /// The row's position in the file, for messages, such as `line 5`.
-    pub(super) place: String,
+    pub(super) file_position: String,
     /// The heading and the text of each non-empty cell.
     pub(super) cells: Vec<(String, String)>,
 }
@@ -58,7 +58,7 @@ pub(super) fn date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Op
 
     let mut candidates = FORMATS.to_vec();
     let mut example = None;
-    for Row { place, cells } in rows {
+    for Row { file_position, cells } in rows {
         for (heading, cell) in cells {
             let needs_format = cell.starts_with(char::is_numeric) && cell.parse::<Date>().is_err();
             if !needs_format || user_choice_for(&flags.columns, heading) == Some(Column::Ignored) {
@@ -69,22 +69,22 @@ pub(super) fn date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Op
             let fits = |date_format: &&str| read_date(cell, Some(date_format)).is_some();
             if FORMATS.iter().any(fits) {
                 candidates.retain(fits);
-                example.get_or_insert((place, cell));
+                example.get_or_insert((file_position, cell));
             }
         }
     }
 
-    let Some((place, cell)) = example else {
+    let Some((file_position, cell)) = example else {
         return Ok(None);
     };
     match candidates[..] {
         // The other formats have a two-digit year, and are never chosen without the user's consent.
         [only @ ("dmy" | "mdy")] => Ok(Some(only)),
         [] => Err(format!(
-            "{place}: {cell:?} has another format than later dates: write them all alike"
+            "{file_position}: {cell:?} has another format than later dates: write them all alike"
         )),
         _ => Err(format!(
-            "{place}: {cell:?} is ambiguous: pass --date-format with {}",
+            "{file_position}: {cell:?} is ambiguous: pass --date-format with {}",
             candidates.join(" or ")
         )),
     }
@@ -93,16 +93,20 @@ pub(super) fn date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Op
 /// A cell's text, with its row's position in the file and the first date in that row.
 struct Cell<'r> {
     text: &'r str,
-    place: &'r str,
+    file_position: &'r str,
     date: Option<Date>,
 }
 
 fn by_heading<'r>(rows: &'r [Row], date_format: Option<&str>) -> BTreeMap<&'r str, Vec<Cell<'r>>> {
     let mut columns = BTreeMap::<&str, Vec<Cell<'_>>>::new();
-    for Row { place, cells } in rows {
+    for Row { file_position, cells } in rows {
         let date = cells.iter().find_map(|(_, text)| read_date(text, date_format));
         for (heading, text) in cells {
-            columns.entry(heading).or_default().push(Cell { text, place, date });
+            columns.entry(heading).or_default().push(Cell {
+                text,
+                file_position,
+                date,
+            });
         }
     }
     columns
@@ -118,7 +122,7 @@ fn variety(cells: &[Cell<'_>]) -> usize {
         .len()
 }
 
-fn is_length(cell: &Cell<'_>) -> bool {
+fn is_duration(cell: &Cell<'_>) -> bool {
     length(cell.text).is_some() || cell.text.parse::<f64>().is_ok_and(|days| days < 1.0)
 }
 
@@ -150,9 +154,11 @@ impl UnclearContent {
             Self::UnreadableDates => ("further dates in another format", "name"),
         };
 
-        let Cell { text, place, .. } = example;
+        let Cell {
+            text, file_position, ..
+        } = example;
         format!(
-            "{place}: the column {heading:?} has {content}, such as {text:?}: pass --column HEADING=ROLE, where the role is {choices} or ignore"
+            "{file_position}: the column {heading:?} has {content}, such as {text:?}: pass --column HEADING=ROLE, where the role is {choices} or ignore"
         )
     }
 }
@@ -181,9 +187,9 @@ pub(super) fn roles<'r>(
         roles.insert(heading, user_choice_for(&flags.columns, heading).unwrap_or(role));
     }
 
-    // Set the start dates aside, and judge the other columns by their content.
-    let start_heading = start_column(&columns, &roles, rows.len(), date_format);
-    if let Some(heading) = start_heading {
+    // Set the main column of dates aside, and judge the other columns by their content.
+    let main_date_heading = main_date_column(&columns, &roles, rows.len(), date_format);
+    if let Some(heading) = main_date_heading {
         columns.remove(heading);
     }
     for (&heading, cells) in &columns {
@@ -194,14 +200,14 @@ pub(super) fn roles<'r>(
                 continue;
             }
             Column::Unknown if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) => {
-                // For compatibility, accept this column if `--as` already says what the dates are.
-                if flags.as_flag.is_some() {
+                // Tolerate this column if the user has said what the dates are, as with `--as holidays`.
+                if flags.declared_content.is_some() {
                     continue;
                 }
                 UnclearContent::YesOrNo
             }
-            Column::Unknown | Column::Remark if cells.iter().all(is_length) => UnclearContent::Durations,
-            Column::Unknown if start_heading.is_some() && cells.iter().all(|cell| is_meant_as_date(cell.text)) => {
+            Column::Unknown | Column::Remark if cells.iter().all(is_duration) => UnclearContent::Durations,
+            Column::Unknown if main_date_heading.is_some() && cells.iter().all(|cell| is_meant_as_date(cell.text)) => {
                 UnclearContent::UnreadableDates
             }
             _ => continue,
@@ -220,20 +226,22 @@ fn is_id_heading(heading: &str) -> bool {
     words::is_in("id index", heading)
 }
 
-/// Chooses the table's main column of dates, which has each holiday's only or first day. Prefers a recognised heading,
-/// then the most cells, then the earliest first date.
-fn start_column<'r>(
+/// Chooses the table's main column of dates, which has each row's only or first day. Prefers a recognised heading, then
+/// the most cells, then the earliest first date.
+fn main_date_column<'r>(
     columns: &BTreeMap<&'r str, Vec<Cell<'r>>>,
     roles: &BTreeMap<&str, Column>,
     row_count: usize,
     date_format: Option<&str>,
 ) -> Option<&'r str> {
     let candidates = columns.iter().filter(|(heading, cells)| {
-        let may_hold_starts = matches!(
+        // A table lists either days off, under a heading such as "Holiday", or all business days, under one such as
+        // "Trading day".
+        let may_be_main_column = matches!(
             roles[*heading],
-            Column::Unknown | Column::ForDayType(DayType::DayOff | DayType::ListedBusinessDay)
+            Column::Unknown | Column::MarksDaysAs(DayType::DayOff | DayType::ListedBusinessDay)
         );
-        may_hold_starts && has_dates(cells, date_format)
+        may_be_main_column && has_dates(cells, date_format)
     });
 
     let (heading, _) = candidates.min_by_key(|(heading, cells)| {

@@ -11,7 +11,7 @@ use crate::calendar::words::{self, Column, DayType};
 pub(crate) struct ImportFlags {
     /// What the dates are that the file does not mark; also accepts an unusual number of holidays
     #[arg(long = "as", value_name = "KIND")]
-    pub(super) as_flag: Option<FileContent>,
+    pub(super) declared_content: Option<FileContent>,
     /// Also take the holidays of these comma-separated regions, as the file names them; `none` takes only those that apply everywhere
     #[arg(long, value_name = "NAME")]
     pub(super) region: Option<String>,
@@ -38,8 +38,8 @@ const MEANINGS: [(&str, DayType); 3] = [
     ("skip", DayType::ObservanceOrHalfDay),
 ];
 const ROLES: [(&str, Column); 9] = [
-    ("holiday", Column::ForDayType(DayType::DayOff)),
-    ("workday", Column::ForDayType(DayType::Workday)),
+    ("holiday", Column::MarksDaysAs(DayType::DayOff)),
+    ("workday", Column::MarksDaysAs(DayType::Workday)),
     ("end", Column::EndDate),
     ("days", Column::DayCount),
     ("observed", Column::ObservedDate),
@@ -74,10 +74,10 @@ pub(super) enum End {
     Exclusive,
 }
 
-/// Builds the error that asks whether the end date of the row at `place` is inclusive or exclusive.
-pub(super) fn end_question(place: &str, first: Date, end: Date) -> String {
+/// Builds the error that asks whether the end date of the row at `file_position` is inclusive or exclusive.
+pub(super) fn end_question(file_position: &str, first: Date, end: Date) -> String {
     format!(
-        "{place}: it starts on {first} and ends on {end}: pass --end inclusive if {end} is also a day off, or else --end exclusive"
+        "{file_position}: it starts on {first} and ends on {end}: pass --end inclusive if {end} is also a day off, or else --end exclusive"
     )
 }
 
@@ -124,7 +124,7 @@ pub(super) enum Field {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Entry {
     /// The entry's position in the file, for messages, such as `line 5`.
-    pub(super) place: String,
+    pub(super) file_position: String,
     /// The date ranges that the entry covers, each as its first and last day.
     pub(super) spans: Vec<(Date, Date)>,
     pub(super) names: Vec<String>,
@@ -173,7 +173,7 @@ impl Entry {
             .unwrap_or_default();
         format!(
             "{}: {date} {:.70}",
-            self.place,
+            self.file_position,
             xcron_types::text::escaped(&self.names.join(" "))
         )
     }

@@ -26,6 +26,13 @@ struct Event {
     properties: BTreeMap<String, Vec<String>>,
 }
 
+struct EventLength {
+    /// The number of days that the event spans.
+    days: i64,
+    /// Whether the event fills its last day, provided that it starts at midnight. Only then is it an all-day event.
+    ends_at_day_boundary: bool,
+}
+
 /// Repairs iCalendar lines that were folded in the middle of a UTF-8 character, as some programs do, by moving the fold
 /// before that character.
 pub(super) fn rejoin_split_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
@@ -64,10 +71,13 @@ pub(super) fn read(
     skipped: &mut Vec<String>,
 ) -> Result<Vec<Entry>, String> {
     let events = parse_events(text)?;
+    // With `--end`, the user has said whether end dates are inclusive. Otherwise they must be exclusive, as is
+    // standard.
     if flags.end.is_none() {
         check_ends_are_exclusive(&events)?;
     }
 
+    // Apple marks every day off with a property of its own, so an unmarked event in such a file is no holiday.
     let is_apple_file = text.contains(APPLE_DAY_TYPE);
     let mut entries = Vec::new();
     for event in &events {
@@ -186,6 +196,9 @@ impl Event {
 
     /// The regions of an event in one of Thunderbird's calendars, whose ids have the form `HASH-YEAR-REGIONS`.
     fn thunderbird_regions(&self) -> Option<String> {
+        /// Bounds the work for a name with very many brackets.
+        const BRACKETS_TRIED_MAX: usize = 8;
+
         let (hash, rest) = self.get("UID")?.split_once('-')?;
         if hash.len() != 32 || self.get("CATEGORIES") != Some("Holidays") {
             return None;
@@ -196,7 +209,7 @@ impl Event {
         // Prefer the list in the name, as in "Epiphany (BW, BY)", because the id has no separators between regions. The
         // code of a single region appears only in the id.
         let name = self.text("SUMMARY");
-        for (bracket, _) in name.match_indices('(').take(8) {
+        for (bracket, _) in name.match_indices('(').take(BRACKETS_TRIED_MAX) {
             if let Some(list) = name[bracket + 1..].strip_suffix(')')
                 && words::normalised(list) == words::normalised(regions)
             {
@@ -216,28 +229,37 @@ impl Event {
         values.map(|value| Ok(date_of(value)?.0)).collect()
     }
 
-    /// Returns the number of days that the event spans, and whether it ends with a whole day. `end_flag` is `--end`.
-    fn length(&self, start: civil::Date, end_flag: Option<End>) -> Result<(i64, bool), String> {
+    /// Computes the event's length from its `DTEND` or `DURATION`. An event with neither lasts one day.
+    ///
+    /// `end_flag` is the user's statement, with `--end`, of whether end dates are inclusive.
+    fn length(&self, start: civil::Date, end_flag: Option<End>) -> Result<EventLength, String> {
         if let Some(end_text) = self.get("DTEND") {
             let (end, is_local_midnight) = date_of(end_text)?;
             // A start without a time makes this an all-day event, even if its end has a time.
             let starts_without_time = self.get("DTSTART").is_some_and(|start| start.len() == "YYYYMMDD".len());
-            let ends_with_whole_day = is_local_midnight || starts_without_time;
+            let ends_at_day_boundary = is_local_midnight || starts_without_time;
 
-            // By default, the end date counts only if the event lasts into it, beyond midnight in local time or in UTC.
+            // By default, the end date counts only if the event lasts into it. Midnight UTC does not reach into that
+            // date as written, but is no day boundary either, because it may be any local hour.
             let includes_end = match end_flag {
                 Some(end_flag) => end_flag == End::Inclusive,
-                None => !ends_with_whole_day && !end_text.ends_with("T000000Z"),
+                None => !ends_at_day_boundary && !end_text.ends_with("T000000Z"),
             };
             let days = end.duration_since(start).as_hours() / 24 + i64::from(includes_end);
-            return Ok((days, ends_with_whole_day));
+            return Ok(EventLength {
+                days,
+                ends_at_day_boundary,
+            });
         }
 
-        let Some(duration) = self.get("DURATION") else {
-            return Ok((1, true));
+        let duration_ms = match self.get("DURATION") {
+            Some(duration) => read_duration(duration).map_err(|reason| format!("DURATION {reason}"))?,
+            None => DAY_MS,
         };
-        let ms = read_duration(duration).map_err(|reason| format!("DURATION {reason}"))?;
-        Ok((ms.div_ceil(DAY_MS).cast_signed(), ms.is_multiple_of(DAY_MS)))
+        Ok(EventLength {
+            days: duration_ms.div_ceil(DAY_MS).cast_signed(),
+            ends_at_day_boundary: duration_ms.is_multiple_of(DAY_MS),
+        })
     }
 
     /// Builds an entry with the event's name, type of day and regions, but no dates.
@@ -247,6 +269,7 @@ impl Event {
     fn undated_entry(&self, is_apple_file: bool) -> Entry {
         let description = self.text("DESCRIPTION");
         let first_line = description.split("\\n").next().unwrap_or_default();
+        // The headline of "Public holiday - Banks are closed" is "Public holiday".
         let headline = first_line.split(" -").next().unwrap_or_default();
         let stated_regions = regions_in_headline(headline);
         let thunderbird_regions = self.thunderbird_regions();
@@ -272,14 +295,15 @@ impl Event {
                 Some(DayType::DayOff)
             }
             _ if stated_regions.is_some() && category.is_none() => Some(DayType::RegionalHoliday),
-            _ => words::day_type_of_terms(kind_label),
+            _ => words::day_type_of_comma_list(kind_label),
         };
 
         let mut entry = Entry {
-            place: format!("line {}", self.line),
+            file_position: format!("line {}", self.line),
             names: vec![self.text("SUMMARY")],
             day_type,
             has_explicit_type: day_type.is_some(),
+            // An unknown headline is usually prose. In Thunderbird's files it is a label, so keep it there.
             kind_label: (day_type.is_some() || is_thunderbird).then(|| kind_label.to_owned()),
             unrecognised_texts: vec![
                 (Field::Prose("description".to_owned()), headline.to_owned()),
@@ -322,14 +346,17 @@ impl Event {
         }
 
         let (start, starts_at_midnight) = date_of(self.get("DTSTART").ok_or("it has no DTSTART")?)?;
-        let (days, ends_with_whole_day) = self.length(start, flags.end)?;
+        let EventLength {
+            days,
+            ends_at_day_boundary,
+        } = self.length(start, flags.end)?;
         // Count zero days as one: many files give a one-day event the same start and end, although the end is
         // exclusive.
         let days = if days == 0 { 1 } else { days };
         let to_last_day = jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?;
 
         // An event with a time of day is ambiguous, unless it is a working day: those often list their office hours.
-        let is_all_day = starts_at_midnight && ends_with_whole_day;
+        let is_all_day = starts_at_midnight && ends_at_day_boundary;
         if !is_all_day {
             // A marker such as "workday" in a name counts only on a weekend. Here, accept it on any day.
             let assume_weekend = true;
@@ -434,7 +461,8 @@ impl YearlyRule {
         Ok(rule)
     }
 
-    /// Lists the occurrences from `start` on. A rule without an end stops at `valid_until`.
+    /// Lists the dates of this yearly rule: `start`, and then at most one in each year. A rule without an end stops at
+    /// `valid_until`.
     fn expand(&self, start: civil::Date, valid_until: Option<Date>) -> Result<Vec<civil::Date>, String> {
         let last = match (self.until, valid_until) {
             (Some(until), _) => until,
@@ -448,7 +476,7 @@ impl YearlyRule {
         };
 
         let repeats = (start.year()..=CALENDAR_YEAR_MAX)
-            .filter_map(|year| self.date_in(year, start))
+            .filter_map(|year| self.date_in_year(year, start))
             .filter(|date| *date > start);
         let dates = std::iter::once(start)
             .chain(repeats)
@@ -459,7 +487,7 @@ impl YearlyRule {
     }
 
     /// The occurrence in `year`, if that year has the date. The month and the day default to those of `start`.
-    fn date_in(&self, year: i16, start: civil::Date) -> Option<civil::Date> {
+    fn date_in_year(&self, year: i16, start: civil::Date) -> Option<civil::Date> {
         let month = self.month.unwrap_or(start.month());
         if let Some((nth, weekday)) = self.weekday {
             let first_of_month = civil::Date::new(year, month, 1).ok()?;

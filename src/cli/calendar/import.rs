@@ -37,11 +37,14 @@ const EXPANDED_MAX: usize = 1 << 20;
 /// the `valid_until` at which endlessly repeating events stop.
 pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
     let text = decode(bytes, flags.encoding.as_deref())?;
+
+    // The steps below all add to this result: the days, and also warnings and notes on skipped rows.
     let mut dates = Dates::default();
     let mut entries = read_entries(&text, flags, given, &mut dates)?;
     let weekend = weekend_of(dates.weekend.as_ref().or(given.weekend.as_ref()))?;
 
-    // Decide which entries apply, and which kind of day each is.
+    // Keep the entries of the user's regions, and classify each, such as a day off or a workday. The user settles
+    // unclear ones with `--kind`.
     for entry in &mut entries {
         entry.infer_type_from_names(&weekend);
     }
@@ -49,18 +52,18 @@ pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, given: &CalendarDefinitio
     kinds::mark_unclear_entries(&mut entries, &weekend);
     kinds::apply_kind_flags(&mut entries, flags)?;
 
-    add_entries(&mut dates, &entries, flags.as_flag)?;
+    add_entries(&mut dates, &entries, flags.declared_content)?;
 
     // A remark such as "work on 9 October instead" is not parsed. If no row lists a workday, such days would be lost,
     // unless the user has confirmed with `--as` that the rows are complete.
     let has_workdays = dates.of(Kind::Workday).next().is_some();
-    if !has_workdays && flags.as_flag.is_none() {
+    if !has_workdays && flags.declared_content.is_none() {
         refuse_remarks_about_other_days(&entries)?;
     }
 
     // A file with `weekend` is in xcron's own API format, so it needs no inference or plausibility checks.
     if dates.weekend.is_none() {
-        infer_and_check(&mut dates, &entries, flags.as_flag, &weekend)?;
+        add_implied_dates_and_check(&mut dates, &entries, flags.declared_content, &weekend)?;
     }
 
     if dates.days.len() > CALENDAR_DATES_MAX {
@@ -71,10 +74,13 @@ pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, given: &CalendarDefinitio
 
 /// Fails if a remark mentions further days, such as a make-up workday, which the import would miss.
 fn refuse_remarks_about_other_days(entries: &[Entry]) -> Result<(), String> {
-    for Entry { place, remark, .. } in entries {
+    for Entry {
+        file_position, remark, ..
+    } in entries
+    {
         if let Some(remark) = remark {
             return Err(format!(
-                "{place}: no dates are read from {remark:?}: add a row for each, or pass --as holidays if the rows are complete"
+                "{file_position}: no dates are read from {remark:?}: add a row for each, or pass --as holidays if the rows are complete"
             ));
         }
     }
@@ -83,11 +89,11 @@ fn refuse_remarks_about_other_days(entries: &[Entry]) -> Result<(), String> {
 
 /// Adds the dates that the file implies by omitting them, and fails or warns if the result is implausible.
 ///
-/// `as_flag` is the value of `--as`.
-fn infer_and_check(
+/// `declared_content` is the user's statement of what the file lists, such as `--as business-days`.
+fn add_implied_dates_and_check(
     dates: &mut Dates,
     entries: &[Entry],
-    as_flag: Option<FileContent>,
+    declared_content: Option<FileContent>,
     weekend: &[Weekday],
 ) -> Result<(), String> {
     if dates.days.is_empty() {
@@ -100,13 +106,16 @@ fn infer_and_check(
         ));
     }
 
-    add_worked_weekends(dates, as_flag, weekend)?;
-    let unlisted_are_off = lists_business_days(entries, as_flag);
-    let implausibility =
-        reduce_to_exceptions(dates, unlisted_are_off, weekend).or_else(|| excess_holidays(dates, weekend));
+    add_worked_weekends(dates, declared_content, weekend)?;
+    let lists_all_business_days = lists_business_days(entries, declared_content);
+
+    // A calendar stores only the exceptions to the normal week: weekdays that are off, and weekend days that are
+    // worked.
+    let implausible_workdays = reduce_to_exceptions_and_check(dates, lists_all_business_days, weekend);
+    let implausibility = implausible_workdays.or_else(|| excess_holidays(dates, weekend));
 
     // With `--as`, the user has confirmed the meaning of the dates.
-    match (implausibility, as_flag) {
+    match (implausibility, declared_content) {
         (Some(implausibility), None) => {
             return Err(format!(
                 "{implausibility}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
@@ -119,7 +128,7 @@ fn infer_and_check(
         _ => {}
     }
 
-    let warnings = warnings::find(entries, dates, as_flag, weekend);
+    let warnings = warnings::find(entries, dates, declared_content, weekend);
     dates.warnings.extend(warnings);
     Ok(())
 }
@@ -203,14 +212,18 @@ fn decode_east_asian(bytes: &[u8]) -> Option<Cow<'_, str>> {
 
 /// With `--as days-off`, adds the weekend days that the file omits as workdays. Without `--as`, fails if the file lists
 /// nearly all weekend days, because the missing ones are probably worked.
-fn add_worked_weekends(dates: &mut Dates, as_flag: Option<FileContent>, weekend: &[Weekday]) -> Result<(), String> {
+fn add_worked_weekends(
+    dates: &mut Dates,
+    declared_content: Option<FileContent>,
+    weekend: &[Weekday],
+) -> Result<(), String> {
     let covered_dates = dates.span().into_iter().flat_map(|(first, last)| between(first, last));
     let (listed, missing): (Vec<_>, Vec<_>) = covered_dates
         .filter(|date| weekend.contains(&date.0.weekday()))
         .partition(|date| dates.days.contains_key(date));
     let lists_nearly_all = listed.len() > 8 * missing.len();
 
-    match (as_flag, missing.first()) {
+    match (declared_content, missing.first()) {
         (Some(FileContent::DaysOff), _) => missing.iter().try_for_each(|date| dates.add(*date, Kind::Workday, "")),
         (None, Some(date)) if lists_nearly_all => Err(format!(
             "it lists most weekend days, but not {date}: pass --as days-off if such days are worked, or else --as holidays"
@@ -220,62 +233,74 @@ fn add_worked_weekends(dates: &mut Dates, as_flag: Option<FileContent>, weekend:
 }
 
 /// Whether the file lists all business days, so that unlisted days are off.
-fn lists_business_days(entries: &[Entry], as_flag: Option<FileContent>) -> bool {
-    match as_flag {
-        Some(as_flag) => as_flag == FileContent::BusinessDays,
+fn lists_business_days(entries: &[Entry], declared_content: Option<FileContent>) -> bool {
+    match declared_content {
+        Some(declared_content) => declared_content == FileContent::BusinessDays,
         None => entries
             .iter()
             .any(|entry| entry.day_type == Some(DayType::ListedBusinessDay)),
     }
 }
 
-/// Decides whether an entry of this type is a holiday or a workday. The error says why it is neither.
+/// Decides whether a row is imported as a holiday or as a workday. The error is the reason for skipping it.
+///
+/// `day_type` is the file's statement about this row, and `declared_content` is the user's about the whole file, such
+/// as `--as holidays`.
 fn holiday_or_workday(
     day_type: Option<DayType>,
-    as_flag: Option<FileContent>,
-    unlisted_are_off: bool,
+    declared_content: Option<FileContent>,
+    lists_all_business_days: bool,
 ) -> Result<Kind, &'static str> {
-    match (day_type, as_flag) {
-        (Some(DayType::ObservanceOrHalfDay), _) if !unlisted_are_off => Err("it is not a full day off"),
-        (Some(DayType::RegionalHoliday), _) => Err("it is regional"),
-        (Some(DayType::DayOff), _)
-        | (None, None)
-        | (None | Some(DayType::ListedBusinessDay), Some(FileContent::Holidays | FileContent::DaysOff)) => {
-            Ok(Kind::Holiday)
-        }
-        _ => Ok(Kind::Workday),
-    }
+    let user_declared_days_off = matches!(declared_content, Some(FileContent::Holidays | FileContent::DaysOff));
+
+    let is_day_off = match day_type {
+        Some(DayType::DayOff) => true,
+        Some(DayType::Workday) => false,
+        Some(DayType::RegionalHoliday) => return Err("it is regional"),
+        // People work on such a day. A list of all business days must keep it, because every date missing from that
+        // list becomes a holiday.
+        Some(DayType::ObservanceOrHalfDay) if lists_all_business_days => return Ok(Kind::Workday),
+        Some(DayType::ObservanceOrHalfDay) => return Err("it is not a full day off"),
+        // This type is only inferred from a heading such as "Trade date", so the user can overrule it.
+        Some(DayType::ListedBusinessDay) => user_declared_days_off,
+        // An unmarked date is a holiday by default.
+        None => user_declared_days_off || declared_content.is_none(),
+    };
+    Ok(if is_day_off { Kind::Holiday } else { Kind::Workday })
 }
 
 /// Expands the entries' spans into single days, and adds each to `dates` as a holiday or a workday.
 ///
-/// `as_flag` is the user's statement of what the file lists, such as `--as workdays`, for entries that do not say.
-fn add_entries(dates: &mut Dates, entries: &[Entry], as_flag: Option<FileContent>) -> Result<(), String> {
-    let unlisted_are_off = lists_business_days(entries, as_flag);
+/// `declared_content` is the user's statement of what the file lists, such as `--as workdays`, for entries that do not
+/// say.
+fn add_entries(dates: &mut Dates, entries: &[Entry], declared_content: Option<FileContent>) -> Result<(), String> {
+    let lists_all_business_days = lists_business_days(entries, declared_content);
     let mut total_days = 0;
     let mut days_before_1970 = 0;
 
     for entry in entries {
-        let place = &entry.place;
+        let file_position = &entry.file_position;
         let name = entry.names.join(" ");
-        let kind = match holiday_or_workday(entry.day_type, as_flag, unlisted_are_off) {
+        let kind = match holiday_or_workday(entry.day_type, declared_content, lists_all_business_days) {
             Ok(kind) => kind,
             Err(reason) => {
-                dates.skipped.push(format!("{place}: {name:?}: {reason}"));
+                dates.skipped.push(format!("{file_position}: {name:?}: {reason}"));
                 continue;
             }
         };
 
         for &(first, last) in &entry.spans {
             if last < first {
-                return Err(format!("{place}: it ends on {last}, before it begins on {first}"));
+                return Err(format!(
+                    "{file_position}: it ends on {last}, before it begins on {first}"
+                ));
             }
 
             for (day_in_span, date) in between(first, last).enumerate() {
                 total_days += 1;
                 if total_days > EXPANDED_MAX || day_in_span >= CALENDAR_DATES_MAX || date.0.year() > CALENDAR_YEAR_MAX {
                     return Err(format!(
-                        "{place}: a calendar can have at most {CALENDAR_DATES_MAX} dates, up to the year {CALENDAR_YEAR_MAX}"
+                        "{file_position}: a calendar can have at most {CALENDAR_DATES_MAX} dates, up to the year {CALENDAR_YEAR_MAX}"
                     ));
                 }
 
@@ -284,7 +309,7 @@ fn add_entries(dates: &mut Dates, entries: &[Entry], as_flag: Option<FileContent
                 } else {
                     dates
                         .add(date, kind, &name)
-                        .map_err(|reason| format!("{place}: {reason}"))?;
+                        .map_err(|reason| format!("{file_position}: {reason}"))?;
                 }
             }
         }
@@ -296,14 +321,18 @@ fn add_entries(dates: &mut Dates, entries: &[Entry], as_flag: Option<FileContent
     Ok(())
 }
 
-/// Reduces a file that covers every day to its exceptions: weekday holidays and weekend workdays. `unlisted_are_off` is
-/// for a file that lists all business days. Returns a message if the workdays look implausible.
-fn reduce_to_exceptions(dates: &mut Dates, unlisted_are_off: bool, weekend: &[Weekday]) -> Option<String> {
+/// Reduces a file that covers every day to its exceptions: weekday holidays and weekend workdays. With
+/// `lists_all_business_days`, unlisted weekdays become holidays. Returns a message if the workdays look implausible.
+fn reduce_to_exceptions_and_check(
+    dates: &mut Dates,
+    lists_all_business_days: bool,
+    weekend: &[Weekday],
+) -> Option<String> {
     let is_weekend = |date: &Date| weekend.contains(&date.0.weekday());
     let (mut first, mut last) = dates.span()?;
     let (worked_weekends, worked_weekdays): (Vec<Date>, Vec<Date>) = dates.of(Kind::Workday).partition(is_weekend);
 
-    if unlisted_are_off {
+    if lists_all_business_days {
         // If the file lists about a year of business days, extend its range to 1 January and 31 December. The days off
         // at both ends of the year lie outside the listed dates, and would otherwise not become holidays.
         let spans_year = worked_weekdays.len() >= WEEKDAYS_IN_FULL_YEAR_MIN;

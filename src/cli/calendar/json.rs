@@ -41,10 +41,11 @@ fn collect_rows(name: &str, value: &Value) -> Vec<Row> {
     // In a map from dates to names, each field is one row.
     if is_meant_as_date(name) {
         let mut cells = cells_with_default_heading(value, "name");
+        // The value may repeat the date, which must not count as a second date of the row.
         cells.retain(|(_, cell)| cell != name);
         cells.insert(0, ("date".to_owned(), name.to_owned()));
         return vec![Row {
-            place: name.to_owned(),
+            file_position: name.to_owned(),
             cells,
         }];
     }
@@ -56,11 +57,11 @@ fn collect_rows(name: &str, value: &Value) -> Vec<Row> {
 
     let mut rows = Vec::new();
     match value {
-        Value::Array(items) if is_generic || text(value).split(',').any(is_meant_as_date) => {
+        Value::Array(items) if is_generic || contains_date(value) => {
             let list_name = if name.is_empty() { "the list" } else { name };
             for (number, item) in (1..).zip(items) {
                 rows.push(Row {
-                    place: format!("item {number} of {list_name}"),
+                    file_position: format!("item {number} of {list_name}"),
                     cells: cells_with_default_heading(item, "date"),
                 });
             }
@@ -88,6 +89,11 @@ fn collect_rows(name: &str, value: &Value) -> Vec<Row> {
     rows
 }
 
+/// Whether a value at any depth looks like a date.
+fn contains_date(value: &Value) -> bool {
+    text(value).split(',').any(is_meant_as_date)
+}
+
 /// Converts a JSON object into pairs of heading and text. Any other value becomes a single cell under `heading`.
 fn cells_with_default_heading(item: &Value, heading: &str) -> Vec<(String, String)> {
     let mut cells = match item {
@@ -101,6 +107,7 @@ fn cells_with_default_heading(item: &Value, heading: &str) -> Vec<(String, Strin
     cells
 }
 
+/// Converts a value to the text of a cell. The values within an array or an object are joined by commas.
 fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),

@@ -17,7 +17,7 @@ const LISTED_MAX: usize = 60;
 
 /// Finds the fields whose unrecognised values seem to divide the rows into categories, such as a type column in an
 /// unknown language.
-fn category_fields(entries: &[Entry]) -> BTreeSet<Field> {
+fn suspected_type_fields(entries: &[Entry]) -> BTreeSet<Field> {
     let mut rows_by_value = BTreeMap::<_, Vec<&Entry>>::new();
     let mut filled_cells = BTreeMap::<_, usize>::new();
     for entry in entries {
@@ -81,7 +81,7 @@ struct FileConventions {
     has_different_labels: bool,
     /// Whether a row that says "not a holiday" is a workday. Otherwise it may be an observance.
     non_holidays_are_workdays: bool,
-    category_fields: BTreeSet<Field>,
+    suspected_type_fields: BTreeSet<Field>,
     weekend_only_names: BTreeSet<Vec<String>>,
 }
 
@@ -93,20 +93,23 @@ impl FileConventions {
             has_non_bank_holidays: entries.iter().any(is_explicit_non_bank_holiday),
             has_different_labels: entries.iter().any(|entry| entry.kind_label != entries[0].kind_label),
             non_holidays_are_workdays: non_holidays_are_workdays(entries, weekend),
-            category_fields: category_fields(entries),
+            suspected_type_fields: suspected_type_fields(entries),
             weekend_only_names: weekend_only_names(entries, weekend),
         }
     }
 
-    /// Checks whether it is unclear if an entry is a day off. If so, returns the label under which the user is asked to
-    /// decide it, as in `--kind LABEL=holiday`.
+    /// Checks whether it is unclear if an entry is a day off, given how the rest of its file (`self`) marks days. If
+    /// so, returns the label under which the user is asked to decide it, as in `--kind LABEL=holiday`.
+    ///
+    /// An entry's `kind_label` is the file's own wording, such as "Bank holiday", and its `day_type` is the meaning
+    /// that the import has recognised, if any.
     fn label_if_ambiguous(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
         if let Some(label) = &entry.kind_label
             && self.has_ambiguous_label(entry)
         {
             return Some(label.clone());
         }
-        if let Some(text) = self.text_casting_doubt(entry, weekend) {
+        if let Some(text) = self.find_ambiguous_text(entry, weekend) {
             return Some(text);
         }
         if entry.day_type.is_some() {
@@ -118,7 +121,7 @@ impl FileConventions {
             // A name that recurs only on weekends may mean "working Saturday".
             return Some(entry.names.join(" "));
         }
-        let other_rows_have_types = self.has_explicit_holidays || !self.category_fields.is_empty();
+        let other_rows_have_types = self.has_explicit_holidays || !self.suspected_type_fields.is_empty();
         if other_rows_have_types {
             return Some("unmarked".to_owned());
         }
@@ -137,8 +140,11 @@ impl FileConventions {
         is_unknown || may_be_for_banks_only || may_be_observance
     }
 
-    /// Finds an unrecognised text that puts the entry in a category, or suggests that it is not a full day off.
-    fn text_casting_doubt(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
+    /// Finds a text of the entry that the import does not understand, but that may mean that it is not a full day off.
+    ///
+    /// The text either has a word such as "half day", or is in a field that seems to give each row's type. For example,
+    /// if a column has "A" in some rows and "B" in others, perhaps only one of them means a holiday.
+    fn find_ambiguous_text(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
         let is_weekend = starts_on_weekend(entry, weekend);
         for (field, text) in &entry.unrecognised_texts {
             // A column can cast doubt on a stated holiday, whereas prose matters only in a row of unknown type.
@@ -151,7 +157,7 @@ impl FileConventions {
                 continue;
             }
 
-            if suggests_no_full_day_off(text, is_weekend) || self.category_fields.contains(field) {
+            if suggests_no_full_day_off(text, is_weekend) || self.suspected_type_fields.contains(field) {
                 return Some(match field {
                     Field::Column(heading) => format!("{heading}: {text}"),
                     Field::Prose(_) => text.clone(),
@@ -257,7 +263,7 @@ pub(super) fn apply_kind_flags(entries: &mut [Entry], flags: &ImportFlags) -> Re
     }
 
     // With a flag such as `--as holidays`, the user has said what all the remaining rows are.
-    if flags.as_flag.is_none() {
+    if flags.declared_content.is_none() {
         refuse_undecided_entries(entries)?;
     }
     if let Some((kind, _)) = flags.kinds.iter().find(|(kind, _)| !known_labels.contains(kind)) {

@@ -25,6 +25,7 @@ const NATIONWIDE_ROWS_MIN: usize = 3;
 /// Removes the entries that do not apply in the regions of `--region`, and reports them in `dates`. Fails if the file
 /// needs that flag and it is missing.
 pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut Dates) -> Result<(), String> {
+    // A file about a single country must not make the user choose that country with `--region`.
     forget_single_country(entries);
 
     if let Some(wanted) = &flags.region {
@@ -52,7 +53,8 @@ pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut 
     {
         if region_labels(entry).next().is_some() {
             entry.day_type = Some(DayType::DayOff);
-            // The file has labelled only this exception, so its rows without a type can still be taken as holidays.
+            // If any row is explicitly typed as a day off, a later check asks the user about all rows without a type.
+            // The label "regional" says nothing about those rows, so it must not cause that question.
             entry.has_explicit_type = false;
         } else if flags.region.as_deref() != Some(NO_REGION) {
             entry.mark_unclear(&entry.kind_label.clone().unwrap_or_else(|| "regional".to_owned()));
@@ -353,7 +355,7 @@ fn check_nationwide_rows_kept(
         "--region leaves out {} of {label:?}: if that includes your region, add it to --region",
         counted(suspect.row_count as u64, "row")
     );
-    let is_confirmed = flags.as_flag.is_some();
+    let is_confirmed = flags.declared_content.is_some();
     if suspect.has_strong_evidence && !is_confirmed {
         return Err(format!("{advice}; if not, pass --as holidays"));
     }
@@ -370,12 +372,15 @@ fn find_nationwide_label<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> Option<
         return None;
     }
 
+    // A label is a real region if a row lists it beside another, or if a dropped row of it repeats a kept date. Of the
+    // remaining labels, suspect the one with the most dropped rows.
     let real_regions = evident_regions(kept, dropped);
     let (label, row_count) = labels_most_frequent_first(dropped)
         .into_iter()
         .find(|(label, _)| !real_regions.contains(label))?;
 
-    // One chosen label is the user's own region. Among several, one with more rows may be the nationwide label.
+    // The user may have selected the nationwide label already, as in `--region 'BY,Alle Länder'`. Assume so if the kept
+    // rows have several labels, and one that may be nationwide has more rows than the suspect.
     let kept_counts = labels_most_frequent_first(kept);
     let is_nationwide_label_chosen = kept_counts.len() > 1
         && kept_counts
@@ -409,6 +414,8 @@ fn evident_regions<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> BTreeSet<&'a 
         .collect()
 }
 
+/// Summarises the rows that `--region` has left out: their number, and the values of that flag that would select them.
+/// Returns `None` if there are no such rows.
 fn describe_dropped(dropped: &[Entry]) -> Option<String> {
     if dropped.is_empty() {
         return None;
@@ -418,6 +425,7 @@ fn describe_dropped(dropped: &[Entry]) -> Option<String> {
         .into_iter()
         .map(|(label, _)| label)
         .collect();
+    // A row such as "All except TI" also applies in regions that the file never names, which `--region other` selects.
     if dropped.iter().any(|entry| entry.excludes_regions) {
         names.insert(0, UNLISTED_REGION);
     }

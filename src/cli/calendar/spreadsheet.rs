@@ -26,7 +26,7 @@ pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -
         let line = line_number(text, &record);
         if !rows.is_empty() || is_data_row(&record, &headings, flags) {
             rows.push(Row {
-                place: format!("line {line}"),
+                file_position: format!("line {line}"),
                 cells: with_headings(&record, &headings),
             });
             continue;

@@ -23,13 +23,15 @@ pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, Stri
 
     let end = match flags.end {
         Some(end) => end,
-        None if roles.keys().any(|heading| words::is_in("lastday", heading)) => End::Inclusive,
+        None if roles.keys().any(|heading| is_last_day_heading(heading)) => End::Inclusive,
         None => infer_inclusive_end(&parsed_rows)?,
     };
 
     let mut entries = Vec::new();
-    for (row, Row { place, .. }) in parsed_rows.into_iter().zip(rows) {
-        let row_entries = row.entries(end).map_err(|reason| format!("{place}: {reason}"))?;
+    for (row, Row { file_position, .. }) in parsed_rows.into_iter().zip(rows) {
+        let row_entries = row
+            .entries(end)
+            .map_err(|reason| format!("{file_position}: {reason}"))?;
         entries.extend(row_entries);
     }
     Ok(entries)
@@ -42,28 +44,28 @@ fn parse_rows(
     date_format: Option<&str>,
 ) -> Result<Vec<ParsedRow>, String> {
     let holiday_heading = holiday_marker_heading(rows, roles);
-    let has_regions = roles
+    let table_has_region_column = roles
         .iter()
         .any(|(heading, role)| *role == Column::Region && !is_country(heading));
 
     let mut parsed_rows = Vec::new();
-    for Row { place, cells } in rows {
+    for Row { file_position, cells } in rows {
         let mut row = ParsedRow {
-            has_regions,
+            table_has_region_column,
             ..ParsedRow::default()
         };
-        row.entry.place.clone_from(place);
+        row.entry.file_position.clone_from(file_position);
 
         for (heading, cell) in cells {
             let role = roles[heading.as_str()];
             if role != Column::Ignored {
                 row.add(role, heading, cell, date_format)
-                    .map_err(|reason| format!("{place}: {reason}"))?;
+                    .map_err(|reason| format!("{file_position}: {reason}"))?;
             }
         }
 
-        // If a column such as "Holiday" ticks the days off, a row that leaves it empty may not be one. Empty cells are
-        // absent from `cells`.
+        // If the table marks its holidays in a column, as with an "x" under "Holiday", a row without that mark may be
+        // an ordinary day. Empty cells are absent from `cells`.
         let states_day_type = row.type_from_yes_no.is_some() || row.type_from_description.is_some();
         if let Some(holiday_heading) = holiday_heading
             && !states_day_type
@@ -79,7 +81,7 @@ fn parse_rows(
 /// Finds a column whose texts, rather than dates, mark the rows that are holidays.
 fn holiday_marker_heading<'r>(rows: &'r [Row], roles: &BTreeMap<&str, Column>) -> Option<&'r str> {
     for (heading, cell) in rows.iter().flat_map(|row| &row.cells) {
-        let is_holiday_column = roles[heading.as_str()] == Column::ForDayType(DayType::DayOff);
+        let is_holiday_column = roles[heading.as_str()] == Column::MarksDaysAs(DayType::DayOff);
         if is_holiday_column && !words::is_in("isoffday isholiday", heading) && !is_meant_as_date(cell) {
             return Some(heading);
         }
@@ -87,22 +89,24 @@ fn holiday_marker_heading<'r>(rows: &'r [Row], roles: &BTreeMap<&str, Column>) -
     None
 }
 
-/// Infers that end dates are inclusive if a duration column confirms it, or if more rows end on their start date than
-/// on the day after. Otherwise fails and asks for `--end`.
+/// Confirms that the table's end dates are inclusive. Fails and asks for `--end` at the first row that leaves it open.
+///
+/// A row that ends on its start date is inclusive in itself. Any other row needs a stated duration that fits. If it
+/// states none, the table's one-day holidays decide: more rows must end on their start date than on the day after.
 fn infer_inclusive_end(rows: &[ParsedRow]) -> Result<End, String> {
-    let spans = rows.iter().filter_map(|row| Some((row, row.start()?, row.last?)));
-    let distances = spans.clone().map(|(_, first, last)| (last.0 - first.0).get_days());
+    let spans = rows.iter().filter_map(|row| Some((row, row.start()?, row.end_date?)));
+    let distances = spans.clone().map(|(_, start, end)| (end.0 - start.0).get_days());
     let same_day_ends = distances.clone().filter(|days| *days == 0).count();
     let next_day_ends = distances.filter(|days| *days == 1).count();
 
-    for (row, first, last) in spans {
-        let inclusive_length = (last.0 - first.0).get_days() + 1;
-        let is_proven = match row.length {
+    for (row, start, end) in spans {
+        let inclusive_length = (end.0 - start.0).get_days() + 1;
+        let is_inclusive = match row.length {
             Some(length) => i32::from(length) == inclusive_length,
             None => same_day_ends > next_day_ends,
         };
-        if first != last && !is_proven {
-            return Err(end_question(&row.entry.place, first, last));
+        if start != end && !is_inclusive {
+            return Err(end_question(&row.entry.file_position, start, end));
         }
     }
 
@@ -110,14 +114,19 @@ fn infer_inclusive_end(rows: &[ParsedRow]) -> Result<End, String> {
 }
 
 /// Whether a yes or no only confirms what is assumed anyway, as "nationwide: yes" and "half day: no" do.
-fn answer_changes_nothing(column: Column, is_yes: bool) -> bool {
+fn confirms_default(column: Column, is_yes: bool) -> bool {
     match column {
         Column::IsNational | Column::IsPublic => is_yes,
-        Column::ForDayType(DayType::ObservanceOrHalfDay) => !is_yes,
+        Column::MarksDaysAs(DayType::ObservanceOrHalfDay) => !is_yes,
         // Only a date in this column moves the holiday.
         Column::ObservedDate => true,
         _ => false,
     }
+}
+
+/// Whether a heading reads "Last day", in any case and with any punctuation.
+fn is_last_day_heading(heading: &str) -> bool {
+    words::is_in("lastday", heading)
 }
 
 fn is_country(heading: &str) -> bool {
@@ -148,13 +157,13 @@ fn unreadable_message(heading: &str, cell: &str) -> String {
 struct ParsedRow {
     entry: Entry,
     /// Whether the table has a column that names regions.
-    has_regions: bool,
+    table_has_region_column: bool,
     /// The row's dates, each with the kind of day that its column heading implies, if any.
     dates: Vec<(Date, Option<DayType>)>,
     /// The error for the first cell that looks like a date but cannot be parsed. Reported if the row has no valid date.
     bad_date: Option<String>,
     observed: Option<Date>,
-    last: Option<Date>,
+    end_date: Option<Date>,
     length: Option<u16>,
     /// The kind of day according to a yes/no column, such as `is_holiday`.
     type_from_yes_no: Option<DayType>,
@@ -178,8 +187,9 @@ impl ParsedRow {
             self.entry.remark = Some(cell.to_owned());
         }
 
+        // Skip a cell that only confirms the default, such as "yes" under "Nationwide" or "no" under "Half day".
         let answer = words::yes_or_no(cell);
-        if answer.is_some_and(|is_yes| answer_changes_nothing(column, is_yes)) {
+        if answer.is_some_and(|is_yes| confirms_default(column, is_yes)) {
             return Ok(());
         }
 
@@ -189,16 +199,17 @@ impl ParsedRow {
             let [last_day] = dates[..] else {
                 return Err(unreadable_message(heading, cell));
             };
-            self.last = Some(last_day);
+            self.end_date = Some(last_day);
         } else if column == Column::ObservedDate && dates.len() == 1 {
             // The day that is off instead of the holiday's nominal date.
             self.observed = Some(dates[0]);
         } else if column == Column::Name || dates.is_empty() {
+            // A name, a region, a number of days, a type of day, or free text.
             self.add_undated(column, heading, cell, answer)?;
         } else {
             // A heading such as "Workdays" gives the kind of day of the dates below it.
             let column_type = match column {
-                Column::ForDayType(day_type) => Some(day_type),
+                Column::MarksDaysAs(day_type) => Some(day_type),
                 _ => None,
             };
             self.dates.extend(dates.iter().map(|date| (*date, column_type)));
@@ -206,7 +217,7 @@ impl ParsedRow {
         Ok(())
     }
 
-    /// Parses a cell that holds no date. `answer` is its value if it says yes or no.
+    /// Records a name, or a cell that could not be parsed as a date. `answer` is its value if it says yes or no.
     ///
     /// A row that is marked as unclear stops the import, unless the user decides it with a flag.
     fn add_undated(&mut self, column: Column, heading: &str, cell: &str, answer: Option<bool>) -> Result<(), String> {
@@ -214,7 +225,7 @@ impl ParsedRow {
         let has_digit = cell.contains(char::is_numeric);
 
         match column {
-            // A digit suggests that the cell was meant as a date or as a number of days.
+            // This column should have the date on which the holiday is observed, so a digit suggests a malformed date.
             Column::ObservedDate if has_digit => return Err(unreadable_message(heading, cell)),
             Column::DayCount if has_digit => match columns::length(cell) {
                 Some(days) => self.length = Some(days),
@@ -222,7 +233,8 @@ impl ParsedRow {
             },
             Column::Region if is_country(heading) => self.entry.country = Some(cell.to_owned()),
             Column::Region => self.entry.add_regions(cell),
-            Column::ForDayType(_) | Column::IsPublic | Column::IsNational => {
+            // Headings such as "Holiday", "Workday", "Public" and "Nationwide".
+            Column::MarksDaysAs(_) | Column::IsPublic | Column::IsNational => {
                 self.add_day_type_cell(column, heading, cell, answer, label)?;
             }
             _ => self.add_text(column, heading, cell),
@@ -232,6 +244,9 @@ impl ParsedRow {
 
     /// Parses an undated cell under a heading that asks about the type of day, such as "Holiday" or "Nationwide".
     /// `answer` is its value if it says yes or no, and `label` is how messages quote it.
+    ///
+    /// The caller has skipped the answers that confirm the default: "Nationwide: yes", "Public: yes" and "Half day:
+    /// no".
     fn add_day_type_cell(
         &mut self,
         column: Column,
@@ -241,15 +256,15 @@ impl ParsedRow {
         label: String,
     ) -> Result<(), String> {
         match (column, answer) {
-            (Column::IsNational, Some(false)) => self.add_described_type(DayType::RegionalHoliday, &label),
-            // "Half day: no" never gets here. Any other value, such as "yes" or a closing time, means a half day.
-            (Column::IsPublic, Some(false)) | (Column::ForDayType(DayType::ObservanceOrHalfDay), _) => {
-                self.add_described_type(DayType::ObservanceOrHalfDay, &label);
+            (Column::IsNational, Some(false)) => self.refine_day_type(DayType::RegionalHoliday, &label),
+            // A holiday that is not public is an observance. Under "Half day", a closing time counts as a yes.
+            (Column::IsPublic, Some(false)) | (Column::MarksDaysAs(DayType::ObservanceOrHalfDay), _) => {
+                self.refine_day_type(DayType::ObservanceOrHalfDay, &label);
             }
-            (Column::ForDayType(day_type), Some(is_yes)) => self.add_yes_or_no(day_type, is_yes, label),
+            (Column::MarksDaysAs(day_type), Some(is_yes)) => self.add_yes_or_no(day_type, is_yes, label),
 
             // The cell is neither a valid date nor an answer.
-            (Column::ForDayType(_), None) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
+            (Column::MarksDaysAs(_), None) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
                 return Err(not_a_date_message(cell));
             }
             _ if is_holiday_name(heading, cell) => self.add_text(column, heading, cell),
@@ -280,18 +295,20 @@ impl ParsedRow {
             self.bad_date = Some(not_a_date_message(cell));
         }
 
-        match (column, words::day_type_of_terms(cell)) {
+        match (column, words::day_type_of_comma_list(cell)) {
             // Under a heading such as "Holiday", a text is the holiday's name too.
-            (Column::Name | Column::ForDayType(_), _) => self.entry.names.push(cell.to_owned()),
-            // A regional holiday whose region cell is empty applies in all regions, so ignore the label.
-            (Column::Unknown, Some(DayType::RegionalHoliday)) if self.has_regions => {}
+            (Column::Name | Column::MarksDaysAs(_), _) => self.entry.names.push(cell.to_owned()),
+            // If the table has a column of regions, that column alone says where a holiday applies.
+            (Column::Unknown, Some(DayType::RegionalHoliday)) if self.table_has_region_column => {}
             // A known term, such as "public holiday". In a remark, it does not count as an explicit type.
             (_, Some(day_type)) => {
                 self.entry.has_explicit_type |= column != Column::Remark;
-                self.add_described_type(day_type, cell);
+                self.refine_day_type(day_type, cell);
             }
+            // An unknown term under a heading such as "Type" needs the user's decision.
             (Column::Kind, None) => self.entry.mark_unclear(cell),
-            // Keep unknown text, because a comparison with the other rows may show that it is a category.
+            // Keep unknown text, because a comparison with the other rows may show that it is a category. Prose needs
+            // more evidence for that than a column of short labels.
             (_, None) => {
                 let field = if column == Column::Remark || cell.len() > LABEL_BYTES_MAX {
                     Field::Prose(heading.to_owned())
@@ -304,7 +321,7 @@ impl ParsedRow {
     }
 
     /// Records the row's kind of day. A restriction such as "half day" overrides "public holiday" in another cell.
-    fn add_described_type(&mut self, day_type: DayType, kind: &str) {
+    fn refine_day_type(&mut self, day_type: DayType, kind: &str) {
         let takes_precedence = match self.type_from_description {
             None => true,
             Some(DayType::DayOff | DayType::RegionalHoliday) => day_type != DayType::DayOff,
@@ -380,7 +397,7 @@ impl ParsedRow {
 
     /// The last day of the span that begins on `start`, inclusive.
     fn last_day(&self, start: Date, end: End) -> Date {
-        match self.last {
+        match self.end_date {
             Some(last) if end == End::Exclusive && last > start => Date(last.0.saturating_sub(1.day())),
             Some(last) => last,
             None => {

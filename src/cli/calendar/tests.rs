@@ -232,7 +232,7 @@ fn the_gaps_in_a_list_of_trading_days_are_its_holidays() {
     assert_eq!(days(format!("trade_date\n{}", trading_days())), "2027-01-01 2027-10-01");
     let (reading, empty) = (
         ImportFlags {
-            as_flag: Some(FileContent::BusinessDays),
+            declared_content: Some(FileContent::BusinessDays),
             ..ImportFlags::default()
         },
         CalendarDefinition::default(),

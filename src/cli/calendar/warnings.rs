@@ -21,14 +21,20 @@ const NUMBER_CELL_CHARS_MAX: usize = 16;
 const YEARLY_HOLIDAYS_MIN: usize = 3;
 
 /// Returns the warnings about a file whose `entries` were imported as `dates`.
-pub(super) fn find(entries: &[Entry], dates: &Dates, as_flag: Option<FileContent>, weekend: &[Weekday]) -> Vec<String> {
+pub(super) fn find(
+    entries: &[Entry],
+    dates: &Dates,
+    declared_content: Option<FileContent>,
+    weekend: &[Weekday],
+) -> Vec<String> {
     let mut warnings = Vec::new();
     warnings.extend(doubtful_rows(entries));
-    warnings.extend(unread_numbers(entries));
+    warnings.extend(unrecognised_numeric_columns(entries));
 
     // With `--as days-off`, the user has said that the file lists the weekends on purpose.
-    let lists_weekends = as_flag == Some(FileContent::DaysOff);
+    let lists_weekends = declared_content == Some(FileContent::DaysOff);
     if let Some((first, last)) = dates.fully_listed_range {
+        // The file classifies every day of this range, as a list of all trading days does. Look for gaps in its data.
         warnings.extend(years_without_data(dates, first, last));
         warnings.extend(uncovered_new_year(first, last));
     } else if !lists_weekends {
@@ -94,7 +100,7 @@ fn has_doubtful_name(entry: &Entry) -> bool {
 }
 
 /// Warns about unrecognised columns with cells such as "3 Tage", which may lengthen or shorten a holiday.
-fn unread_numbers(entries: &[Entry]) -> Option<String> {
+fn unrecognised_numeric_columns(entries: &[Entry]) -> Option<String> {
     let mut examples = BTreeMap::new();
     // Rows that the user has decided with `--kind` need no warning.
     for entry in entries.iter().filter(|entry| entry.user_chosen_type.is_none()) {
@@ -105,7 +111,7 @@ fn unread_numbers(entries: &[Entry]) -> Option<String> {
             {
                 examples
                     .entry(heading)
-                    .or_insert_with(|| format!("{}: {text:?} under {heading:?}", entry.place));
+                    .or_insert_with(|| format!("{}: {text:?} under {heading:?}", entry.file_position));
             }
         }
     }
@@ -138,7 +144,8 @@ fn years_without_data(dates: &Dates, first: Date, last: Date) -> Option<String> 
     )
 }
 
-/// Warns if a list of about whole years omits the days around New Year, which may be a long closure.
+/// Warns if a file's dates, from `first` to `last`, begin in January and end in December, but omit the first or last
+/// days of the year. Those days may be a closure for New Year. Returns `None` if there is no such gap.
 fn uncovered_new_year(first: Date, last: Date) -> Option<String> {
     if first.0.month() != 1 || last.0.month() != 12 {
         return None;

@@ -19,7 +19,7 @@ pub(super) enum DayType {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Column {
     /// A column that assigns this kind of day, either to the dates in it or to the rows where it says "yes".
-    ForDayType(DayType),
+    MarksDaysAs(DayType),
     IsPublic,
     IsNational,
     EndDate,
@@ -39,20 +39,20 @@ const COLUMNS: [(Column, &str); 14] = [
         "title summary subject nom nome nombre bezeichnung 名称 节日",
     ),
     (
-        Column::ForDayType(DayType::DayOff),
+        Column::MarksDaysAs(DayType::DayOff),
         "holiday holidays isholiday isoffday closed isclosed feiertag 节假日 放假日期 休市日期 是否放假 是否节假日 是否休市 休日 祝日 祝日名 officeclosed",
     ),
     (
-        Column::ForDayType(DayType::Workday),
+        Column::MarksDaysAs(DayType::Workday),
         "workday workdays workingday workingdays isworkday isworkingday open isopen isbusinessday istradingday makeupday makeupdays \
      arbeitstag 补班 补班日期 上班日期 工作日 是否上班 是否工作日 是否交易 是否交易日",
     ),
     (
-        Column::ForDayType(DayType::ListedBusinessDay),
+        Column::MarksDaysAs(DayType::ListedBusinessDay),
         "tradedate tradingdate tradeday tradingday tradingdays businessday businessdays 交易日 交易日期 営業日",
     ),
     (
-        Column::ForDayType(DayType::ObservanceOrHalfDay),
+        Column::MarksDaysAs(DayType::ObservanceOrHalfDay),
         "earlyclose earlycloses halfday halfdays ishalfday",
     ),
     (Column::IsPublic, "public ispublic publicholiday ispublicholiday"),
@@ -150,7 +150,7 @@ pub(super) fn day_type(cell: &str) -> Option<DayType> {
 }
 
 /// The kind of day for a comma-separated list such as `Public,Bank`. An item that means a day off takes precedence.
-pub(super) fn day_type_of_terms(list: &str) -> Option<DayType> {
+pub(super) fn day_type_of_comma_list(list: &str) -> Option<DayType> {
     list.split(',')
         .filter_map(day_type)
         .min_by_key(|day_type| *day_type != DayType::DayOff)
