@@ -340,6 +340,7 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
             };
             let is_merge_key = name == "<<" && self.last_was_unquoted;
 
+            // The parser emits a value after every key, even for a bare `key:`, so the `else` is only a safeguard.
             let Some(Node { value, .. }) = self.read_node(depth)? else {
                 continue;
             };

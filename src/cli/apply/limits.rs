@@ -97,7 +97,7 @@ fn step_error(items: &[Item], step: &Step, reason: String) -> anyhow::Error {
         .iter()
         .find(|item| item.kind == step.kind && item.name == step.name);
     match item {
-        Some(item) => refusal(&[item.error(None, reason)]),
+        Some(item) => refusal(&[item.message_at(None, reason)]),
         None => refusal(&[reason]),
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::TryStreamExt;
 
 use crate::apply::manifest::{Body, Item, Kind};
-use crate::apply::needs::needed_task_ids;
+use crate::apply::needs::parents_if_has_period;
 use crate::apply::planner::{Action, Plan};
 use crate::apply::renames::{is_closed, labels, periods_of};
 use xcron_client::Client;
@@ -149,7 +149,7 @@ async fn task_references(
     // The items of the files replace their stored versions.
     for item in items {
         let task_ids = match &item.body {
-            Body::Task(task) => needed_task_ids(task),
+            Body::Task(task) => parents_if_has_period(task),
             Body::Resource(_, json) => {
                 // A calendar, flow or channel does not parse as an alert rule.
                 let rule = serde_json::from_str::<AlertRuleDefinition>(json.as_str()).ok();

@@ -77,7 +77,7 @@ pub(super) struct Item {
     place: Place,
     /// The fields that use a `${VARIABLE}`, each mapped to its text before substitution. A plan shows that text,
     /// because the value may be a secret.
-    pub(super) hidden: BTreeMap<String, String>,
+    pub(super) templates_by_path: BTreeMap<String, String>,
 }
 
 #[derive(Debug)]
@@ -91,7 +91,7 @@ struct Place {
 }
 
 impl Place {
-    fn error(&self, field: Option<&str>, message: impl Display) -> String {
+    fn message_at(&self, field: Option<&str>, message: impl Display) -> String {
         let mut message = message.to_string();
         for (name, value) in &self.variables {
             // Leave short values unmasked: they are unlikely to be secrets, and could match part of any word.
@@ -107,8 +107,8 @@ impl Place {
 
 impl Item {
     /// Prefixes `message` with the file, the line and the item's name. The line is that of `field`, if one is given.
-    pub(super) fn error(&self, field: Option<&str>, message: impl Display) -> String {
-        self.place.error(field, message)
+    pub(super) fn message_at(&self, field: Option<&str>, message: impl Display) -> String {
+        self.place.message_at(field, message)
     }
 }
 
@@ -197,7 +197,7 @@ pub(super) fn read(
 fn insert_unique(items: &mut BTreeMap<(Kind, String), Item>, item: Item) -> Result<(), String> {
     let key = (item.kind, item.name.clone());
     if let Some(Item { place, .. }) = items.get(&key) {
-        return Err(item.error(None, format!("it is also in {}, line {}", place.file, place.node.line)));
+        return Err(item.message_at(None, format!("it is also in {}, line {}", place.file, place.node.line)));
     }
 
     items.insert(key, item);
@@ -310,10 +310,10 @@ fn parse_item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) 
         Some(value)
     };
 
-    // `hidden` collects the fields that use variables, so that the plan does not print their values.
-    let mut hidden = BTreeMap::new();
+    // Collect the fields that use variables, so that the plan does not print their values.
+    let mut templates_by_path = BTreeMap::new();
     let root_path = "";
-    substitute(&mut node, root_path, &look_up, &mut hidden)
+    substitute(&mut node, root_path, &look_up, &mut templates_by_path)
         .map_err(|(line, reason)| format!("{file}, line {line}: {reason}"))?;
 
     let name = take_name(kind, &mut node, file)?;
@@ -331,12 +331,12 @@ fn parse_item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) 
             Some(field) if field.contains(' ') => "; within { }, a value with a comma needs quotes",
             _ => "",
         };
-        place.error(invalid.field(), format!("{invalid}{hint}"))
+        place.message_at(invalid.field(), format!("{invalid}{hint}"))
     })?;
     if let Body::Task(task) = &body
         && let Some((field, reason)) = forbidden_field(task)
     {
-        return Err(place.error(Some(field), format!("`{field}` {reason}")));
+        return Err(place.message_at(Some(field), format!("`{field}` {reason}")));
     }
 
     Ok(Item {
@@ -344,7 +344,7 @@ fn parse_item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) 
         name,
         body,
         place,
-        hidden,
+        templates_by_path,
     })
 }
 
@@ -393,23 +393,26 @@ fn parse_body(kind: Kind, json: &[u8]) -> Result<Body, Invalid> {
 }
 
 /// Replaces `${NAME}` in every string with the variable's value, and `$${` with `${`. This happens after parsing, so a
-/// value cannot change the file's structure. `hidden` collects the original text of the fields that use variables.
+/// value cannot change the file's structure. `field` is the dotted path of `node`.
+///
+/// A variable may hold a secret. So `templates_by_path` collects the original texts, such as `Bearer ${TOKEN}`, which
+/// are printed in place of the expanded ones.
 fn substitute(
     node: &mut Node,
     field: &str,
     variables: Variables<'_>,
-    hidden: &mut BTreeMap<String, String>,
+    templates_by_path: &mut BTreeMap<String, String>,
 ) -> Result<(), ParseError> {
     match &mut node.value {
         Value::Map(members) => {
             let dot = if field.is_empty() { "" } else { "." };
             for (name, member) in members {
-                substitute(member, &format!("{field}{dot}{name}"), variables, hidden)?;
+                substitute(member, &format!("{field}{dot}{name}"), variables, templates_by_path)?;
             }
         }
         Value::List(items) => {
             for item in items {
-                substitute(item, field, variables, hidden)?;
+                substitute(item, field, variables, templates_by_path)?;
             }
         }
         Value::Text(text) if text.contains("${") => {
@@ -418,7 +421,8 @@ fn substitute(
 
             let original = std::mem::replace(text, expanded);
             if has_variable {
-                hidden.insert(field.to_lowercase(), original);
+                // Paths are compared in lowercase, because they may contain the names of HTTP headers.
+                templates_by_path.insert(field.to_lowercase(), original);
             }
         }
         Value::Text(_) | Value::Literal(_) => {}

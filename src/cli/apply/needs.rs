@@ -11,7 +11,7 @@ use xcron_core::features::periods::needs::Ancestors;
 use xcron_types::v1::TaskSpec;
 
 /// The ids of the tasks that this task `needs`. `None` if the task has no `period`.
-pub(super) fn needed_task_ids(task: &TaskSpec) -> Option<Vec<String>> {
+pub(super) fn parents_if_has_period(task: &TaskSpec) -> Option<Vec<String>> {
     task.period
         .as_ref()
         .map(|_| task.needs.clone().unwrap_or_default().tasks)
@@ -19,21 +19,23 @@ pub(super) fn needed_task_ids(task: &TaskSpec) -> Option<Vec<String>> {
 
 /// Counts the ancestors of each task that has any. A parent has fewer than its child, so writing tasks in order of this
 /// count creates parents first. Fails on a cycle or an unknown parent.
+///
+/// A task's parents are the tasks that it `needs`. Only tasks with a `period` can be parents or have any.
 pub(super) async fn count_ancestors(client: &Client, items: &[Item]) -> anyhow::Result<BTreeMap<String, usize>> {
     let mut parents_by_id = BTreeMap::new();
     for item in items {
         if let Body::Task(task) = &item.body {
-            parents_by_id.insert(item.name.clone(), needed_task_ids(task));
+            parents_by_id.insert(item.name.clone(), parents_if_has_period(task));
         }
     }
 
     let mut ancestor_counts = BTreeMap::new();
     for item in items {
         let Body::Task(task) = &item.body else { continue };
-        let Some(needed_ids) = needed_task_ids(task) else {
+        let Some(parent_ids) = parents_if_has_period(task) else {
             continue;
         };
-        let validated_ids = form::parents(needed_ids);
+        let validated_ids = form::parents(parent_ids);
         let Ok(direct_parents) = validated_ids else {
             // The list is empty, or has a mistake that the node's dry run will report.
             continue;
@@ -54,7 +56,7 @@ pub(super) async fn count_ancestors(client: &Client, items: &[Item]) -> anyhow::
             }
 
             walk.found(ancestor_parents)
-                .map_err(|reason| refusal(&[item.error(Some("needs.tasks"), reason)]))?;
+                .map_err(|reason| refusal(&[item.message_at(Some("needs.tasks"), reason)]))?;
             *ancestor_counts.entry(item.name.clone()).or_default() += 1;
         }
     }
@@ -64,7 +66,7 @@ pub(super) async fn count_ancestors(client: &Client, items: &[Item]) -> anyhow::
 /// The parents of the stored task `id`. `None` if it does not exist, or has no `period`.
 async fn stored_parents(client: &Client, id: &str) -> anyhow::Result<Option<Vec<String>>> {
     let stored = found(client.tasks().get(id).await)?;
-    Ok(stored.and_then(|task| needed_task_ids(&task.definition)))
+    Ok(stored.and_then(|task| parents_if_has_period(&task.definition)))
 }
 
 /// Whether the stored version of `child` already lists a `parent` that the files lack. The API lets a task keep a

@@ -30,7 +30,7 @@ pub(super) struct Plan {
     pub(super) unchanged: usize,
     /// The kind and name of every item in the files, with each name spelled as the cluster stores it. `--prune` and
     /// `--prune-all` never delete these items.
-    pub(super) names: BTreeSet<(Kind, String)>,
+    pub(super) items_in_files: BTreeSet<(Kind, String)>,
     pub(super) notes: Vec<String>,
     /// The stored tasks of `--owner` that have a `period` and are no longer in the files, by id. New tasks are compared
     /// with these to detect renames.
@@ -104,8 +104,8 @@ pub(super) async fn plan(
     while let Some((item, body, result)) = comparisons.next().await {
         match result {
             Ok(comparison) => plan.add(item, body, comparison, &ancestor_counts),
-            Err(ComparisonError::Invalid(field, reason)) => errors.push(item.error(field.as_deref(), reason)),
-            Err(ComparisonError::Other(error)) => return Err(error.context(item.error(None, "cannot compare it"))),
+            Err(ComparisonError::Invalid(field, reason)) => errors.push(item.message_at(field.as_deref(), reason)),
+            Err(ComparisonError::Other(error)) => return Err(error.context(item.message_at(None, "cannot compare it"))),
         }
     }
     if !errors.is_empty() {
@@ -122,10 +122,13 @@ impl Plan {
     /// `ancestor_counts` has the number of ancestors of each task that `needs` others, so that parents can be written
     /// first.
     fn add(&mut self, item: &Item, body: Body, comparison: Comparison, ancestor_counts: &BTreeMap<String, usize>) {
+        // Protect the item from `--prune`, which looks it up by the cluster's normalised spelling of its name.
         let stored_name = comparison.stored_name.unwrap_or(item.name.clone());
-        self.names.insert((item.kind, stored_name));
+        self.items_in_files.insert((item.kind, stored_name));
+
         for note in &comparison.notes {
-            self.notes.push(item.error(None, note));
+            let field = None;
+            self.notes.push(item.message_at(field, note));
         }
 
         let (action, changes) = match comparison.changes {
@@ -167,25 +170,29 @@ fn mask_secrets(mut change: FieldChange, item: &Item) -> FieldChange {
 
     let field = change.field.to_lowercase();
     let is_request = REQUEST_FIELDS.iter().any(|prefix| field.starts_with(prefix));
-    let had_string = change.from.as_ref().is_some_and(|from| from.as_str().contains('"'));
-    if is_request && had_string {
+    if is_request && change.from.as_ref().is_some_and(contains_string) {
         change.from = RawJson::of(&HIDDEN).ok();
     }
 
     // Show a value with variables as the file has it, such as `Bearer ${TOKEN}`.
-    let with_variable = item
-        .hidden
+    let overlapping_template = item
+        .templates_by_path
         .iter()
         .find(|(path, _)| is_within(path, &field) || is_within(&field, path));
-    if let Some((_, source_text)) = with_variable {
+    if let Some((_, template)) = overlapping_template {
         if change.from.is_some() {
             change.from = RawJson::of(&HIDDEN).ok();
         }
         if change.to.is_some() {
-            change.to = RawJson::of(source_text).ok();
+            change.to = RawJson::of(template).ok();
         }
     }
     change
+}
+
+/// Whether a JSON value has a string at any depth, including an object's key.
+fn contains_string(json: &RawJson) -> bool {
+    json.as_str().contains('"')
 }
 
 /// Whether the dotted path `inner` is `outer`, or one of its fields.

@@ -27,7 +27,8 @@ pub(super) async fn add_deletes(
     prune_resources(client, items, owner, options.prunes_all, &tasks_per_calendar, plan).await
 }
 
-/// Finds the owner's tasks that the files lack. Plans their deletes if `prunes`, and otherwise adds a note.
+/// Finds the tasks of `owner` that the files no longer define. Plans their deletes if `prunes`, and otherwise adds a
+/// note. The owner is the name with which `xcron apply --owner` tags everything that it writes.
 ///
 /// Returns how many of the owner's pending tasks use each calendar.
 async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan) -> anyhow::Result<TaskCounts> {
@@ -53,11 +54,12 @@ async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan
                 *tasks_per_calendar.entry(calendar).or_default() += 1;
             }
 
-            if plan.names.contains(&(Kind::TASK, task.id.clone())) {
+            if plan.items_in_files.contains(&(Kind::TASK, task.id.clone())) {
                 continue;
             }
             orphans.insert((task.id.clone(), task.revision));
-            // Keep the task for the later check of whether a new task is a rename of it.
+            // A task with `period` records under its id which days or months it has processed, so renaming it could
+            // repeat that work. Keep it for the later check for renames.
             if task.definition.period.is_some() {
                 plan.tasks_missing_from_files.insert(task.id.clone(), task);
             }
@@ -96,7 +98,7 @@ async fn prune_resources(
 
         for (stored, definition) in resource::list(client, resource).await? {
             let name = stored.name;
-            if stored.owner.as_deref() != Some(owner) || plan.names.contains(&(kind, name.clone())) {
+            if stored.owner.as_deref() != Some(owner) || plan.items_in_files.contains(&(kind, name.clone())) {
                 continue;
             }
 
@@ -107,6 +109,8 @@ async fn prune_resources(
             }
 
             let is_used_by_files = items.iter().any(|item| depends_on(&item.body, kind_name, &name));
+            // `used_by` lists stored alert rules. Ignore those that this plan deletes or rewrites: the new version of a
+            // rule is in the files, which were checked above.
             let mut is_used_by_others = stored.used_by.iter().any(|rule| !changes_alert_rule(plan, rule));
             if kind_name == "calendar" {
                 // A dry run counts the calendar's tasks, including those of other owners.
@@ -119,7 +123,8 @@ async fn prune_resources(
             if is_used_by_files || is_used_by_others {
                 plan.notes.push(note + ", but stays while it is in use");
             } else {
-                plan.steps.push(delete_step(kind, name, None));
+                let expected_revision = None;
+                plan.steps.push(delete_step(kind, name, expected_revision));
             }
         }
     }

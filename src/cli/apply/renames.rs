@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use futures_util::TryStreamExt;
 
 use crate::apply::manifest::{Body, Item};
-use crate::apply::needs::needed_task_ids;
+use crate::apply::needs::parents_if_has_period;
 use crate::apply::planner::{Action, Plan};
 use xcron_client::{Client, Error};
 use xcron_types::json::RawJson;
@@ -44,10 +44,16 @@ pub(super) async fn flag_likely_renames(
         let old_id = &old.id;
         let old_periods = periods_of(client, old_id).await?;
         let new_first = first_period(client, id, new).await?;
-        let mut harm = describe_harm(&old_periods, new_first.as_deref(), is_parent(items, id));
 
-        // Check whether some periods would be run by neither task or by both, but only if the callback bodies match
-        // too. Tasks that share just a URL path, such as the jobs of one worker, may be unrelated.
+        // Check the past: the new task may repeat finished periods, or hide unfinished ones from tasks that wait for
+        // it.
+        let mut harm = describe_repeated_periods(&old_periods, new_first.as_deref());
+        if harm.is_none() && has_dependent_tasks(items, id) {
+            harm = describe_abandoned_periods(&old_periods, new_first.as_deref());
+        }
+
+        // Check the future: some periods may be run by neither task, or by both. Require equal callback bodies for
+        // this, because tasks that share just a URL path, such as the jobs of one worker, may be unrelated.
         if harm.is_none() && old.next_due_at.is_some() && body_of(&old.definition) == body_of(new) {
             harm = if deletes_old_tasks {
                 describe_gap(client, old_id, new_first.as_deref()).await?
@@ -96,9 +102,9 @@ fn likeliest_predecessor<'a>(
 }
 
 /// Whether a task in the files `needs` the task `id`.
-fn is_parent(items: &[Item], id: &String) -> bool {
+fn has_dependent_tasks(items: &[Item], id: &String) -> bool {
     items.iter().any(|item| match &item.body {
-        Body::Task(task) => needed_task_ids(task).is_some_and(|ids| ids.contains(id)),
+        Body::Task(task) => parents_if_has_period(task).is_some_and(|ids| ids.contains(id)),
         Body::Resource(..) => false,
     })
 }
@@ -132,9 +138,7 @@ async fn objection_from_deleted_tasks(
 
     for old in ledgers.iter().filter(|old| old.content.ledger.first == *first) {
         let periods = periods_of(client, &old.id).await?;
-        // Look only for repeated periods, regardless of whether other tasks need the new one.
-        let is_needed = false;
-        if let Some(harm) = describe_harm(&periods, Some(first), is_needed) {
+        if let Some(harm) = describe_repeated_periods(&periods, Some(first)) {
             return Ok(Some(format!(
                 "task {id} looks like a rename of the deleted task {}, and {harm}. Set `period.first` of {id} to the period after \
                  the last closed one. If the tasks do different work, apply with --force-rename",
@@ -182,11 +186,11 @@ fn url_path(url: &str) -> &str {
     without_query.splitn(4, '/').nth(3).unwrap_or_default()
 }
 
-/// Describes the periods that would be repeated, or no longer waited for, if a task starting at `first` replaced the
-/// task that has `periods`. `None` if there are none. `is_needed` means that other tasks depend on the new task.
+/// Describes the periods that may be repeated if a task starting at `first` replaced the task that has `periods`.
+/// Returns `None` if there is no such risk.
 ///
 /// Period labels are compared as strings, because labels of one unit sort by date.
-fn describe_harm(periods: &[PeriodStatus], first: Option<&str>, is_needed: bool) -> Option<String> {
+fn describe_repeated_periods(periods: &[PeriodStatus], first: Option<&str>) -> Option<String> {
     if periods.is_empty() {
         return None;
     }
@@ -197,16 +201,16 @@ fn describe_harm(periods: &[PeriodStatus], first: Option<&str>, is_needed: bool)
     let repeated = labels(periods, |period| {
         let may_be_done = is_closed(period) || period.in_doubt || period.state == PeriodState::Running;
         period.period.as_str() >= first && may_be_done
-    });
-    if let Some(repeated) = repeated {
-        return Some(format!("would repeat {repeated}"));
-    }
+    })?;
+    Some(format!("would repeat {repeated}"))
+}
 
-    if !is_needed {
-        return None;
-    }
-    let overlooked = labels(periods, |period| period.period.as_str() < first && !is_closed(period))?;
-    Some(format!("the tasks that need it would no longer wait for {overlooked}"))
+/// Describes the old task's unfinished `periods` before `first`, the new task's first period. Tasks that depend on the
+/// new task would not wait for these. Returns `None` if there are none, or if `first` is unknown.
+fn describe_abandoned_periods(periods: &[PeriodStatus], first: Option<&str>) -> Option<String> {
+    let first = first?;
+    let abandoned = labels(periods, |period| period.period.as_str() < first && !is_closed(period))?;
+    Some(format!("the tasks that need it would no longer wait for {abandoned}"))
 }
 
 /// Asks the node for the oldest period that a new task would run. Falls back to `period.first` if the node cannot tell,

@@ -83,7 +83,8 @@ pub(super) fn of_calendar(effect: CalendarEffect) -> Runs {
     }
 }
 
-/// Compares the upcoming runs of a task before and after a step. A create has no `old`, and a delete has no `new`.
+/// Compares the upcoming runs of a task before and after a planned change. A create has no `old`, and a delete has no
+/// `new`.
 pub(super) async fn of_task(
     client: &Client,
     id: &str,
@@ -121,7 +122,8 @@ pub(super) async fn of_task(
         .filter_map(|runs| runs.get(PREVIEWED_RUNS_MAX - 1).copied())
         .min();
 
-    // A task with `period` runs once per period, so drop its other due times from both lists.
+    // A task with `period` runs once per period (such as a month), so drop its other due times from both lists. That
+    // takes a request for the task's first run, which is passed unsent because other tasks do not need it.
     if let Some(task) = old_if_pending {
         retain_period_starts(&mut old_runs, task, client.tasks().explain(id)).await?;
     }
@@ -129,6 +131,7 @@ pub(super) async fn of_task(
         // Drop `needs` and `paused`: neither affects due times, and either could make the dry run fail.
         task.needs = None;
         task.paused = Patch::Keep;
+        // With `revive`, the node accepts the id even if a deleted task still reserves it.
         let dry_run = client.tasks().put(id, &task).revive().dry_run();
         retain_period_starts(&mut new_runs, &task, dry_run).await?;
     }
@@ -204,18 +207,20 @@ pub(super) fn compare(
 ) -> Runs {
     let horizon_ms = now_ms + HORIZON_MS;
     let mut end_ms = known_until.map_or(u64::MAX, Timestamp::as_millis);
-    let mut clock = None;
+    let mut pairing = Pairing::AnyDate;
 
     // A single run is listed however far ahead it is, and may move to any date.
     let is_recurring = old.len() > 1 || new.len() > 1;
     if is_recurring {
         end_ms = end_ms.min(horizon_ms);
-        clock = LocalClock::new(zone.unwrap_or("UTC")).ok();
+        if let Ok(time_zone) = LocalClock::new(zone.unwrap_or("UTC")) {
+            pairing = Pairing::SameDateIn(time_zone);
+        }
     }
 
     // Drop the changes after `end_ms` only once removed and added runs are paired. Otherwise a run that moves across
     // `end_ms` would be shown as removed or added.
-    let mut changes = pair_by_date(old, new, clock.as_ref());
+    let mut changes = pair_by_date(old, new, &pairing);
     changes.retain(|run| run.from.iter().chain(&run.to).any(|time| time.as_millis() <= end_ms));
 
     Runs {
@@ -226,9 +231,16 @@ pub(super) fn compare(
     }
 }
 
-/// Lists the differences between two sorted lists of due times, and pairs a removed time with an added one on the same
-/// local date. Without a `clock`, all times count as being on one date.
-fn pair_by_date(old: &[Timestamp], new: &[Timestamp], clock: Option<&LocalClock>) -> Vec<RunChange> {
+/// The condition under which a removed run and an added run count as one moved run.
+enum Pairing {
+    AnyDate,
+    /// Both are due on the same date in this time zone.
+    SameDateIn(LocalClock),
+}
+
+/// Lists the differences between two sorted lists of due times, and pairs a removed time with an added one where
+/// `pairing` allows it.
+fn pair_by_date(old: &[Timestamp], new: &[Timestamp], pairing: &Pairing) -> Vec<RunChange> {
     let mut removed = old
         .iter()
         .copied()
@@ -239,7 +251,11 @@ fn pair_by_date(old: &[Timestamp], new: &[Timestamp], clock: Option<&LocalClock>
         .copied()
         .filter(|time| old.binary_search(time).is_err())
         .peekable();
-    let date_of = |time: &Timestamp| clock.map(|clock| clock.day(time.as_millis()));
+    let date_of = |time: &Timestamp| match pairing {
+        // All times get the same key, so any two can be paired.
+        Pairing::AnyDate => None,
+        Pairing::SameDateIn(time_zone) => Some(time_zone.day(time.as_millis())),
+    };
 
     let mut changes = Vec::new();
     loop {

@@ -81,9 +81,11 @@ impl Restore {
 
         let groups = match self.groups {
             Some(groups) => groups,
+            // Validate the backup's count with the parser of `--groups`, which takes text.
             None => parse_groups(&source.manifest.groups.to_string())?,
         };
-        let old_cluster_ran_after_backup = self.ran_since || !self.point_in_time.is_latest();
+        let user_says_cluster_was_unfrozen = self.ran_since;
+        let old_cluster_ran_after_backup = user_says_cluster_was_unfrozen || !self.point_in_time.is_latest();
         let provenance = Provenance {
             at_ms,
             secrets: source.manifest.details.secrets.clone(),
@@ -94,10 +96,10 @@ impl Restore {
 
     /// Passes each backup part to `on_part`, and returns the running totals and checksums of those parts.
     ///
-    /// On the way, edits the backup's directory (the replicated cluster settings) to record the new cluster's lineage:
-    /// which cluster it was restored from. As part of the restored data, this record cannot be missing when a node
-    /// starts.
-    async fn read_with_lineage(
+    /// On the way, edits the backup's directory (the replicated cluster settings): clears the old cluster's backup
+    /// problem, and records either that this is a rehearsal, or the new cluster's lineage (which cluster it was
+    /// restored from). As part of the restored data, this record cannot be missing when a node starts.
+    async fn read_parts_for_new_cluster(
         &self,
         source: &mut Source,
         mut on_part: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
@@ -123,7 +125,8 @@ impl Restore {
                 digest_change = replace_directory(&mut part.rows, &directory);
             }
 
-            // Every part of a group repeats the group's digest, which must reflect the edit.
+            // Every part of a group repeats the group's digest. That is the wrapping sum of its rows' hashes, so adding
+            // the difference accounts for the edit.
             if is_directory {
                 part.head.state.digest = part.head.state.digest.wrapping_add(digest_change);
             }
@@ -138,7 +141,7 @@ impl Restore {
 
     /// Adapts the backup's cluster settings to the new cluster. `lineage` records which cluster it was restored from. A
     /// rehearsal, which is only for inspection, is marked as such instead, and has no continuous backup.
-    fn adapt_cluster_settings(&self, mut directory: Directory, lineage: Edit) -> anyhow::Result<Directory> {
+    fn adapt_cluster_settings(&self, mut settings: Directory, lineage: Edit) -> anyhow::Result<Directory> {
         // The "follower" is `xcron backup follow`, the process that writes a continuous backup.
         let clear_backup_problem = Edit::follower_problem("");
         let mut edits = vec![clear_backup_problem];
@@ -149,18 +152,20 @@ impl Restore {
             edits.push(lineage);
         }
 
-        // These marks are stored in the table of flows, so an edit fails if that table is full.
+        // The settings have no fields for these facts, and store each as a special entry in the table of rate limits
+        // (flows). So an edit can fail if that table is full.
         for edit in edits {
-            match directory.edited(&edit) {
-                Some(edited) => directory = edited,
+            match settings.edited(&edit) {
+                Some(edited) => settings = edited,
                 None if self.rehearsal => bail!("too many flows have limits, so the rehearsal cannot be recorded"),
                 None => {
-                    // Without its lineage, the new cluster cannot show that it continues the old cluster's backup.
+                    // A full table may have no room for the lineage, without which the new cluster cannot show that it
+                    // continues the old cluster's backup.
                     complain("warning: too many flows have limits, so the new cluster may need a new backup location");
                 }
             }
         }
-        Ok(directory)
+        Ok(settings)
     }
 
     /// The message that a finished restore prints. `next` is the advice on next steps. With `--rehearsal`, a notice
@@ -179,35 +184,37 @@ impl Restore {
         Restoring::check_empty(&data)?;
         let config = store_config()?;
         let mut source = self.point_in_time.open(location, &data, &config).await?;
-        let (groups, provenance) = self.plan(&source)?;
+        let (groups, backup_metadata) = self.plan(&source)?;
 
         let config = Config { data, groups, ..config };
         // On hold, the new cluster runs nothing until the operator has reviewed it and resumes its runs. Only a plain
         // restore of a single backup leaves that choice to the user.
-        let holds_runs =
+        let pauses_runs =
             hold_firing || self.rehearsal || self.point_in_time.is_given() || source.is_continuous_backup();
         let mut restoring = Restoring::begin(&config)?;
-        restoring.set_provenance(provenance);
-        if holds_runs {
+        restoring.set_provenance(backup_metadata);
+        if pauses_runs {
             restoring.hold_firing();
         }
 
         let failure_context = || format!("not restored; empty {} before trying again", config.data.display());
         let totals = self
-            .read_with_lineage(&mut source, async |part| Ok(restoring.add(part)?))
+            .read_parts_for_new_cluster(&mut source, async |part| Ok(restoring.add(part)?))
             .await
             .with_context(failure_context)?;
         let is_exact = restoring.is_exact();
         restoring.finish(totals.finish()?).await.with_context(failure_context)?;
 
         // A restore is exact if the old cluster has done nothing since the backup. Otherwise deleted tasks may be back.
-        if !holds_runs && !is_exact {
+        if !pauses_runs && !is_exact {
             complain(DELETED_TASKS_WARNING);
         }
-        Ok(self.report(groups, &source, &[RESTORED, &advice(holds_runs, is_exact)]))
+        Ok(self.report(groups, &source, &[RESTORED, &advice(pauses_runs, is_exact)]))
     }
 
     /// Restores the backup by sending it, part by part, to a node that belongs to no cluster yet.
+    ///
+    /// The node refuses a backup that was made under another cluster secret, unless `allows_other_secret` is set.
     pub(crate) async fn upload(
         &self,
         api: &Api,
@@ -231,18 +238,19 @@ impl Restore {
             .point_in_time
             .open(location, &std::env::temp_dir(), &store_config()?)
             .await?;
-        let (groups, provenance) = self.plan(&source)?;
-        let has_run_since = provenance.has_run_since;
+        let (groups, backup_metadata) = self.plan(&source)?;
+        let has_run_since = backup_metadata.has_run_since;
 
         // All steps carry the same random id, by which the node tells this restore from another one.
         let mut request = RestoreRequest::default();
         request.restore = u32::try_from(SystemEntropy::default().next_u64() >> 32)?;
+        // A rehearsal creates a cluster for inspection only, which sends no callbacks.
         if self.rehearsal {
             request.rehearsal = Some(true);
         }
         let begin = RestoreStep::Begin {
             groups,
-            provenance,
+            provenance: backup_metadata,
             allows_other_secret,
         };
         send(api, &mut request, &begin).await?;
@@ -251,7 +259,7 @@ impl Restore {
             request.number += 1;
             send(api, &mut request, &RestoreStep::Part(part)).await.map(drop)
         };
-        let totals = self.read_with_lineage(&mut source, upload_part).await?;
+        let totals = self.read_parts_for_new_cluster(&mut source, upload_part).await?;
 
         // Repeat the last step until the node has initialised the cluster.
         request.number += 1;
@@ -265,8 +273,9 @@ impl Restore {
 
         // Nothing is lost or repeated if the old cluster has stayed frozen since the backup.
         let is_exact = totals.is_frozen() && !has_run_since;
-        let holds_runs = true;
-        print(&self.report(groups, &source, &[STOP_OLD, &advice(holds_runs, is_exact)]))?;
+        // After an upload, the cluster always waits for the operator to resume its runs.
+        let pauses_runs = true;
+        print(&self.report(groups, &source, &[STOP_OLD, &advice(pauses_runs, is_exact)]))?;
         Ok(cluster)
     }
 }
@@ -286,8 +295,8 @@ fn replace_directory(rows: &mut Vec<BackupRow>, directory: &Directory) -> u64 {
     change
 }
 
-fn advice(holds_runs: bool, is_exact: bool) -> String {
-    match (holds_runs, is_exact) {
+fn advice(pauses_runs: bool, is_exact: bool) -> String {
+    match (pauses_runs, is_exact) {
         (true, true) => [HELD, EXACT],
         (true, false) => [HELD, REVIEW],
         (false, true) => [EXACT, ""],

@@ -63,14 +63,14 @@ pub(crate) struct Source {
     unreplayed_logs: Vec<(Location, RangeInclusive<u64>)>,
 }
 
-/// The command that opens a backup. Errors name that command's flag for the point in time.
+/// The command for which errors are worded. Each command has its own flag for the point in time.
 #[derive(Clone, Copy)]
-enum Purpose {
+enum ErrorWording {
     Restore,
     ExportDeleted,
 }
 
-impl Purpose {
+impl ErrorWording {
     fn time_flag(self) -> &'static str {
         match self {
             Self::Restore => "--until",
@@ -98,19 +98,19 @@ impl Point {
     /// Opens the backup at the location `text`, as of this restore point. A continuous backup is replayed in the
     /// directory `scratch`, which needs disk space for all tasks.
     pub(crate) async fn open(&self, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
-        self.open_for(Purpose::Restore, text, scratch, config).await
+        self.open_for(ErrorWording::Restore, text, scratch, config).await
     }
 
     /// Like [`Self::open`], but errors are worded for `xcron export --deleted-since`.
     pub(crate) async fn open_for_export(&self, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
-        self.open_for(Purpose::ExportDeleted, text, scratch, config).await
+        self.open_for(ErrorWording::ExportDeleted, text, scratch, config).await
     }
 
     /// Opens the backup at `location`, as of this restore point. A continuous backup is replayed in the directory
-    /// `scratch`. `purpose` affects only the wording of errors.
+    /// `scratch`.
     async fn open_for(
         &self,
-        purpose: Purpose,
+        wording: ErrorWording,
         location: &str,
         scratch: &Path,
         config: &Config,
@@ -121,7 +121,7 @@ impl Point {
             until_ms: self.until.unwrap_or(LATEST),
             // Several clusters may have written to one location. `--history` chooses one by its id.
             wanted_cluster: self.history.as_ref(),
-            purpose,
+            wording,
             scratch,
             config,
         };
@@ -135,7 +135,7 @@ struct Loader<'a> {
     keys: Keys,
     until_ms: u64,
     wanted_cluster: Option<&'a String>,
-    purpose: Purpose,
+    wording: ErrorWording,
     scratch: &'a Path,
     config: &'a Config,
 }
@@ -205,7 +205,7 @@ impl Loader<'_> {
         }
 
         if self.until_ms != LATEST {
-            let flag = self.purpose.time_flag();
+            let flag = self.wording.time_flag();
             return Err(usage(format!(
                 "{path} is not a continuous backup, so {flag} cannot choose a time"
             )));
@@ -227,17 +227,20 @@ impl Loader<'_> {
         if let Err(error) = source.load_base(&mut store).await {
             return Err(explain_base_error(error, series, &history[index + 1..]));
         }
+        let log_file_count = series.length;
         let end_ms = source
-            .replay_log(&mut store, series.length, self.until_ms, self.purpose)
+            .replay_log(&mut store, log_file_count, self.until_ms, self.wording)
             .await?;
 
         // The logs of newer series come after the restore point. Remember them, because an export of deleted tasks
-        // reads on from there. A restore of the latest state fails instead if it would lose their writes.
+        // reads on from there.
         for newer in history[..index].iter().rev() {
-            if self.until_ms == LATEST && goes_further(newer, series, end_ms) {
+            // A restore of the latest state passes over a newer series only if its snapshot has no manifest. Fail if
+            // that would lose writes.
+            if self.until_ms == LATEST && has_later_writes(newer, series, end_ms) {
                 let path = &newer.location.text;
                 let text = format!("{path}/{MANIFEST} is missing: the newest base is unfinished or lost");
-                return Err(self.purpose.error_suggesting_time(text, end_ms));
+                return Err(self.wording.error_suggesting_time(text, end_ms));
             }
             source.unreplayed_logs.push((newer.location.clone(), 1..=newer.length));
         }
@@ -274,12 +277,12 @@ impl Loader<'_> {
             }
         }
 
-        let reason = match (earliest_ms.map(rfc3339_ms), self.purpose) {
+        let reason = match (earliest_ms.map(rfc3339_ms), self.wording) {
             (None, _) => format!("cannot be restored to that time: none of its bases has a {MANIFEST}"),
-            (Some(earliest), Purpose::Restore) => {
+            (Some(earliest), ErrorWording::Restore) => {
                 format!("cannot be restored to that time: its earliest point is --until {earliest}")
             }
-            (Some(earliest), Purpose::ExportDeleted) => {
+            (Some(earliest), ErrorWording::ExportDeleted) => {
                 format!("does not go back that far. To read all its deletes, pass --deleted-since {earliest}")
             }
         };
@@ -314,7 +317,7 @@ fn explain_base_error(error: anyhow::Error, series: &BackupSeries, older: &[Back
 /// Whether restoring `replayed` as the latest state could lose data. Both arguments are series (a full snapshot and its
 /// log). `unfinished` is newer but lacks its snapshot, so it cannot be restored. Returns true if it shows that the
 /// cluster kept running well after the log of `replayed` ended at `end_ms`.
-fn goes_further(unfinished: &BackupSeries, replayed: &BackupSeries, end_ms: u64) -> bool {
+fn has_later_writes(unfinished: &BackupSeries, replayed: &BackupSeries, end_ms: u64) -> bool {
     let at_ms = unfinished.end.map_or(unfinished.start.began_ms, |end| end.at_ms);
     let is_ahead = unfinished.reach() > replayed.reach() || unfinished.end.is_none() && at_ms > end_ms;
     // Ignore it if `unfinished` is only slightly ahead, because a running `xcron backup follow` appends to both logs
@@ -382,7 +385,7 @@ impl Source {
         store: &mut Replaying,
         file_count: u64,
         until_ms: u64,
-        purpose: Purpose,
+        wording: ErrorWording,
     ) -> anyhow::Result<u64> {
         let location = &self.location;
         let mut files = stream::iter(1..=file_count)
@@ -400,14 +403,12 @@ impl Source {
             progress.inc(1);
             let damage_error = |cause: anyhow::Error| {
                 let text = format!("{}/{}: {cause:#}", location.text, log_name(applied_files + 1));
-                purpose.error_suggesting_time(text, reached_ms)
+                wording.error_suggesting_time(text, reached_ms)
             };
 
             let file = file.and_then(|file| check_chain(file, &previous_checksum, &self.manifest.cluster));
-            let LogObject {
-                read: batch, checksum, ..
-            } = match file {
-                Ok(file) => file,
+            let (batch, checksum) = match file {
+                Ok(file) => (file.read, file.checksum),
                 // The requested time has been reached exactly, so this file is not needed.
                 Err(_) if reached_ms == until_ms => break,
                 Err(error) if is_damage(&error) => return Err(damage_error(error)),
@@ -437,7 +438,7 @@ impl Source {
             .push((location.clone(), applied_files + 1..=file_count));
         if until_ms != LATEST && until_ms != reached_ms {
             self.check_stopped_close_to(until_ms, stop)
-                .map_err(|text| purpose.error_suggesting_time(text, reached_ms))?;
+                .map_err(|text| wording.error_suggesting_time(text, reached_ms))?;
         }
         Ok(reached_ms)
     }
