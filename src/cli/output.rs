@@ -117,7 +117,7 @@ impl Show {
     fn style(self, zone: Option<&str>) -> Style<'static> {
         Style {
             times: self.times(zone),
-            has_empty: self.form() == Form::Wide,
+            shows_empty_fields: self.form() == Form::Wide,
             separator: self.is_interactive().then_some("\n"),
             except: &[],
         }

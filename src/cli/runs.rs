@@ -102,11 +102,13 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 impl Args {
     /// The queries to send, in display order, each as a filter and a row limit.
     fn queries_by_status(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> Vec<(RunFilter, u32)> {
-        // `--status` takes either a status or a verdict.
-        let status = self.status.as_deref().unwrap_or_default();
+        // `--status` takes either a run's stage, such as `running`, or the verdict of a finished run, such as `failed`.
+        // The API has a separate filter for each, so try to parse the word as both.
+        let word = self.status.as_deref().unwrap_or_default();
+        let parsed_verdict = api_word::<Verdict>(word).ok();
         let requested = RunFilter {
-            status: status.parse().ok(),
-            verdict: api_word(status).ok().or(self.verdict),
+            status: word.parse().ok(),
+            verdict: parsed_verdict.or(self.verdict),
             task: self.task.clone(),
             label: self.labels.clone(),
             target: self.target.clone(),

@@ -174,13 +174,14 @@ fn check_hosts(args: &SetupArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that the backup location is unused and writable, and stores the backup service's environment variables in the
-/// join file.
+/// Checks that the backup location, a directory or an S3 URL, is unused and writable. Stores the backup service's
+/// environment variables in `join_file`, which carries the cluster's keys and settings to its other machines.
 async fn prepare_backup(location: &str, node: &NewNode, join_file: &mut JoinFile) -> anyhow::Result<()> {
     // The check creates a missing directory, which must then belong to the service's user.
     let is_new = !Path::new(location).exists();
     probe::check_unused(location).await?;
 
+    // A local directory exists by now, so a location that does not resolve as a path is an S3 URL.
     if let Ok(directory) = Path::new(location).canonicalize() {
         if is_new {
             node.files.give_to_node(&directory)?;
@@ -189,7 +190,7 @@ async fn prepare_backup(location: &str, node: &NewNode, join_file: &mut JoinFile
             .backup
             .insert(LOCATION.to_owned(), directory.display().to_string());
     } else {
-        // The location is in S3, so the service needs the credentials of this process.
+        // The service needs the S3 credentials of this process.
         for (name, value) in std::env::vars_os() {
             if let Ok(name) = name.into_string()
                 && let Ok(value) = value.into_string()

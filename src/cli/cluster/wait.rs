@@ -78,6 +78,11 @@ async fn read_status(api: &Api) -> anyhow::Result<ClusterStatus> {
     Ok(api.lookup().cluster().await?)
 }
 
+/// Whether the group has fewer caught-up replicas than voters, or their number is unknown.
+fn has_too_few_current_replicas(group: &GroupStatus) -> bool {
+    group.copies.is_none_or(|caught_up| caught_up < group.voters.len())
+}
+
 /// Why stopping a node now could stop tasks. `None` if every member of every group is up, and has caught up.
 fn obstacle(status: &ClusterStatus) -> Option<String> {
     let is_up = |id: &String| (status.nodes.iter()).any(|node| node.id == *id && node.alive && node.responds);
@@ -88,12 +93,13 @@ fn obstacle(status: &ClusterStatus) -> Option<String> {
         return Some(format!("node {id} holds replicas, but does not respond"));
     }
 
-    let is_behind = |group: &GroupStatus| group.copies.is_none_or(|copies| copies < group.voters.len());
-    if status.unsettled() > 0 || status.all_groups().any(is_behind) {
+    let lacks_leader_or_replicas = status.unsettled() > 0;
+    if lacks_leader_or_replicas || status.all_groups().any(has_too_few_current_replicas) {
         return Some("some groups lack a leader, or a replica that has caught up".to_owned());
     }
 
-    // A stopped node whose replicas were never replaced leaves the groups smaller than they should be.
+    // A node is eligible to hold replicas unless it is stopped or draining. If too few eligible nodes are left to
+    // replace an absent one, the groups stay smaller than they should be.
     let has_absent_node = status
         .nodes
         .iter()
@@ -102,6 +108,7 @@ fn obstacle(status: &ClusterStatus) -> Option<String> {
         return Some("a node is missing, and no other can hold its replicas".to_owned());
     }
 
+    // A node "stands down" from leading when it is running but unfit, as with a stalled disk.
     if status.has_impaired_node() {
         return Some("a node has a broken link, or has stood down".to_owned());
     }

@@ -66,11 +66,7 @@ impl Revive {
         mut lines: Lines<impl BufRead>,
         is_dry_run: bool,
     ) -> anyhow::Result<ExitCode> {
-        let since = on_node_clock(api, self.deleted_since).await?;
-        let until = on_node_clock(api, self.deleted_until).await?;
-        if since.zip(until).is_some_and(|(since, until)| since > until) {
-            return Err(usage("--deleted-since is later than --deleted-until"));
-        }
+        self.check_time_range(api).await?;
 
         // Select the namespace given by the user, or else the one that the token is limited to. An export of a backup
         // has the tasks of all namespaces, but such a token can revive only those of its own.
@@ -109,7 +105,18 @@ impl Revive {
         report.finish()
     }
 
-    /// Reads on to the next task that the flags select. `None` at the end of the input.
+    /// Fails if `--deleted-since` is later than `--deleted-until`.
+    async fn check_time_range(&self, api: &Api) -> anyhow::Result<()> {
+        let since = on_node_clock(api, self.deleted_since).await?;
+        let until = on_node_clock(api, self.deleted_until).await?;
+        if since.zip(until).is_some_and(|(since, until)| since > until) {
+            return Err(usage("--deleted-since is later than --deleted-until"));
+        }
+        Ok(())
+    }
+
+    /// Reads an export up to the next task that the flags select for reviving (undoing its delete). Returns `None` at
+    /// the end of the input.
     fn next_selected(
         &self,
         lines: &mut Lines<impl BufRead>,
@@ -120,6 +127,7 @@ impl Revive {
                 continue;
             }
 
+            // This is `None` for a task that had no work left when it was exported, so there is nothing to bring back.
             let task = RevivableTask::from_line(&line.text).with_context(|| invalid(line.number))?;
             if let Some(task) = task
                 && self.selects(&task, namespace)
@@ -137,6 +145,21 @@ impl Revive {
             && self.labels.iter().all(has_label)
     }
 
+    /// Builds the query by which the node decides whether to undo the delete: the task's exported state, and the flags.
+    async fn undelete_conditions(&self, api: &Api, task: &RevivableTask) -> anyhow::Result<UndeleteQuery> {
+        let mut query = UndeleteQuery::default();
+        query.revision = task.revision;
+        query.next_due_at = task.next_due_at;
+
+        // A duration such as `30m` counts back from the node's current time.
+        query.deleted_since = on_node_clock(api, self.deleted_since).await?;
+        query.deleted_until = on_node_clock(api, self.deleted_until).await?;
+        query.only_bulk = Some(self.only_bulk);
+        query.include_deleted_again = Some(self.include_deleted_again);
+        query.include_forgotten = Some(self.include_forgotten);
+        Ok(query)
+    }
+
     /// Asks the node to undo one task's delete. The inner error affects only this task. The outer error would affect
     /// the remaining tasks too, and ends the command.
     async fn undelete(
@@ -145,16 +168,10 @@ impl Revive {
         task: &RevivableTask,
         is_dry_run: bool,
     ) -> anyhow::Result<Result<Undeleted, Problem>> {
-        let mut query = UndeleteQuery::default();
-        query.revision = task.revision;
-        query.next_due_at = task.next_due_at;
-        query.deleted_since = on_node_clock(api, self.deleted_since).await?;
-        query.deleted_until = on_node_clock(api, self.deleted_until).await?;
-        query.only_bulk = Some(self.only_bulk);
-        query.include_deleted_again = Some(self.include_deleted_again);
-        query.include_forgotten = Some(self.include_forgotten);
+        let query = self.undelete_conditions(api, task).await?;
 
-        // Each task needs a request of its own, so use the client that ignores `--idempotency-key` and `--curl`.
+        // `lookup` gives a client that can also write, but ignores `--idempotency-key` and `--curl`. Those flags suit
+        // only a single request, and each task needs its own.
         let client = api.lookup();
         // The exported JSON replaces the empty definition as the request's body.
         let request = client
@@ -285,7 +302,8 @@ impl Report {
     /// Prints a count and advice for each kind of result that needs the user's attention.
     fn print_warnings(&self) {
         let warnings = [
-            // Such deletes are usually intended. For example, a shop deletes an order's timeout once the order is paid.
+            // A delete by id is usually intended, so undoing it may be a mistake. The message's example is a payment,
+            // upon which a shop deletes the order's timeout task.
             (
                 self.revived_after_delete_by_id,
                 "selected tasks that were deleted by their id, as a payment does",
@@ -301,6 +319,7 @@ impl Report {
                 "tasks that were changed after the export",
                 "'xcron export --backup' has their last definition",
             ),
+            // The cluster's record of these tasks has expired, so it cannot tell whether they ran or were deleted.
             (
                 self.count(UndeleteResult::Forgotten),
                 "tasks that finished or were deleted too long ago to tell",
@@ -324,21 +343,30 @@ fn print_row([deleted_at, by, result, next, in_doubt, task]: [&str; 6]) -> anyho
     ))?)
 }
 
-/// Prints the row of one deleted task.
-fn print_task(name: &str, result: &str, task: &Undeleted) -> anyhow::Result<()> {
+/// Prints the node's `response` to undoing the delete of the task `name`, as one row of the report. `result_label` is a
+/// word such as "revived".
+fn print_task(name: &str, result_label: &str, response: &Undeleted) -> anyhow::Result<()> {
     let time_or_dash = |at: Option<Timestamp>| at.map_or_else(|| "-".to_owned(), |at| at.to_string());
-    let deleted_at = time_or_dash(task.deleted_at);
-    let deleted_by = match task.deleted_at {
+    let deleted_at = time_or_dash(response.deleted_at);
+    let deleted_by = match response.deleted_at {
+        // The cluster has no record of a delete, for example because that record has expired.
         None => "-",
-        Some(_) if task.bulk => "bulk",
+        Some(_) if response.bulk => "bulk",
         Some(_) => "id",
     };
-    let next_run = if task.paused {
+    let next_run = if response.paused {
         "paused".to_owned()
     } else {
-        time_or_dash(task.next_due_at)
+        time_or_dash(response.next_due_at)
     };
-    let in_doubt = task.in_doubt.to_string();
+    let possibly_sent_run_count = response.in_doubt.to_string();
 
-    print_row([&deleted_at, deleted_by, result, &next_run, &in_doubt, name])
+    print_row([
+        &deleted_at,
+        deleted_by,
+        result_label,
+        &next_run,
+        &possibly_sent_run_count,
+        name,
+    ])
 }

@@ -88,6 +88,7 @@ fn listen_address(to: &str) -> anyhow::Result<SocketAddr> {
 /// Reads the worker file of an earlier import. Returns `None` if there is no file, and fails if no import wrote it.
 fn read_previous(path: &Path) -> anyhow::Result<Option<String>> {
     let name = path.display();
+    // The text keeps its comments. Naming their syntax only lets the reader tolerate invalid UTF-8 within them.
     let text = match text_file::read(path, Comments::Trailing) {
         Ok(text) => text,
         Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(None),
@@ -183,6 +184,16 @@ fn subtable<'t>(parent: &'t mut toml::Table, name: &str) -> anyhow::Result<&'t m
         .with_context(|| format!("`{name}` must be a table"))
 }
 
+/// Reads the secret with which the worker verifies callbacks. Returns `None` if the current token may not read it.
+async fn read_signing_secret(api: &Api) -> anyhow::Result<Option<String>> {
+    let secret_name = SIGNED_WITH;
+    match api.lookup().get_secret(secret_name).await.map_err(anyhow::Error::new) {
+        Ok(response) => Ok(Some(response.secrets.join(" "))),
+        Err(error) if Exit::of_error(&error) == Exit::Unauthorised => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// The shell command with which an admin saves the signing secret to `file`.
 async fn fetch_secret_command(api: &Api, file: &Path) -> String {
     // The current token may be bound to a namespace, which the admin's command must then name.
@@ -221,14 +232,11 @@ fn concurrency_warning(text: &str, crontab: &Found) -> Option<String> {
 impl WorkerFile {
     /// Builds the configuration with which `xcron worker` runs the commands of a parsed crontab, without writing it.
     /// Fails if the worker would refuse the result, or if `path` is an existing file that no import wrote.
+    ///
+    /// `crontab` has the jobs that were found in the crontab, and their commands. If an earlier import has written
+    /// `path`, these jobs are merged into that file, whose other settings are kept.
     pub(super) async fn prepare(path: &Path, worker_url: &str, crontab: &Found, api: &Api) -> anyhow::Result<Self> {
-        // The worker needs this secret to verify the signatures of callbacks.
-        let secret_name = SIGNED_WITH;
-        let secret = match api.lookup().get_secret(secret_name).await.map_err(anyhow::Error::new) {
-            Ok(response) => Some(response.secrets.join(" ")),
-            Err(error) if Exit::of_error(&error) == Exit::Unauthorised => None,
-            Err(error) => return Err(error),
-        };
+        let secret = read_signing_secret(api).await?;
 
         let commands = crontab
             .jobs

@@ -37,26 +37,29 @@ const TARGETS: &[(&str, &str)] = &[
     ("wal", "storage::wal"),
 ];
 
-/// Extends the value of the setting `log.filter` so that it matches the actual module paths. Each directive for a
-/// target as users know it, such as `xcron::raft=debug`, is repeated for its code, as `xcron_cluster::raft=debug`.
+/// Extends the value of the setting `log.filter` so that it matches the actual module paths.
+///
+/// Users filter by stable, published names, which [`TARGETS`] maps to modules. For example, the directive
+/// `xcron::wal=debug` is kept, and `xcron_storage::wal=debug` is appended.
 pub(super) fn filter(setting: &str) -> String {
+    // Each directive becomes a pair such as `("wal", "=debug")`.
     let mut requested: Vec<_> = setting.split(',').filter_map(parse_directive).collect();
     // Put more specific targets last, because the later of two directives for one target wins.
     requested.sort_by_key(|(target, _)| target.len());
 
     let mut directives = vec![setting.to_owned()];
-    for (target, level) in requested {
+    for (target, level_suffix) in requested {
         // Directives match by prefix, so include every published target that starts with this one.
         for (published, module) in TARGETS {
             if published.starts_with(target) {
-                directives.push(format!("xcron_{module}{level}"));
+                directives.push(format!("xcron_{module}{level_suffix}"));
             }
         }
 
         // The target may also lie inside a published one. The last match is the most specific.
         for (published, module) in TARGETS.iter().rev() {
             if let Some(submodule) = target.strip_prefix(published) {
-                directives.push(format!("xcron_{module}{submodule}{level}"));
+                directives.push(format!("xcron_{module}{submodule}{level_suffix}"));
                 break;
             }
         }

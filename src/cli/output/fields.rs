@@ -15,7 +15,7 @@ const VERBATIM: [&str; 3] = ["labels", "callback.body", "callback.headers"];
 pub(super) struct Style<'a> {
     pub(super) times: Times,
     /// Whether null and empty fields are printed.
-    pub(super) has_empty: bool,
+    pub(super) shows_empty_fields: bool,
     /// The separator between the objects in an array; other items are joined by commas. `None` prints arrays as JSON.
     pub(super) separator: Option<&'static str>,
     /// Fields that are left out.
@@ -28,6 +28,8 @@ impl Style<'_> {
     }
 
     /// Lists the dotted name and the formatted value of each field in `json`, which is the value at `path`.
+    ///
+    /// Omits the paths in `self.except`, and empty values unless the style shows them.
     fn flatten(&self, path: &str, json: &RawValue) -> anyhow::Result<Vec<(String, String)>> {
         let mut fields = Vec::new();
         if self.except.contains(&path) {
@@ -46,7 +48,7 @@ impl Style<'_> {
 
         let value = self.value(path, json)?;
         let is_empty = matches!(value.as_str(), "" | "null" | "[]");
-        if self.has_empty || !is_empty {
+        if self.shows_empty_fields || !is_empty {
             fields.push((escaped(path).into_owned(), value));
         }
         Ok(fields)
@@ -115,7 +117,7 @@ mod tests {
     fn text(json: &str) -> String {
         let style = Style {
             times: Times::local(Some("Asia/Tokyo"), false),
-            has_empty: false,
+            shows_empty_fields: false,
             separator: Some("\n"),
             except: &[],
         };

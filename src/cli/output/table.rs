@@ -226,6 +226,7 @@ impl<T> Grid<T> {
             }
         }
 
+        // With `-o wide`, the user has asked to see everything. Otherwise, cut cells that wrap over many lines.
         if !self.is_wide {
             for row in table.row_iter_mut() {
                 row.max_height(ROW_LINES_MAX);

@@ -30,7 +30,7 @@ pub(super) struct NewFiles {
     pub owner: (u32, u32),
     created: Vec<PathBuf>,
     /// The directory to which a repeated `join` moves the files that it replaces. They may hold the only copy of a key.
-    replaced: Option<PathBuf>,
+    old_files_directory: Option<PathBuf>,
 }
 
 pub(super) fn conflict(text: String) -> anyhow::Error {
@@ -53,7 +53,7 @@ impl NewFiles {
         let replaced = tempfile::Builder::new()
             .prefix("before-join-")
             .tempdir_in(&files.directory)?;
-        files.replaced = Some(replaced.keep());
+        files.old_files_directory = Some(replaced.keep());
         Ok(files)
     }
 
@@ -80,15 +80,17 @@ impl NewFiles {
             data: data.canonicalize()?,
             owner: (owner.uid(), owner.gid()),
             created: Vec::new(),
-            replaced: None,
+            old_files_directory: None,
         })
     }
 
-    /// Writes a new file that only `readers` can read, and records it for a rollback. An existing file is an error,
-    /// except in a repeated join, which moves it aside.
+    /// Writes a new file that only `readers` can read, and records it for a rollback.
+    ///
+    /// An existing file is an error, unless the user is running `xcron join` again after a failed attempt. Then
+    /// `old_files_directory` is set, and the existing file is moved there.
     pub(super) fn write(&mut self, name: &str, readers: Readers, text: &str) -> anyhow::Result<PathBuf> {
         let path = self.directory.join(name);
-        if let Some(old_files_directory) = &self.replaced
+        if let Some(old_files_directory) = &self.old_files_directory
             && path.exists()
         {
             fs::rename(&path, old_files_directory.join(name))
@@ -127,7 +129,7 @@ impl NewFiles {
     pub(super) fn keep(&mut self) -> anyhow::Result<()> {
         fs::File::open(&self.directory)?.sync_all()?;
         self.created.clear();
-        if let Some(replaced) = self.replaced.take() {
+        if let Some(replaced) = self.old_files_directory.take() {
             print(&format!(
                 "moved this machine's earlier settings and keys to {}\n",
                 replaced.display()
@@ -162,7 +164,7 @@ impl Drop for NewFiles {
             drop(fs::remove_file(path).or_else(|_| fs::remove_dir_all(path)));
         }
 
-        if let Some(replaced) = &self.replaced {
+        if let Some(replaced) = &self.old_files_directory {
             for path in contents(replaced) {
                 let original = self.directory.join(path.file_name().unwrap_or_default());
                 drop(fs::rename(&path, original));

@@ -203,8 +203,9 @@ async fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &Ru
         ));
     }
 
-    // If the join file lists this machine, also keep its hosts that are not cluster members yet. They may be joining at
-    // the same time, and must find each other after a restore.
+    // The hosts become the peers that this node contacts. A file that lists this machine describes the set of machines
+    // being installed, so also keep those that have yet to join. After a restore from a backup, the nodes start empty,
+    // and need this list to find each other.
     let mut listed_hosts = std::mem::take(&mut file.hosts);
     cluster.update_join_file(file);
     if listed_hosts.contains(&own_node.host) {

@@ -267,6 +267,18 @@ impl JoinFile {
         format!("https://{}", with_port(host, self.port))
     }
 
+    /// The value of the setting `public_url` for the node on `host`: a comma-separated list, by default only its own
+    /// URL.
+    fn public_urls_of(&self, host: &str) -> String {
+        // The cluster-wide setting has a placeholder where each node puts its own URL.
+        let own_url_placeholder = NODE_ORIGINS;
+        let template = match self.settings.get(PUBLIC_URL) {
+            Some(toml_string) => toml_string.trim_matches('"'),
+            None => own_url_placeholder,
+        };
+        template.replace(own_url_placeholder, &self.url(host))
+    }
+
     /// Returns the text of the settings file for the node `own`, whose keys are in `directory`.
     pub(super) fn node_settings(&self, own: &OwnNode, zone: &str, directory: &Path, data: &Path) -> String {
         let peer_port = self.port.saturating_add(PEER_PORT_OFFSET);
@@ -277,13 +289,7 @@ impl JoinFile {
             .map(|host| with_port(host, peer_port))
             .collect();
 
-        // The shared setting has a placeholder where each node puts its own URL.
-        let own_url_placeholder = NODE_ORIGINS;
-        let origins = match self.settings.get(PUBLIC_URL) {
-            Some(value) => value.trim_matches('"'),
-            None => own_url_placeholder,
-        };
-        let public_url = origins.replace(own_url_placeholder, &self.url(&own.host));
+        let public_url = self.public_urls_of(&own.host);
 
         let path_of = |name| directory.join(name).display().to_string();
         let mut own_settings = vec![
@@ -313,6 +319,7 @@ impl JoinFile {
         for (key, value) in own_settings {
             lines.push(format!("{key} = {}\n", toml::Value::String(value)));
         }
+        // Append the cluster-wide settings, whose values are TOML text already.
         for (key, toml_value) in &self.settings {
             if key != PUBLIC_URL {
                 lines.push(format!("{key} = {toml_value}\n"));

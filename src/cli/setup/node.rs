@@ -252,6 +252,8 @@ impl NewNode {
             self.files.write("follow.env", Readers::Operator, &environment)?;
         }
 
+        // Save the URL and the token as a profile of the CLI. This returns the `--profile` flag that selects it, which
+        // is empty if it has become the current profile.
         let profile_flag = Profiles::read()?.add_new("production", self.profile(join_file.token.clone()))?;
         // From here on, a failure no longer removes the files.
         self.files.keep()?;
@@ -265,6 +267,7 @@ impl NewNode {
                 "start the node: xcron serve --config {directory}/{SETTINGS}\n"
             ))?;
             if starts_backup {
+                // `${LOCATION}` prints as `$BACKUP_LOCATION`, a shell variable that `follow.env` sets.
                 print(&format!(
                     "and its backup: (set -a; . {directory}/follow.env; xcron backup follow \"${LOCATION}\" --key-file {directory}/backup.key)\n"
                 ))?;

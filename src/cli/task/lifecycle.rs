@@ -7,7 +7,7 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::task::definition::DefinitionFlags;
 use crate::task::ids::{for_each, validate_task_id};
-use crate::task::periods::note_unfinished;
+use crate::task::periods::print_unfinished_periods;
 use crate::task::written;
 use xcron_types::json::Duration;
 use xcron_types::tasks::Fired;
@@ -85,7 +85,8 @@ async fn delete_task(api: &Api, show: Show, id: &str, if_unsent: bool) -> anyhow
         api.sdk().tasks().delete(id)
     };
     let response = request.send().await?;
-    note_unfinished(api, id).await;
+    // If the task processed one period (such as a day) per run, tell the user which ones are left undone.
+    print_unfinished_periods(api, id).await;
 
     let remark = match response.value.fired {
         Some(Fired::No) => "its callback was not sent, and never will be",

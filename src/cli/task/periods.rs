@@ -189,7 +189,7 @@ pub(super) async fn list_ledgers(api: &Api, show: Show, limit: u32) -> anyhow::R
 
 /// Prints a note with the periods (the days, weeks or months to process) that a deleted task has left unfinished.
 /// Errors from listing them are ignored, because that request fails for every task that has no `period` setting.
-pub(super) async fn note_unfinished(api: &Api, id: &str) {
+pub(super) async fn print_unfinished_periods(api: &Api, id: &str) {
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Waiting, PeriodState::Failed, PeriodState::Missed];
     let Ok(page) = api.lookup().list_periods(id, &query).page_size(8).await else {

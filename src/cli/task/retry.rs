@@ -45,33 +45,33 @@ pub(super) struct UnfinishedRun {
 }
 
 impl Retry {
-    /// Selects the run to retry. Returns its details, if it is among the task's unfinished runs, and its `webhook-id`.
-    /// A run that may already have done its work must be named explicitly.
-    async fn choose(&self, api: &Api, id: &str) -> anyhow::Result<(Option<UnfinishedRun>, String)> {
+    /// Selects the run to retry. Returns its details, if it is among the task's unfinished runs, and its id, which the
+    /// API calls `fire_id`. A run that may already have done its work must be named explicitly.
+    async fn choose(&self, api: &Api, task_id: &str) -> anyhow::Result<(Option<UnfinishedRun>, String)> {
         // The user can name a run by its id, or by the period that it processes, such as `2027-03-02`.
-        let Some(name) = &self.fire_id else {
-            let run = only_unfinished(api, id, "retry").await?;
+        let Some(id_or_period) = &self.fire_id else {
+            let run = only_unfinished(api, task_id, "retry").await?;
             if run.in_doubt {
-                return Err(in_doubt_error(id, &run).into());
+                return Err(in_doubt_error(task_id, &run).into());
             }
-            let fire_id = run.fire_id.clone();
-            return Ok((Some(run), fire_id));
+            let run_id = run.fire_id.clone();
+            return Ok((Some(run), run_id));
         };
 
-        for run in unfinished_runs(api, id).await? {
-            if run.fire_id == *name || run.period.as_ref() == Some(name) {
-                let fire_id = run.fire_id.clone();
-                return Ok((Some(run), fire_id));
+        for run in unfinished_runs(api, task_id).await? {
+            if run.fire_id == *id_or_period || run.period.as_ref() == Some(id_or_period) {
+                let run_id = run.fire_id.clone();
+                return Ok((Some(run), run_id));
             }
         }
 
         // A period's label has a dash, and a run's id has none.
-        if name.contains('-') {
-            return Err(unknown_period_error(id, name).into());
+        if id_or_period.contains('-') {
+            return Err(unknown_period_error(task_id, id_or_period).into());
         }
 
         // The node may know a run that is not listed here.
-        Ok((None, name.clone()))
+        Ok((None, id_or_period.clone()))
     }
 
     /// `xcron task retry` for one run, which the API calls a redrive. With `--wait`, follows the run to its outcome.
@@ -249,6 +249,7 @@ pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::
     }
 
     if runs.is_empty() {
+        // The task has neither kind of run. The "retry" in this message is the manual one that an open failure awaits.
         let message = format!("{id} has no open failure that waits for a retry");
         return Err(CliError::new(Exit::Conflict, message).into());
     }

@@ -74,7 +74,9 @@ impl Selection {
             complain(&format!("note: {note}"));
         }
 
-        if preview.count == 0 && !preview.more {
+        // The node may stop counting before it has seen all tasks, and then a count of zero proves nothing.
+        let is_count_complete = !preview.more;
+        if preview.count == 0 && is_count_complete {
             return Ok(print("no tasks match\n")?);
         }
         if !self.yes && !confirm(&question(&preview))? {
@@ -84,6 +86,7 @@ impl Selection {
         let pause = pause.unwrap_or_default();
         request.until = pause.until;
         request.note = pause.note;
+        // The node starts the operation only with the token from its preview.
         request.confirm = Some(preview.confirm);
 
         let started = api.sdk().bulk(&request).await?;

@@ -142,12 +142,12 @@ async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trig
     };
 
     if has_period {
-        if let Some(state) = period_state(client, id, started).await? {
+        if let Some(state) = describe_period_in_progress(client, id, started).await? {
             return Ok(RunProgress::Open(state));
         }
-    } else if let Some(state) = run_state(&task, started, trigger) {
-        // `run_state` matches by due time, so it may have found another run. An outcome with the followed run's id
-        // shows that, except for a manual retry, where the outcome may be from an earlier retry.
+    } else if let Some(state) = describe_run_in_progress(&task, started, trigger) {
+        // The run in progress was matched by its due time, so it may be another run. If the followed run has an
+        // outcome, it has ended. A manual retry is the exception, because the outcome may be from an earlier retry.
         let is_manual_retry = trigger == Trigger::Redrive;
         let has_outcome = task
             .outcomes
@@ -158,8 +158,8 @@ async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trig
         }
     }
 
-    // Look for the run in the task's history by its id. If no id matches, fall back to its trigger and due time: a run
-    // without an attempt has no id, and a run's id changes if the task is updated while the run waits.
+    // The run has ended, so look for it in the task's history by its id. If no id matches, fall back to its trigger and
+    // due time: a run without an attempt has no id, and a run's id changes if the task is updated while the run waits.
     let mut history = client.list_fires(id).items();
     let mut fallback = None;
     while let Some(run) = history.try_next().await? {
@@ -179,7 +179,11 @@ async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trig
 }
 
 /// Describes the period that the run processes. `None` if that period is neither waiting nor running.
-async fn period_state(client: &Client, id: &str, started: &StartedRun) -> anyhow::Result<Option<String>> {
+async fn describe_period_in_progress(
+    client: &Client,
+    id: &str,
+    started: &StartedRun,
+) -> anyhow::Result<Option<String>> {
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Waiting, PeriodState::Running];
     let request = client.list_periods(id, &query).page_size(PERIODS_UNFINISHED_MAX);
@@ -194,7 +198,7 @@ async fn period_state(client: &Client, id: &str, started: &StartedRun) -> anyhow
 }
 
 /// Describes the run's current state: running, retrying or waiting. `None` if the run is not in progress.
-fn run_state(task: &TaskInfo, started: &StartedRun, trigger: Trigger) -> Option<String> {
+fn describe_run_in_progress(task: &TaskInfo, started: &StartedRun, trigger: Trigger) -> Option<String> {
     // Runs that the schedule did not start, such as manual ones, have the run number 0.
     let is_scheduled = trigger == Trigger::Schedule;
     let is_followed = |due_at, run_number| due_at == started.due_at && (run_number != 0) == is_scheduled;

@@ -26,9 +26,9 @@ use xcron_types::webhook::TRIGGER;
 /// starts with the first third of the steps already counted as done.
 const BATCHES: u32 = 120;
 const BATCH_TIME: Duration = Duration::from_secs(5);
-/// How long the demo's `clearing` task takes for each past day that is backfilled. The backfilled run with the number
-/// `FAILING_DAY`, counting from 1, fails.
-const PAST_DAY_TIME: Duration = Duration::from_millis(300);
+/// The least time that a run of the demo's `clearing` task takes. A backfill or a retry takes only this long.
+const RUN_TIME_MIN: Duration = Duration::from_millis(300);
+/// The number of the backfilled run that fails, counting from 1.
 const FAILING_DAY: u32 = 6;
 
 /// The base URLs of the demo's three receivers.
@@ -58,7 +58,8 @@ impl Services {
         let start_endpoint = || {
             let listener = listen((Ipv4Addr::LOCALHOST, 0).into()).context("cannot listen for callbacks")?;
             let origin = format!("http://{}", listener.local_addr()?);
-            tokio::spawn(serve(listener, Arc::new(Endpoint(service.clone()))));
+            let service = service.clone();
+            tokio::spawn(serve(listener, Arc::new(Endpoint { service })));
             anyhow::Ok(origin)
         };
 
@@ -70,26 +71,32 @@ impl Services {
     }
 }
 
-struct Endpoint(Arc<Service>);
+struct Endpoint {
+    service: Arc<Service>,
+}
 
 impl Receive for Endpoint {
     /// Responds to a demo callback by its path: one starts a long job, two simulate failures, and the rest succeed.
     async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
         let (head, body) = request.into_parts();
+        // The body is not needed, but reading it lets the connection be reused.
         drop(Limited::new(body, BATCHED_BYTES_MAX).collect().await);
 
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
         let trigger = header(TRIGGER).unwrap_or_default();
-        // The URL names the period whose scheduled run fails, so that a retry by hand succeeds.
+
+        // The URL of `/bank-b` names a day whose file is late, as in `?late=2027-03-02`. Only that day's scheduled run
+        // fails, so that a manual retry succeeds.
         let late_period = head.uri.query().and_then(|query| query.strip_prefix("late="));
-        let is_late = trigger == "schedule" && header(PERIOD) == late_period;
 
         let (status, body) = match (head.uri.path(), JobHeaders::parse(&head.headers)) {
             ("/clear", Ok(job)) => {
-                tokio::spawn(self.0.clone().simulate_payment_clearing(job, trigger.to_owned()));
+                tokio::spawn(self.service.clone().simulate_payment_clearing(job, trigger.to_owned()));
                 (202, r#"{"accepted": true}"#)
             }
-            ("/bank-b", _) if is_late => (404, r#"{"error": "the bank has not uploaded this file yet"}"#),
+            ("/bank-b", _) if trigger == "schedule" && header(PERIOD) == late_period => {
+                (404, r#"{"error": "the bank has not uploaded this file yet"}"#)
+            }
             ("/sync", _) => (500, r#"{"error": "connection pool exhausted", "database": "stock-db"}"#),
             _ => (200, r#"{"ok": true}"#),
         };
@@ -108,12 +115,12 @@ impl Service {
         let is_backfill = trigger == "backfill";
         let is_manual_retry = trigger == "redrive";
         if !is_backfill && !is_manual_retry {
-            let is_complete = self.report_progress(&job).await;
-            if !is_complete {
+            let was_cancelled = !self.simulate_batches_with_heartbeats(&job).await;
+            if was_cancelled {
                 return;
             }
         }
-        sleep(PAST_DAY_TIME).await;
+        sleep(RUN_TIME_MIN).await;
 
         // Backfilled days count from 1, and one of them fails for show. Any other run gets 0, and succeeds.
         let day = if is_backfill {
@@ -134,12 +141,13 @@ impl Service {
         };
         drop(self.reporter.send(&job.report_path, &report).await);
 
+        // Keep one job running for the dashboard to show. Of all the backfilled runs, only one may start it.
         self.start_next_job_if_idle(is_backfill).await;
     }
 
     /// Pretends to work through batches of payments, with a heartbeat for each. Returns `false` if xcron has cancelled
     /// the job.
-    async fn report_progress(&self, job: &JobHeaders) -> bool {
+    async fn simulate_batches_with_heartbeats(&self, job: &JobHeaders) -> bool {
         // Start a third of the way through, so that the demo's dashboard shows some progress at once.
         let first_batch = BATCHES / 3;
         for batch in first_batch..BATCHES {

@@ -121,7 +121,7 @@ fn of_line(line: &str, context: LineContext<'_>) -> Option<NameCandidate> {
 /// Proposes a task name for one simple command of a crontab line, and rates how likely that command is the line's
 /// purpose. `None` if it has no recognisable program, or if the line has too many commands.
 ///
-/// Wrappers are looked through, so `nice python3 report.py` is named `report.py`.
+/// A launcher (a program that starts another) is skipped, so `nice python3 report.py` is named `report.py`.
 fn of_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
     let commands_left = context.commands_left.get().checked_sub(1)?;
     context.commands_left.set(commands_left);
@@ -137,6 +137,7 @@ fn of_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidat
     if let Some(launched) = of_launcher(program, arguments, context) {
         return Some(launched);
     }
+    // A request often only tells a monitor that the real work is done, so it ranks below a script in the same line.
     if ["curl", "wget", "lynx"].contains(&program) {
         return Some(NameCandidate {
             name: joined(program, request_target(arguments)),
@@ -150,6 +151,7 @@ fn of_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidat
         return None;
     }
 
+    // Recognise a home-made `flock`, as in `with-lock /run/payout.lock /opt/payout`.
     if program.contains("lock")
         && let Some(locked) = after_lock_file(arguments, context)
     {
@@ -168,14 +170,16 @@ fn of_program(path: &str, arguments: &[String], context: LineContext<'_>) -> Nam
     let mut relevance = relevance_of(path);
 
     match script_among(arguments, context) {
-        // A sourced script usually only sets up the environment.
+        // A sourced script ranks low, because it usually only sets variables. But it may be the line's only work, so it
+        // ranks above `cd`.
         Some(script) if [".", "source"].contains(&program) => {
             name = script.name;
             relevance = Relevance::Utility;
         }
         // The program may be a wrapper of the user's own.
         Some(script) if relevance == Relevance::Main => name = joined(&name, Some(script.name)),
-        // An interpreter without a script, as in `perl -e 'sleep rand 60' && certbot renew`, yields to other programs.
+        // A launcher is a program that runs other code, such as `perl`. Without a script, it yields to other programs,
+        // as in `perl -e 'sleep rand 60' && certbot renew`.
         None if Launcher::find(program).is_some() => relevance = relevance.min(Relevance::Utility),
         _ => {}
     }
@@ -201,12 +205,15 @@ fn of_launcher(program: &str, arguments: &[String], context: LineContext<'_>) ->
 
     let launcher = launcher?;
     match launcher.operands {
-        Operands::Shell(_) if is_command_option(first) => of_line(rest.first()?, context),
+        // `sh -c LINE`
+        Operands::Shell(_) if is_dash_c_option(first) => of_line(rest.first()?, context),
         // The word after an unknown option might be a password.
         _ if first.starts_with('-') => None,
+        // Skip the launcher's own operands, such as the 60 in `timeout 60 backup.sh`. A launcher that accepts `-c` can
+        // have them too, as in `flock FILE -c LINE` or `flock FILE backup.sh`.
         Operands::Command(own_operand_count) | Operands::Shell(own_operand_count) => {
             match launcher.skip_options(&operands[own_operand_count..]) {
-                [option, line, ..] if is_command_option(option) => of_line(line, context),
+                [option, line, ..] if is_dash_c_option(option) => of_line(line, context),
                 command => of_command(command, context),
             }
         }
@@ -352,7 +359,7 @@ fn file_name(word: &str) -> &str {
 }
 
 /// Whether `word` is a shell's `-c`, alone or joined with other options as in `-lc`.
-fn is_command_option(word: &str) -> bool {
+fn is_dash_c_option(word: &str) -> bool {
     word == "--command" || word.starts_with('-') && word[1..].trim_matches(['e', 'i', 'l', 'u', 'x']) == "c"
 }
 

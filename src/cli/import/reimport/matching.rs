@@ -11,60 +11,99 @@ use crate::import::found::Job;
 use crate::import::reimport::{Existing, Reimport};
 
 /// A rule that tests whether an existing task corresponds to a crontab job.
-type MatchRule<'a> = &'a dyn Fn(&Job, &Existing) -> bool;
-
-/// Removes each job's task from `existing`, and returns those tasks in the order of the jobs. Fails if a line could be
-/// either an edit or another job, because a wrong guess would lose a job or run it twice.
 ///
-/// A new job gets `None`. A task's id ends in a digest of the line that created it and its time zone. An unchanged line
-/// with that digest is the same job, whichever crontab it was imported from.
+/// "Unchanged" means that the command and the schedule are the same. The digest is the end of the task's id: a hash of
+/// the line that created the task, and of its time zone.
+#[derive(Clone, Copy)]
+enum MatchRule {
+    /// The digest identifies the job, whichever crontab it was imported from.
+    UnchangedWithDigest,
+    UnchangedInSameZone,
+    UnchangedInAnyZone,
+    /// The first import ran in another time zone, which went into the digest.
+    UnchangedWithDigestOfKeptZone,
+    ScheduleEdited,
+    /// The command of a worker's task is stored only in the worker's file. If that file was lost or edited by hand, the
+    /// commands differ, and only the digest identifies the line.
+    DigestOnly,
+    MinorCommandEdit,
+    /// The user has confirmed with `--edited` that commands have changed.
+    ConfirmedCommandEdit,
+}
+
+impl MatchRule {
+    const MOST_RELIABLE_FIRST: [Self; 8] = [
+        Self::UnchangedWithDigest,
+        Self::UnchangedInSameZone,
+        Self::UnchangedInAnyZone,
+        Self::UnchangedWithDigestOfKeptZone,
+        Self::ScheduleEdited,
+        Self::DigestOnly,
+        Self::MinorCommandEdit,
+        Self::ConfirmedCommandEdit,
+    ];
+
+    /// Whether this rule finds that an earlier import created `task` for the crontab line `job`.
+    ///
+    /// A task's id ends in a digest of its original line and time zone. That identifies the line even if the task's
+    /// command is no longer known.
+    fn matches(self, job: &Job, task: &Existing, import: &Reimport<'_>) -> bool {
+        let is_unchanged = || task.has_command(job) && task.has_schedule(job);
+        // A task keeps the time zone of its first import, unless the user names a new one.
+        let kept_zone = || import.zone_after_update(job, task);
+
+        match self {
+            Self::UnchangedWithDigest => is_unchanged() && has_digest(task, job, job.zone()),
+            Self::UnchangedInSameZone => {
+                is_unchanged() && may_be_from_this_crontab(task, import) && task.zone() == job.zone()
+            }
+            Self::UnchangedInAnyZone => is_unchanged() && may_be_from_this_crontab(task, import),
+            Self::UnchangedWithDigestOfKeptZone => is_unchanged() && has_digest(task, job, kept_zone()),
+            Self::ScheduleEdited => is_from_this_crontab(task, import) && task.has_command(job),
+            Self::DigestOnly => may_be_from_this_crontab(task, import) && has_digest(task, job, kept_zone()),
+            Self::MinorCommandEdit => {
+                may_be_command_edit(job, task, import) && is_minor_edit(&task.command, &job.command)
+            }
+            Self::ConfirmedCommandEdit => import.is_edited && may_be_command_edit(job, task, import),
+        }
+    }
+}
+
+/// Removes each job's task from `existing`, and returns those tasks in the order of the jobs. A job is a line of the
+/// crontab, and gets `None` if it is new.
+///
+/// Fails if a line could be either an edit or another job, because a wrong guess would lose a job or run it twice.
 pub(super) fn pair(
     jobs: &[Job],
     existing: &mut Vec<Existing>,
     import: &Reimport<'_>,
 ) -> anyhow::Result<Vec<Option<Existing>>> {
-    // A task's source names its crontab. Earlier releases recorded none.
-    let is_ours = |task: &Existing| task.source.as_deref() == Some(import.source);
-    let may_be_ours = |task: &Existing| is_ours(task) || task.source.is_none();
-    let is_unchanged = |job: &Job, task: &Existing| task.has_command(job) && task.has_schedule(job);
-    // The matching rules, most reliable first.
-    let rules: [MatchRule<'_>; 8] = [
-        // The command and the schedule are the same. Prefer a task in the same time zone.
-        &|job, task| is_unchanged(job, task) && has_digest(task, job, job.zone()),
-        &|job, task| is_unchanged(job, task) && may_be_ours(task) && task.zone() == job.zone(),
-        &|job, task| is_unchanged(job, task) && may_be_ours(task),
-        // The first import may have run in another time zone, which the task keeps unless the user names a new one.
-        &|job, task| is_unchanged(job, task) && has_digest(task, job, import.zone_after_update(job, task)),
-        // The schedule was edited.
-        &|job, task| is_ours(task) && task.has_command(job),
-        // The worker's file may have been lost, or edited by hand.
-        &|job, task| may_be_ours(task) && has_digest(task, job, import.zone_after_update(job, task)),
-        // The command was edited: either slightly, or as the user confirms with `--edited`.
-        &|job, task| is_ours(task) && resembles(job, task) && is_minor_edit(&task.command, &job.command),
-        &|job, task| is_ours(task) && import.is_edited && resembles(job, task),
-    ];
-
+    // Try each rule on all jobs before the next rule, so that a weak match cannot take a task from a better one.
     let mut tasks: Vec<Option<Existing>> = jobs.iter().map(|_| None).collect();
-    for rule in rules {
+    for rule in MatchRule::MOST_RELIABLE_FIRST {
         for (job, task) in jobs.iter().zip(&mut tasks).filter(|(_, task)| task.is_none()) {
-            let position = existing.iter().position(|other| rule(job, other));
+            let position = existing.iter().position(|other| rule.matches(job, other, import));
             *task = position.map(|position| existing.remove(position));
         }
     }
 
     for (job, _) in jobs.iter().zip(&tasks).filter(|(_, task)| task.is_none()) {
-        if let Some(task) = existing.iter().find(|task| is_ours(task) && resembles(job, task)) {
-            let message = format!(
-                "{} may be an edit of task {}, or another job: it has the same script and schedule, but another command; \
-                 nothing was changed",
-                job.place, task.id
-            );
-            let remedy = "to replace the task's command, pass --edited (try it with --dry-run); \
-                          to keep both, import the new line alone with another --source";
-            return Err(CliError::new(Exit::Conflict, message).next(remedy).into());
+        if let Some(task) = existing.iter().find(|task| may_be_command_edit(job, task, import)) {
+            return Err(ambiguous_edit_error(job, task).into());
         }
     }
     Ok(tasks)
+}
+
+fn ambiguous_edit_error(job: &Job, task: &Existing) -> CliError {
+    let message = format!(
+        "{} may be an edit of task {}, or another job: it has the same script and schedule, but another command; \
+         nothing was changed",
+        job.place, task.id
+    );
+    let remedy = "to replace the task's command, pass --edited (try it with --dry-run); \
+                  to keep both, import the new line alone with another --source";
+    CliError::new(Exit::Conflict, message).next(remedy)
 }
 
 /// Whether importing `job` in `zone` gives the digest in the task's id. The rest of an id depends on the release.
@@ -73,9 +112,21 @@ fn has_digest(task: &Existing, job: &Job, zone: &str) -> bool {
     identity.is_some_and(|identity| task.id.ends_with(&identity.digest(zone)))
 }
 
-/// Whether the job and the task have the same schedule, user and script. Their arguments may differ.
-fn resembles(job: &Job, task: &Existing) -> bool {
-    task.has_schedule(job) && task.has_user(job) && job.task["name"] == name::of(&task.command)
+/// Whether the job and the task have the same crontab, schedule, user and script. Their arguments may differ.
+fn may_be_command_edit(job: &Job, task: &Existing, import: &Reimport<'_>) -> bool {
+    is_from_this_crontab(task, import)
+        && task.has_schedule(job)
+        && task.has_user(job)
+        && job.task["name"] == name::of(&task.command)
+}
+
+fn is_from_this_crontab(task: &Existing, import: &Reimport<'_>) -> bool {
+    task.source.as_deref() == Some(import.source)
+}
+
+/// Like [`is_from_this_crontab`], but also accepts a task of an earlier release, which did not record the crontab.
+fn may_be_from_this_crontab(task: &Existing, import: &Reimport<'_>) -> bool {
+    is_from_this_crontab(task, import) || task.source.is_none()
 }
 
 /// Whether two commands differ only in one-letter switches, or in that one has further switches or redirections.
@@ -94,8 +145,11 @@ struct CommandWords {
 }
 
 impl CommandWords {
-    /// Sorts the words of a shell line into those that identify its work, and extras: long switches and redirections.
-    /// One-letter switches such as `-v` are dropped.
+    /// Sorts the words of a shell line, so that a small edit can be told from a different job.
+    ///
+    /// Programs and values identify the work, and so does an option with a value, such as `--db=shop`. Redirections and
+    /// plain switches such as `--quiet` are extras, which a small edit may add or remove. One-letter switches such as
+    /// `-v` are dropped.
     fn of(line: &str) -> Self {
         let mut sorted = Self::default();
         for command in words::split(line) {

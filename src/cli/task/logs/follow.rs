@@ -31,13 +31,13 @@ pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> 
     let mut stopping_polls = 0;
 
     loop {
-        let awaits_output = run.may_print_more() && stopping_polls < STOPPING_POLLS_MAX;
-        printer.print_ended_attempts(&run, awaits_output)?;
+        let expects_more_output = run.may_print_more() && stopping_polls < STOPPING_POLLS_MAX;
+        printer.print_ended_attempts(&run, expects_more_output)?;
         printer.print_live(run.live_output(client, id).await)?;
         status_line.show(run.summary());
 
         let has_ended = run.outcome.is_some();
-        if has_ended && !awaits_output {
+        if has_ended && !expects_more_output {
             break;
         }
         if has_ended {
@@ -133,17 +133,18 @@ impl AttemptPrinter {
         }
     }
 
-    /// Prints the rest of each attempt that has ended since the last poll. With `awaits_output`, the last attempt is
-    /// left open.
-    fn print_ended_attempts(&mut self, run: &Run, awaits_output: bool) -> io::Result<()> {
-        for (index, attempt) in run.log.iter().enumerate() {
+    /// Prints the remaining output of each attempt that has ended since the last poll. The last attempt is skipped
+    /// while its job may still write output, as `expects_more_output` says.
+    fn print_ended_attempts(&mut self, run: &Run, expects_more_output: bool) -> io::Result<()> {
+        let attempts = &run.log;
+        for (index, attempt) in attempts.iter().enumerate() {
             if attempt.attempt > self.current_attempt {
                 complain(&format!("attempt {}:", attempt.attempt));
                 *self = Self::new(attempt.attempt);
             }
 
-            let is_running = awaits_output && index + 1 == run.log.len();
-            if attempt.attempt != self.current_attempt || is_running || self.is_fully_printed {
+            let is_still_writing = expects_more_output && index + 1 == attempts.len();
+            if attempt.attempt != self.current_attempt || is_still_writing || self.is_fully_printed {
                 continue;
             }
 
@@ -168,7 +169,9 @@ impl AttemptPrinter {
             return Ok(());
         };
 
-        let new_lines = self.lines.update(output, live.lines);
+        // `output` is only the end of the job's output, so the total count tells which of its lines are new.
+        let total_line_count = live.lines;
+        let new_lines = self.lines.update(output, total_line_count);
         if !new_lines.is_empty() {
             self.quiet_polls = 0;
             return write_output(&new_lines);

@@ -58,17 +58,9 @@ impl Tail {
     /// Returns the lines that are new since `previous`, by finding where the two tails of the output overlap. After the
     /// lines `a b c`, the tail `b c d` yields `d`. A marker precedes the result if lines may be missing.
     fn lines_after(&self, previous: &Self) -> String {
-        let overlap_max = previous.lines.len().min(self.lines.len());
-        // An overlap is a run of lines, up to the index `end`, with which the previous tail ends.
-        let is_overlap = |end: &usize| {
-            let start = end.saturating_sub(overlap_max);
-            start < *end && previous.lines.ends_with(&self.lines[start..*end])
-        };
-
-        // Try the longest overlap first. The later candidates are for a tail that starts before the previous one.
-        let candidates = (1..=overlap_max).rev().chain(overlap_max + 1..=self.lines.len());
-        let mut overlap_ends = candidates.filter(is_overlap);
-        let Some(end) = overlap_ends.next() else {
+        let mut seen_counts = self.possible_seen_line_counts(previous);
+        let Some(seen_count) = seen_counts.next() else {
+            // Without an overlap, all lines are new, and others may have been lost between the two tails.
             let mark = if self.is_start_cut_off && !self.lines.is_empty() {
                 CUT_MARK
             } else {
@@ -77,13 +69,35 @@ impl Tail {
             return format!("{mark}{}", self.lines.concat());
         };
 
-        // If the job repeats its lines, the tails overlap in several ways, and the longest overlap may swallow new
-        // lines. That is a risk only if this tail has lost its start. A second match counts if it reaches at least half
-        // as far into this tail as the first.
-        let is_ambiguous = self.is_start_cut_off && overlap_ends.next().is_some_and(|other_end| other_end * 2 >= end);
+        // If the job repeats its lines, the tails overlap in several ways, and new lines may be mistaken for seen ones.
+        // That is a risk only if this tail has lost its start.
+        let is_ambiguous = self.is_start_cut_off
+            && seen_counts
+                .next()
+                .is_some_and(|other| is_plausible_alternative(other, seen_count));
         let mark = if is_ambiguous { REPEATS_MARK } else { "" };
-        format!("{mark}{}", self.lines[end..].concat())
+        format!("{mark}{}", self.lines[seen_count..].concat())
     }
+
+    /// Yields each count for which this tail's first lines end as `previous` does, the likeliest first.
+    fn possible_seen_line_counts(&self, previous: &Self) -> impl Iterator<Item = usize> {
+        let overlap_max = previous.lines.len().min(self.lines.len());
+        // Usually this tail starts within the previous one, as `b c d` does after `a b c`.
+        let starting_within = (1..=overlap_max).rev();
+        // A job's final output can reach further back than its live tail, as `a b c d` does after `b c`.
+        let starting_earlier = overlap_max + 1..=self.lines.len();
+
+        starting_within.chain(starting_earlier).filter(move |&end| {
+            let start = end.saturating_sub(overlap_max);
+            start < end && previous.lines.ends_with(&self.lines[start..end])
+        })
+    }
+}
+
+/// Whether a second way to align two tails covers at least half as many lines as the best one. A much shorter match,
+/// such as a single blank line, is probably a coincidence.
+fn is_plausible_alternative(line_count: usize, best_line_count: usize) -> bool {
+    line_count * 2 >= best_line_count
 }
 
 impl NewLines {
@@ -103,24 +117,27 @@ impl NewLines {
         new_lines
     }
 
-    /// Returns the rest of the job's output, including an unfinished last line. `output` is the final text, if any.
+    /// Returns the output of an ended job that has not been printed yet, including an unfinished last line.
+    ///
+    /// The node keeps only the end of a job's output (a tail), so successive reads overlap. `output` is the final tail,
+    /// if there is one, and `self.previous` is the tail that was read last.
     pub(super) fn finish(&mut self, output: Option<&str>) -> String {
-        let mut rest = String::new();
+        let mut unprinted = String::new();
         if let Some(output) = output {
             let tail = Tail::parse(output);
-            rest = tail.lines_after(&self.previous);
+            unprinted = tail.lines_after(&self.previous);
             self.previous = tail;
         }
 
         // A single unfinished line fills the whole tail, so its start may be missing.
         if self.previous.is_start_cut_off && self.previous.lines.is_empty() {
-            rest.push_str(CUT_MARK);
+            unprinted.push_str(CUT_MARK);
         }
         if !self.unfinished().is_empty() {
-            rest.push_str(self.unfinished());
-            rest.push('\n');
+            unprinted.push_str(self.unfinished());
+            unprinted.push('\n');
         }
-        rest
+        unprinted
     }
 
     pub(super) fn unfinished(&self) -> &str {

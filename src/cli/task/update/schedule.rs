@@ -32,26 +32,32 @@ pub(super) fn completed(
     // Read the zone first, because `--reset any` drops the entries that may hold it.
     let stored_zone = zone(&stored).map(str::to_owned);
     let is_one_shot = new.at.is_some() || new.after.is_some();
-    let sets_kind = has_cron(&new) || new.every.is_some() || is_one_shot || new.manual;
+    let sets_timing = has_cron(&new) || new.every.is_some() || is_one_shot || new.manual;
 
-    if context.resets.contains(&Reset::Any) {
-        if !sets_kind {
+    let clears_combined_entries = context.resets.contains(&Reset::Any);
+    if clears_combined_entries {
+        if !sets_timing {
             return Err(usage("--reset any needs the new schedule, such as --cron '0 2 * * *'"));
         }
         stored.any = None;
     }
     reset_options(&mut stored, context.resets);
 
-    if !sets_kind {
-        keep_kind(&mut new, &stored, context.next_due_at);
+    if !sets_timing {
+        // A stored delay (`after`) is replaced by its due time, so that the update does not restart the countdown.
+        keep_timing(&mut new, &stored, context.next_due_at);
     } else if has_cron(&new) {
-        keep_other_entries(&mut new, stored.any.as_deref().unwrap_or_default())?;
+        merge_cron_into_stored_entries(&mut new, stored.any.as_deref().unwrap_or_default())?;
     } else if new.every.is_some() && stored.fixed_delay == Some(true) {
         // `--every` means a fixed rate, but the API keeps a fixed delay unless the patch turns it off.
         new.fixed_delay.get_or_insert(false);
     }
 
-    keep_zone(&mut new, &stored, stored_zone.as_deref(), context.callback_uses_zone);
+    if new.any.is_some() {
+        keep_combined_zones(&mut new, &stored, stored_zone.as_deref());
+    } else {
+        keep_single_zone(&mut new, &stored, stored_zone.as_deref(), context.callback_uses_zone);
+    }
     if !new.manual {
         new.jitter = new.jitter.or(stored.jitter);
     }
@@ -66,36 +72,41 @@ fn repeats(schedule: &Schedule) -> bool {
     schedule.is_recurring() && !schedule.manual
 }
 
-/// Carries the stored schedule's time zone over to wherever `new` needs one and has none.
+/// Gives a schedule without entries the time zone of the stored schedule, if it needs a zone and has none.
+fn keep_single_zone(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&str>, callback_uses_zone: bool) {
+    let uses_zone = callback_uses_zone || has_local_time(new) || has_standalone_zone(stored);
+    if new.cron.is_some() || (stored_zone.is_some() && uses_zone) {
+        new.timezone
+            .get_or_insert_with(|| stored_zone.unwrap_or("UTC").to_owned());
+    }
+}
+
+/// Sets the time zones of a combined schedule, in which each cron entry has its own. A zone that the user has requested
+/// moves from the top level into those entries.
 ///
-/// `stored_zone` is the zone in effect. Unlike the top-level field `stored.timezone`, it may come from an entry of a
-/// combined schedule (`any`). Cron expressions, local times and a callback's placeholders all need a zone.
-fn keep_zone(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&str>, callback_uses_zone: bool) {
-    let default_zone = stored_zone.unwrap_or("UTC");
-    // A top-level zone without a cron expression was set on purpose, as for local times, so it is kept.
-    let had_standalone_zone = stored.cron.is_none() && stored.timezone.is_some();
-
-    let Some(entries) = &mut new.any else {
-        let uses_zone = callback_uses_zone || has_local_time(new) || had_standalone_zone;
-        if new.cron.is_some() || (stored_zone.is_some() && uses_zone) {
-            new.timezone.get_or_insert_with(|| default_zone.to_owned());
+/// `stored_zone` is the zone in effect before the update. Unlike the top-level field `stored.timezone`, it may come
+/// from an entry.
+fn keep_combined_zones(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&str>) {
+    let requested_zone = new.timezone.take();
+    for entry in new.any.iter_mut().flatten().filter(|entry| entry.cron.is_some()) {
+        if requested_zone.is_some() {
+            entry.timezone.clone_from(&requested_zone);
         }
-        return;
-    };
-
-    // In a combined schedule, each cron expression has its own zone.
-    let given_zone = new.timezone.take();
-    for entry in entries.iter_mut().filter(|entry| entry.cron.is_some()) {
-        if given_zone.is_some() {
-            entry.timezone.clone_from(&given_zone);
-        }
-        entry.timezone.get_or_insert_with(|| default_zone.to_owned());
+        entry
+            .timezone
+            .get_or_insert_with(|| stored_zone.unwrap_or("UTC").to_owned());
     }
 
-    // The entries' zones serve the whole task, so set a top-level zone only if there was one, or no entry is cron.
-    if had_standalone_zone || !has_cron(new) {
-        new.timezone = given_zone.or_else(|| stored.timezone.clone());
+    // Without a top-level zone, the task uses that of its first cron entry.
+    if has_standalone_zone(stored) || !has_cron(new) {
+        new.timezone = requested_zone.or_else(|| stored.timezone.clone());
     }
+}
+
+/// Whether the schedule has a top-level time zone but no top-level cron expression. Such a zone was set on purpose, as
+/// for local times, so an update keeps it.
+fn has_standalone_zone(schedule: &Schedule) -> bool {
+    schedule.cron.is_none() && schedule.timezone.is_some()
 }
 
 /// Keeps the stored bounds, exclusions, cron dialect and calendar, unless `new` sets its own.
@@ -170,7 +181,7 @@ fn has_local_time(schedule: &Schedule) -> bool {
 }
 
 /// Copies the fields that say when the task runs, for an update that changes only options such as the time zone.
-fn keep_kind(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestamp>) {
+fn keep_timing(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestamp>) {
     new.cron.clone_from(&stored.cron);
     new.any.clone_from(&stored.any);
     new.every = stored.every;
@@ -197,9 +208,12 @@ fn keep_kind(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestam
     }
 }
 
-/// Replaces the cron expressions in the stored `any` list with the new ones, in order, and keeps its other entries.
-/// Fails if too few expressions are given, so that none is dropped silently.
-fn keep_other_entries(new: &mut Schedule, stored: &[ScheduleEntry]) -> anyhow::Result<()> {
+/// Merges the cron expressions of `new` into a stored combined schedule: a list of entries, in the field `any`, that
+/// runs the task whenever any of them is due.
+///
+/// The new expressions replace the stored ones in order, and entries of other kinds are kept. Fails if too few
+/// expressions are given, so that none is dropped silently.
+fn merge_cron_into_stored_entries(new: &mut Schedule, stored: &[ScheduleEntry]) -> anyhow::Result<()> {
     if stored.is_empty() {
         return Ok(());
     }
