@@ -26,6 +26,10 @@ mod tests;
 impl<V: View> Batch<'_, V> {
     /// Applies an alert operation from the Raft log.
     ///
+    /// Events start in an *outbox* of the Raft group that raised them. `Seal` turns them into a batch, `Collect` copies
+    /// that to a *mailbox* for each channel, and `Acknowledge` removes it from the outbox. `Compose` then turns a
+    /// mailbox's events into a message.
+    ///
     /// [`Reply::Changed`] means that the operation had no effect, because the stored state has changed since the leader
     /// proposed it.
     pub(crate) fn alert(&mut self, op: &AlertOp) -> Result<Reply, V::Error> {
@@ -37,7 +41,7 @@ impl<V: View> Batch<'_, V> {
                 })?
             }
             AlertOp::ReportOverdue(report) => self.report_overdue(report)?,
-            AlertOp::ResolveExpired(row, seen_count) => self.resolve_expired(row, *seen_count)?,
+            AlertOp::ResolveExpired(row, seen_count) => self.resolve_failures_of_expired_tasks(row, *seen_count)?,
             AlertOp::Shared(op) => self.apply_shared_outbox_or_incident_op(op)?,
             AlertOp::EditRules { base, changed, removed } => self.edit_rules(*base, changed, removed)?,
             AlertOp::Close {
@@ -81,11 +85,13 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
+        // Replicas must raise identical events, so the special cases for SDK timers and for HTTP 410 apply only once
+        // every replica's release has them.
         let is_sdk_timer_retry = state.is_timer_redrive(outcome.fire) && self.all_replicas_know_sdk_timers()?;
         let rules = self.alert_rules()?;
-        let is_receiver_gone = self.alerts_on_gone_receiver(outcome)?;
+        let must_report_http_410 = self.must_report_http_410(outcome)?;
 
-        let met_conditions = |rule: &GroupRule, state: &TaskState, created_ms| {
+        let met_conditions = |rule: &GroupRule, state: &TaskState, task_created_ms| {
             // A rule that no longer matches the task must still report the recovery from an earlier alert.
             let mut alert_on = if rule.matches(key, state) {
                 rule.when
@@ -97,16 +103,18 @@ impl<V: View> Batch<'_, V> {
             if is_sdk_timer_retry && earlier_alerts.is_some() {
                 // An SDK retries its timer until it succeeds, so only the first failure is worth an alert.
                 alert_on.failed_after = None;
-            } else if alert_on.failed_after.is_some() && bypasses_failure_threshold(outcome, state, is_receiver_gone) {
+            } else if alert_on.failed_after.is_some()
+                && bypasses_failure_threshold(outcome, state, must_report_http_410)
+            {
                 alert_on.failed_after = Some(1);
             }
 
-            conditions::at_outcome(&alert_on, earlier_alerts, state, outcome, created_ms)
+            conditions::at_outcome(&alert_on, earlier_alerts, state, outcome, task_created_ms)
         };
-        let raised = self.raise_events(key, outcome, Quote::ReceiverResponse, met_conditions)?;
+        let raised = self.raise_events(key, outcome, ExcerptSource::ReceiverResponse, met_conditions)?;
 
         if let Some(state) = self.state_mut(key) {
-            update_alert_marks(key, state, outcome, &rules, &raised);
+            update_alerted_rules(key, state, outcome, &rules, &raised);
         }
         Ok(())
     }
@@ -119,7 +127,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Whether the receiver has responded 410 Gone, and every replica alerts on that at once. Replicas must raise
     /// identical events, and only the releases that track runs have this alert.
-    fn alerts_on_gone_receiver(&mut self, outcome: &Outcome) -> Result<bool, V::Error> {
+    fn must_report_http_410(&mut self, outcome: &Outcome) -> Result<bool, V::Error> {
         Ok(self.is_tracking()? && outcome.http_status() == Some(GONE) && outcome.reason == Reason::Gone)
     }
 
@@ -131,7 +139,7 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
         reason: Reason,
     ) -> Result<(), V::Error> {
-        // The event shows the same run with a new reason and time. Events have no verdict, so that can stay.
+        // The copied verdict is outdated, but events do not include it.
         let success = Outcome {
             reason,
             at_ms,
@@ -139,22 +147,23 @@ impl<V: View> Batch<'_, V> {
         };
         let text = "This run has succeeded after all. Do not repeat it.";
 
-        self.raise_events(key, &success, Quote::Text(text), |rule, state, _| {
+        self.raise_events(key, &success, ExcerptSource::Text(text), |rule, state, _| {
             // A later success may have cleared `state.alerted`, the record of which rules alerted. So also notify the
             // rules that report every failure, because they must have reported this one.
             let reports_every_failure =
                 rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rule.matches(key, state);
             let was_notified = reports_every_failure || state.alerted.by(rule.id).is_some();
-            finding_if(was_notified, EventKind::Recovered)
+            if was_notified {
+                vec![Finding::at_once(EventKind::Recovered)]
+            } else {
+                Vec::new()
+            }
         })?;
 
-        // With no failure left, only the rules that have reported a time-based condition still owe a recovery.
         if let Some(state) = self.state_mut(key)
             && state.open_failures() == 0
         {
-            state
-                .alerted
-                .edit(|marks| marks.rules.retain(|_, time_based| !time_based.is_empty()));
+            forget_failure_alerts(state);
         }
         Ok(())
     }
@@ -165,7 +174,7 @@ impl<V: View> Batch<'_, V> {
         let text =
             "The job went silent, and another receiver has taken it over. Check that its work was not done twice.";
 
-        self.raise_events(key, silent, Quote::Text(text), |rule, state, _| {
+        self.raise_events(key, silent, ExcerptSource::Text(text), |rule, state, _| {
             failure_finding(rule, key, state)
         })?;
         Ok(())
@@ -207,11 +216,13 @@ impl<V: View> Batch<'_, V> {
     /// rule and kind of each event.
     ///
     /// `find` gets a rule, the task's state and the task's creation time.
+    ///
+    /// `excerpt_source` says where the events' text comes from.
     fn raise_events(
         &mut self,
         key: TaskKey,
         outcome: &Outcome,
-        quote: Quote<'_>,
+        excerpt_source: ExcerptSource<'_>,
         find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<Finding>,
     ) -> Result<Vec<(RuleId, EventKind)>, V::Error> {
         let rules = self.alert_rules()?;
@@ -219,12 +230,13 @@ impl<V: View> Batch<'_, V> {
             return Ok(Vec::new());
         };
 
-        // A run that the task's own policy skips is not lost.
+        // `Lost` reports a run that was dropped against the user's wishes, so it excludes skips that the task's own
+        // policy asks for. `Skipped` reports those too.
         if conditions::is_by_policy(outcome, &task.definition) {
             findings.retain(|(_, finding)| finding.kind != EventKind::Lost);
         }
 
-        let excerpt = self.event_excerpt(key, &task, outcome, quote)?;
+        let excerpt = self.event_excerpt(key, &task, outcome, excerpt_source)?;
         let run = EventRun {
             id: outcome.run().id(key),
             fire: outcome.fire,
@@ -254,19 +266,22 @@ impl<V: View> Batch<'_, V> {
         Ok(raised.collect())
     }
 
-    /// Builds the text of an alert event about `outcome`: the quote, preceded by the run's period or, for a timer that
-    /// an SDK has created, by the application's key. For example: `Timer order-7. Out of stock`.
+    /// Builds the text of an alert event about `outcome`, taking its main part from `source`.
+    ///
+    /// The text begins with the run's period or, for a timer that an SDK has created, with the application's key. For
+    /// example: `Timer order-7. Out of stock`. The key is left out until every replica's release adds it, because
+    /// replicas must store identical text.
     fn event_excerpt(
         &mut self,
         key: TaskKey,
         task: &Task,
         outcome: &Outcome,
-        quote: Quote<'_>,
+        source: ExcerptSource<'_>,
     ) -> Result<String, V::Error> {
         let detail = self.detail(key, outcome.fire, outcome.attempts)?;
-        let mut excerpt = match quote {
-            Quote::Text(text) => text.to_owned(),
-            Quote::ReceiverResponse => detail.as_ref().map(event::excerpt).unwrap_or_default(),
+        let mut excerpt = match source {
+            ExcerptSource::Text(text) => text.to_owned(),
+            ExcerptSource::ReceiverResponse => detail.as_ref().map(event::excerpt).unwrap_or_default(),
         };
 
         if let Some(period) = outcome.fire.trigger.period() {
@@ -403,12 +418,12 @@ impl<V: View> Batch<'_, V> {
             event.is_prominent = false;
         }
 
-        self.add_digest(rule, event.into())
+        self.add_to_outbox(rule, event.into())
     }
 
     /// Puts events into a rule's outbox, where they wait to be forwarded to the Raft group that sends the alerts. Does
     /// nothing if the rule was deleted.
-    pub(crate) fn add_digest(&mut self, rule: RuleId, events: EventDigest) -> Result<(), V::Error> {
+    pub(crate) fn add_to_outbox(&mut self, rule: RuleId, events: EventDigest) -> Result<(), V::Error> {
         if self.alert_rules()?.get(rule).is_none() {
             return Ok(());
         }
@@ -423,7 +438,7 @@ impl<V: View> Batch<'_, V> {
 
 /// The source of the text that an event quotes.
 #[derive(Clone, Copy)]
-enum Quote<'t> {
+enum ExcerptSource<'t> {
     ReceiverResponse,
     Text(&'t str),
 }
@@ -446,7 +461,10 @@ fn unfinished_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
 }
 
 /// Updates the task's record of which rules have alerted, after `outcome` has raised the events in `raised`.
-fn update_alert_marks(
+///
+/// For each such rule, the record lists the ongoing conditions ([`Lasting`]) that it has reported, such as a late run,
+/// so that none is reported twice.
+fn update_alerted_rules(
     key: TaskKey,
     state: &mut TaskState,
     outcome: &Outcome,
@@ -463,12 +481,12 @@ fn update_alert_marks(
         None
     };
 
-    state.alerted.edit(|marks| {
-        marks.no_success_since_ms = no_success_since_ms;
+    state.alerted.edit(|record| {
+        record.no_success_since_ms = no_success_since_ms;
 
         // Forget deleted rules, and the conditions that this outcome ends.
-        marks.rules.retain(|rule, _| rules.get(*rule).is_some());
-        for reported in marks.rules.values_mut() {
+        record.rules.retain(|rule, _| rules.get(*rule).is_some());
+        for reported in record.rules.values_mut() {
             reported.retain(|condition| match condition {
                 Lasting::Late(fire) | Lasting::Running(fire) => *fire != outcome.fire,
                 Lasting::NoSuccess => !is_success,
@@ -478,12 +496,20 @@ fn update_alert_marks(
         // A rule stays on record from its first alert until it has reported the recovery.
         for (rule, kind) in raised {
             if *kind == EventKind::Recovered {
-                marks.rules.remove(rule);
+                record.rules.remove(rule);
             } else {
-                marks.rules.entry(*rule).or_default();
+                record.rules.entry(*rule).or_default();
             }
         }
     });
+}
+
+/// Forgets the rules that have alerted for this task, except those that reported a time-based condition, such as a late
+/// run. Those have yet to report the recovery.
+fn forget_failure_alerts(state: &mut TaskState) {
+    state
+        .alerted
+        .edit(|record| record.rules.retain(|_, time_based| !time_based.is_empty()));
 }
 
 /// Records that `rule` has reported `condition`, so that it does not report it again.

@@ -316,6 +316,9 @@ fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
 ///
 /// A monthly task must not trigger a one-day limit between its runs. So if the next run is due after the limit and no
 /// run has been unsuccessful, the limit counts from that due time.
+///
+/// `since_ms` is the time of the last success, or else of the task's creation. To save reading the creation time, a
+/// caller may pass 0 first, and must then confirm a true result with the real time.
 fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u64) -> bool {
     if !state.is_recurring() {
         return false;
@@ -326,9 +329,8 @@ fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u
     let starts_ms = open_runs.map(|live| state.start_ms(live.fire));
     let next_start_ms = starts_ms.chain(state.next_start_ms()).min();
 
-    // If `since_ms` is 0, the creation time has not been read yet and may be close to the due time, so do not extend
-    // the limit.
-    let may_extend = since_ms > 0 && !has_missed_run(state);
+    let is_start_known = since_ms > 0;
+    let may_extend = is_start_known && !has_failure_or_skip_since_success(state);
     let mut deadline_ms = since_ms.saturating_add(limit_ms);
     if may_extend
         && let Some(start_ms) = next_start_ms
@@ -341,7 +343,7 @@ fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u
 }
 
 /// Whether a wanted run has failed or was skipped since the last success.
-fn has_missed_run(state: &TaskState) -> bool {
+fn has_failure_or_skip_since_success(state: &TaskState) -> bool {
     if state.consecutive_failures() > 0 {
         return true;
     }

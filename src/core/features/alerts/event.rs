@@ -25,6 +25,7 @@ pub fn describe(finding: Finding, at_ms: u64, task: &Task, state: &TaskState, ru
         consecutive_failures: state.consecutive_failures(),
         elapsed_ms: finding.elapsed_ms,
         excerpt: String::new(),
+        // Only a recovery needs this count, to warn that earlier failures still need attention.
         open_failures: if finding.kind == EventKind::Recovered {
             state.open_failures().try_into().unwrap_or(u16::MAX)
         } else {

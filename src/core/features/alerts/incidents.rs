@@ -172,10 +172,7 @@ impl IncidentLog {
         self.late_runs_seen_until_ms = observations.late_runs_seen_until_ms;
         self.forget_future_times(now_ms);
 
-        // Drop the incidents that ended long ago first, so that new trouble does not reopen one. They can still be
-        // here if the cluster was down.
-        self.incidents
-            .retain(|incident| incident.stage != Stage::Over || !incident.can_be_forgotten(now_ms));
+        self.drop_long_ended_incidents(now_ms);
         self.add_new_incidents(&mut observations, now_ms);
 
         // While many incidents are open, most new ones wait until `non_urgent_due_ms`, so that they share a notice.
@@ -187,16 +184,26 @@ impl IncidentLog {
                 None => incident.observe_nothing(observations.is_report_complete, now_ms),
             }
         }
+        // Drop the new incidents whose trouble has gone before it was worth a notice.
         self.incidents.retain(|incident| !incident.can_be_forgotten(now_ms));
 
         let is_due =
             |incident: &Incident| incident.needs_notice(self.last_notice_ms, observations.is_report_complete, now_ms);
+        // A message that the channel keeps refusing is dropped ("folded" into the next), so the notice must be
+        // repeated.
         let was_last_notice_dropped = was_folded(mailbox);
         let is_needed = was_last_notice_dropped || self.incidents.iter().any(is_due);
         if !is_needed || self.is_too_soon_for_notice(digest_ms, now_ms) {
             return None;
         }
         Some(self.compose(observations, now_ms))
+    }
+
+    /// Drops the incidents that ended long ago, so that new trouble does not reopen one. They can still be here if the
+    /// cluster was down.
+    fn drop_long_ended_incidents(&mut self, now_ms: u64) {
+        self.incidents
+            .retain(|incident| incident.stage != Stage::Over || !incident.can_be_forgotten(now_ms));
     }
 
     fn is_too_soon_for_notice(&self, gap_ms: u64, now_ms: u64) -> bool {
@@ -310,7 +317,9 @@ impl Incident {
 
     /// Updates the incident from the latest facts about it, and schedules a notice if they are new to the channel.
     ///
-    /// `are_many_open` says that many incidents are open. A notice that is not urgent is due at `non_urgent_due_ms`.
+    /// An incident is about either a health problem, such as an absent node, or failed or overdue runs. News about runs
+    /// that is not urgent waits until `non_urgent_due_ms`. While many incidents are open (`are_many_open`), that
+    /// applies to most new incidents too.
     fn observe(&mut self, observation: &Observation, are_many_open: bool, non_urgent_due_ms: u64, now_ms: u64) {
         if self.stage == Stage::Over {
             if !observation.opens_incident {
@@ -327,7 +336,7 @@ impl Incident {
 
         if self.is_health_problem() {
             self.schedule_problem_notice(observation, now_ms);
-        } else if let Some(due_ms) = self.runs_notice_due_ms(observation, are_many_open, non_urgent_due_ms, now_ms) {
+        } else if let Some(due_ms) = self.when_to_report_runs(observation, are_many_open, non_urgent_due_ms, now_ms) {
             self.notice_due_ms = Some(self.notice_due_ms.map_or(due_ms, |earlier_ms| earlier_ms.min(due_ms)));
         }
 
@@ -399,15 +408,17 @@ impl Incident {
     /// at `non_urgent_due_ms`. `None` if it can wait for the next regular update.
     ///
     /// `are_many_open` says that many incidents are open, in which case only the important new ones are urgent.
-    fn runs_notice_due_ms(
+    fn when_to_report_runs(
         &self,
         observation: &Observation,
         are_many_open: bool,
         non_urgent_due_ms: u64,
         now_ms: u64,
     ) -> Option<u64> {
+        // A transient incident, such as a skipped run, left nothing to fix. Once there is something, it counts as new.
         let has_become_ongoing = self.stage == Stage::ReportedTransient && observation.is_ongoing();
         if self.stage == Stage::New || has_become_ongoing {
+            // Periods are important because each is a day, week or month of work that no later run makes up for.
             let is_urgent = !are_many_open || observation.affects_task_with_deadline || observation.has_periods();
             return Some(if is_urgent { now_ms } else { non_urgent_due_ms });
         }
@@ -425,6 +436,7 @@ impl Incident {
 
         // A higher severity (the number of unfinished runs) or a new cause, such as another HTTP status, is not urgent.
         let has_grown = match self.subject {
+            // This entry stands for all troubles that did not fit the log, so any growth may be a new one.
             Subject::Others => observation.severity() > self.reported_severity,
             _ => observation.severity() >= GROWTH_FACTOR * self.reported_severity.max(1),
         };
@@ -523,13 +535,15 @@ impl Incident {
         is_report_complete: bool,
         now_ms: u64,
     ) -> Option<EntryState> {
-        let had_events = take(&mut self.has_unreported_events);
+        let has_unreported_events = take(&mut self.has_unreported_events);
         if self.is_cleared(is_report_complete, now_ms) {
             self.stage = Stage::Over;
             self.notice_due_ms = None;
             return Some(EntryState::Cleared);
         }
 
+        // News, such as a new cause or much more failed work, calls for a notice by itself. Other events are more of
+        // the same.
         let has_news = self.take_pending_news(observation, now_ms);
         match self.stage {
             Stage::ReportedOngoing if has_news && observation.is_ongoing() => Some(EntryState::Worse),
@@ -538,7 +552,7 @@ impl Incident {
                 self.stage = Stage::ReportedOngoing;
                 Some(EntryState::New)
             }
-            Stage::New | Stage::ReportedTransient if has_news || had_events => {
+            Stage::New | Stage::ReportedTransient if has_news || has_unreported_events => {
                 self.stage = Stage::ReportedTransient;
                 Some(EntryState::Transient)
             }

@@ -79,7 +79,7 @@ pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, n
 }
 
 /// Suffix of a failure's cause that records that an earlier attempt may have delivered the message.
-const ONCE_UNCONFIRMED: &str = " (an earlier attempt may have arrived)";
+const EARLIER_ATTEMPT_UNCONFIRMED: &str = " (an earlier attempt may have arrived)";
 /// Delay before resending a message that may have arrived. Such a message is repeated only once, so the delay must
 /// outlast a short outage.
 const FINAL_RESEND_DELAY_MS: u64 = 60_000;
@@ -107,6 +107,8 @@ pub enum MessageEnd {
 ///
 /// An attempt is *unconfirmed* if the message was transmitted, but no reply accepted or refused it. A chat or mail
 /// message is given up after two of those, because its readers may have got both.
+///
+/// A stored failure has no field for its kind, so markers in the text of its `cause` encode that.
 pub fn after_failure(
     mailbox: &Mailbox,
     channel: &Channel,
@@ -114,6 +116,7 @@ pub fn after_failure(
     now_ms: u64,
 ) -> (SendFailure, Option<MessageEnd>) {
     let is_permanent = error.is_permanent;
+    // Count the attempt, and schedule the usual retry.
     let mut failure = failed(mailbox.failure.as_ref(), channel, error, now_ms);
 
     // A failure under other settings of the channel says nothing about this attempt.
@@ -126,8 +129,11 @@ pub fn after_failure(
 
     // Webhook messages can be repeated without limit, because the receiver drops duplicates by id.
     let shows_duplicates = channel.kind != ChannelKind::Webhook;
-    let was_unconfirmed =
-        shows_duplicates && matches!(previous, Some(FailureKind::Unconfirmed | FailureKind::OnceUnconfirmed));
+    let was_unconfirmed = shows_duplicates
+        && matches!(
+            previous,
+            Some(FailureKind::Unconfirmed | FailureKind::EarlierAttemptUnconfirmed)
+        );
     let is_unconfirmed = shows_duplicates && failure.kind_from_cause() == FailureKind::Unconfirmed;
 
     // A message that keeps failing must not block later events, so it is folded into the next message.
@@ -140,9 +146,8 @@ pub fn after_failure(
         None
     };
 
-    // The stored failure has no field for an earlier unconfirmed attempt, so a suffix of its cause records that.
     if was_unconfirmed {
-        failure.cause += ONCE_UNCONFIRMED;
+        failure.cause += EARLIER_ATTEMPT_UNCONFIRMED;
     } else if is_unconfirmed {
         // Another unconfirmed attempt would be the last, so wait long enough to outlast a short outage.
         failure.retry_ms = failure.retry_ms.max(now_ms + FINAL_RESEND_DELAY_MS);
@@ -163,7 +168,7 @@ enum FailureKind {
     /// The latest attempt may have delivered the message.
     Unconfirmed,
     /// An earlier attempt may have delivered the message.
-    OnceUnconfirmed,
+    EarlierAttemptUnconfirmed,
     /// The message was given up, or has reached some of its recipients.
     Closed,
     /// The message was merged into the next one.
@@ -185,8 +190,8 @@ impl SendFailure {
             FailureKind::Closed
         } else if self.cause.starts_with(UNCONFIRMED) {
             FailureKind::Unconfirmed
-        } else if self.cause.ends_with(ONCE_UNCONFIRMED) {
-            FailureKind::OnceUnconfirmed
+        } else if self.cause.ends_with(EARLIER_ATTEMPT_UNCONFIRMED) {
+            FailureKind::EarlierAttemptUnconfirmed
         } else {
             FailureKind::Undelivered
         }

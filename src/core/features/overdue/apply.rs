@@ -17,6 +17,8 @@ impl<V: View> Batch<'_, V> {
     ///
     /// Returns false and changes nothing if another overdue report for any of the tasks was applied after the leader
     /// read that task. The leader's next scan finds the other tasks again.
+    ///
+    /// A task's *marks* record which of its runs have been reported as overdue, and to which alert rules.
     pub(crate) fn report_overdue(&mut self, report: &OverdueReport) -> Result<bool, V::Error> {
         for (key, marks) in &report.marks {
             let stored = self.load_state(*key)?.and_then(|state| state.overdue.as_ref());
@@ -28,7 +30,8 @@ impl<V: View> Batch<'_, V> {
         for (key, marks) in &report.marks {
             let Some(state) = self.state_mut(*key) else { continue };
 
-            // Keep `resumed_ms`, which a resume may have changed since the leader read the task.
+            // The marks also hold the time at which the task's last timed pause ended. Keep that, because it may have
+            // changed since the leader read the task.
             let stored: &mut OverdueMarks = state.overdue.get_or_insert_default();
             let resumed_ms = stored.resumed_ms;
             stored.clone_from(marks);
@@ -47,7 +50,7 @@ impl<V: View> Batch<'_, V> {
         }
 
         for (rule, events) in &report.events {
-            self.add_digest(*rule, events.clone())?;
+            self.add_to_outbox(*rule, events.clone())?;
         }
         Ok(true)
     }
@@ -72,7 +75,8 @@ impl<V: View> Batch<'_, V> {
         Ok(reply)
     }
 
-    /// Adds the open failures of a task that expires at `at_ms` to the count of its namespace.
+    /// Adds the open failures (failed runs that still need attention) of a task that expires at `at_ms` to the count of
+    /// its namespace, so that they do not vanish unnoticed.
     pub(crate) fn count_expiring_failures(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
         let Some(state) = self.load_state(key)? else {
             return Ok(());
@@ -84,6 +88,7 @@ impl<V: View> Batch<'_, V> {
         }
 
         let open_failures = state.open_failures();
+        // The state has a copy of the task's id, except in tests.
         let Some(id) = state.extract.id.clone() else {
             return Ok(());
         };
@@ -101,7 +106,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Marks failures of expired tasks as resolved, by subtracting `seen` from the count in `row`. `seen` is the count
     /// that the leader read, so failures added since then stay open.
-    pub(crate) fn resolve_expired(&mut self, row: &AuxKey, seen: u64) -> Result<bool, V::Error> {
+    pub(crate) fn resolve_failures_of_expired_tasks(&mut self, row: &AuxKey, seen: u64) -> Result<bool, V::Error> {
         let before: ExpiredFailures = self.row(row)?.unwrap_or_default();
         match before.count.saturating_sub(seen) {
             0 => self.remove_row(row.clone()),

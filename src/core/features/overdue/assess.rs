@@ -8,6 +8,7 @@ use crate::features::periods::owed::unfinished_periods;
 use crate::flow::{governing_flow_keys, parts_of};
 use crate::task::{FireKey, Life, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::steps;
+use xcron_types::id::TaskId;
 
 pub(super) const DEFAULT_OVERDUE_AFTER_MS: u64 = 15 * 60_000;
 
@@ -49,7 +50,7 @@ pub struct Assessment<'a> {
 
 /// The setting that keeps all runs of a task from being sent, if there is one: a freeze of the cluster (no writes and
 /// no runs), a hold (no runs), or a pause of the task's flow (its group of rate-limited tasks).
-fn obstacle(task: Option<&Task>, directory: &Directory) -> Option<Cause> {
+fn setting_that_blocks_runs(task: Option<&Task>, directory: &Directory) -> Option<Cause> {
     if directory.is_frozen() {
         return Some(Cause::Frozen);
     }
@@ -91,13 +92,14 @@ impl<'a> Assessment<'a> {
     /// restore.
     pub fn new(task: Option<&'a Task>, state: &'a TaskState, context: &'a OverdueContext) -> Self {
         let items = unfinished_work(task, state, context.now_ms);
-        let obstacle = if items.is_empty() {
+        let freeze_hold_or_flow_pause = if items.is_empty() {
             None
         } else {
-            obstacle(task, &context.directory)
+            setting_that_blocks_runs(task, &context.directory)
         };
 
-        let job_grace_end_ms = task.map_or(0, |task| job_grace_end_ms(task, state));
+        // By default, a running job may take until the task is due again.
+        let due_after_job_ms = task.map_or(0, |task| first_due_after_job_start_ms(task, state));
         let earliest_ms = task.map_or(0, |task| task.created_ms).max(context.restored_ms);
         let overdue_after_ms = task.and_then(|task| task.definition.overdue_after_ms);
         let policy = task.and_then(|task| task.definition.retry);
@@ -106,10 +108,10 @@ impl<'a> Assessment<'a> {
         let mut unfinished = Vec::with_capacity(items.len());
         for mut item in items {
             // Replace a general cause by a more helpful one.
-            if let Some(obstacle) = &obstacle
+            if let Some(blocking_cause) = &freeze_hold_or_flow_pause
                 && matches!(item.cause, Cause::Queued | Cause::Retrying(_))
             {
-                item.cause = obstacle.clone();
+                item.cause = blocking_cause.clone();
             }
 
             // With the persistent retry policy, a run resumes by itself once its receiver works, so nobody needs to
@@ -122,7 +124,7 @@ impl<'a> Assessment<'a> {
             let since_ms = item.due_ms.max(earliest_ms);
             let deadline_ms = match overdue_after_ms {
                 Some(after_ms) => since_ms.saturating_add(after_ms),
-                None => default_deadline_ms(&item, state, since_ms, job_grace_end_ms),
+                None => default_deadline_ms(&item, state, since_ms, due_after_job_ms),
             };
             unfinished.push((item, deadline_ms));
         }
@@ -151,12 +153,20 @@ impl<'a> Assessment<'a> {
     pub fn overdue_count(&self) -> u64 {
         self.overdue().count() as u64
     }
+
+    /// The task's id, which is known even after a delete. `None` only in tests.
+    pub(super) fn task_id(&self) -> Option<&TaskId> {
+        self.state.extract.id.as_ref()
+    }
 }
 
 /// When `item` becomes overdue if its task sets no `overdue_after`. `u64::MAX` means that it has no deadline for now.
 ///
-/// The allowed time counts from `due_since_ms`, or from the end of a later pause, progress or deliberate wait. A
-/// running job, and the work queued behind it, may take until `due_after_job_ms`: the first due time after the job
+/// The allowed time counts from `due_since_ms`. The count restarts when a timed pause ends, and when an excused wait
+/// ends, as for a run that a client has postponed. For queued or running work, it also restarts whenever the task makes
+/// progress by finishing a run or starting a period.
+///
+/// A running job, and the work queued behind it, may take until `due_after_job_ms`: the first due time after the job
 /// began.
 fn default_deadline_ms(item: &UnfinishedWork, state: &TaskState, due_since_ms: u64, due_after_job_ms: u64) -> u64 {
     let pause_end_or_progress_ms = match item.cause {
@@ -183,7 +193,7 @@ fn default_deadline_ms(item: &UnfinishedWork, state: &TaskState, due_since_ms: u
 
 /// The time before which neither the task's running jobs nor the runs behind them are overdue by default: the first due
 /// time after the oldest job began. 0 if there is no such job, or no such due time is found.
-fn job_grace_end_ms(task: &Task, state: &TaskState) -> u64 {
+fn first_due_after_job_start_ms(task: &Task, state: &TaskState) -> u64 {
     let jobs = state.jobs.running().iter();
     let Some(began_ms) = jobs.map(|job| job.accepted_ms.max(job.fire.due_ms)).min() else {
         return 0;
@@ -243,9 +253,11 @@ fn next_run_if_due(state: &TaskState, now_ms: u64) -> Option<UnfinishedWork> {
         return None;
     }
 
-    // A paused recurring task without `period` skips its due times on purpose, so they cannot become overdue.
+    // A paused recurring task skips its due times on purpose, so they cannot become overdue. The exception is a task
+    // that must process every period (day, week or month), which it tracks in a ledger.
     let is_paused = state.pause.is_some();
-    if is_paused && state.is_recurring() && state.ledger.is_none() {
+    let has_periods = state.ledger.is_some();
+    if is_paused && state.is_recurring() && !has_periods {
         return None;
     }
 

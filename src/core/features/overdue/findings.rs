@@ -22,18 +22,20 @@ const SUMMARIES_MAX: usize = 16;
 impl Assessment<'_> {
     /// At most one finding each for the task's overdue work, its open failures, its retries that are not overdue yet,
     /// and its schedule.
+    ///
+    /// Retries are only an early warning, so they are left out once any work is overdue.
     pub fn findings(&self) -> Vec<HealthFinding> {
         let overdue: Vec<&UnfinishedWork> = self.overdue().collect();
 
         let mut findings = Vec::new();
-        let unlisted_count = 0;
-        findings.extend(self.finding(FindingKind::Overdue, &overdue, unlisted_count));
+        let runs_known_only_by_count = 0;
+        findings.extend(self.finding(FindingKind::Overdue, &overdue, runs_known_only_by_count));
         findings.extend(self.open_failures());
 
         if overdue.is_empty() {
             let retrying =
                 self.unfinished_because(|cause| matches!(cause, Cause::Retrying(_) | Cause::Recovering { .. }));
-            findings.extend(self.finding(FindingKind::Retrying, &retrying, unlisted_count));
+            findings.extend(self.finding(FindingKind::Retrying, &retrying, runs_known_only_by_count));
         }
 
         findings.extend(self.schedule_rarer_than_period());
@@ -51,8 +53,8 @@ impl Assessment<'_> {
         let mut unlisted_count = 0;
 
         for outcome in self.state.listed_failures() {
-            // Failed periods are added below.
-            if outcome.fire.trigger.period().is_some() {
+            let is_among_failed_periods = outcome.fire.trigger.period().is_some();
+            if is_among_failed_periods {
                 continue;
             }
 
@@ -69,9 +71,14 @@ impl Assessment<'_> {
             unlisted_count += outcome.count.saturating_sub(1);
         }
 
-        let mut failures = self.unfinished_because(Cause::needs_intervention);
+        let mut failures = self.failed_periods();
         failures.extend(&failed_runs);
         self.finding(FindingKind::OpenFailures, &failures, unlisted_count)
+    }
+
+    /// The periods that count as open failures. Other runs are no longer unfinished once they have failed.
+    fn failed_periods(&self) -> Vec<&UnfinishedWork> {
+        self.unfinished_because(Cause::needs_intervention)
     }
 
     fn schedule_rarer_than_period(&self) -> Option<HealthFinding> {
@@ -123,17 +130,18 @@ impl Assessment<'_> {
         finding
     }
 
-    fn timer_name(&self) -> Option<&str> {
+    /// The application's own key for the task, if an SDK has created it as a transactional timer.
+    fn sdk_timer_key(&self) -> Option<&str> {
         self.state.timer_key(&self.task?.definition)
     }
 
     /// Names the items at the start of a message, such as `Period 2027-03-02`. The caller appends why the oldest item
     /// is unfinished.
     pub(super) fn subject(&self, items: &[&UnfinishedWork], count: u64) -> String {
-        let labels = labels(items);
+        let labels = period_labels(items);
         let more = if count > labels.len() as u64 { ", …" } else { "" };
         match (&labels[..], count) {
-            ([], 1) => match self.timer_name() {
+            ([], 1) => match self.sdk_timer_key() {
                 Some(key) => format!("Timer {key}"),
                 None => "One run".to_owned(),
             },
@@ -147,7 +155,7 @@ impl Assessment<'_> {
     /// which the task keeps only a count. `None` if `items` is empty.
     pub(super) fn finding(&self, kind: FindingKind, items: &[&UnfinishedWork], unlisted: u64) -> Option<HealthFinding> {
         let oldest = items.first()?;
-        let id = self.state.extract.id.as_ref()?;
+        let id = self.task_id()?;
         let definition = self.task.map(|task| &task.definition);
         let count = items.len() as u64 + unlisted;
 
@@ -162,9 +170,9 @@ impl Assessment<'_> {
 
         let mut finding = HealthFinding::new(kind, Some(id.namespace()), message);
         finding.task = Some(id.id().to_owned());
-        finding.name = self.timer_name().map(str::to_owned);
+        finding.name = self.sdk_timer_key().map(str::to_owned);
         finding.count = count;
-        finding.periods = labels(items);
+        finding.periods = period_labels(items);
         finding.recurring = self.state.is_recurring() || !finding.periods.is_empty();
 
         finding.fire_id = Some(oldest.run(self.state).id(id.key()).to_string());
@@ -195,7 +203,7 @@ pub(super) fn matching_rules(directory: &Directory, id: &TaskId, labels: &[(Stri
     matching.map(|(name, _)| name.to_owned()).collect()
 }
 
-fn labels(items: &[&UnfinishedWork]) -> Vec<String> {
+fn period_labels(items: &[&UnfinishedWork]) -> Vec<String> {
     items
         .iter()
         .filter_map(|item| item.label())
@@ -224,13 +232,15 @@ impl Bucket {
         self.summaries.iter().position(is_alike).or(shared)
     }
 
-    /// Adds `finding` to the summary of similar tasks, instead of listing its task.
+    /// Counts `finding` in the summary of the tasks with the same target and alert rules, instead of listing its task.
+    ///
+    /// Once there are [`SUMMARIES_MAX`] summaries, one more takes all findings that match none of them.
     fn add_to_summary(&mut self, finding: HealthFinding) {
         let index = self.summary_index(&finding).unwrap_or(self.summaries.len());
         if index == self.summaries.len() {
             let mut summary = HealthFinding::new(finding.kind, finding.namespace.as_deref(), "");
-            // The last summary is shared by all further targets, so it names none.
-            if index < SUMMARIES_MAX {
+            let is_catch_all = index >= SUMMARIES_MAX;
+            if !is_catch_all {
                 summary.target = finding.target;
             }
             self.summaries.push(summary);
@@ -310,6 +320,7 @@ impl WorkSummary {
             summary.count = summary.count.saturating_sub(finding.count);
         }
 
+        // A finding without a task is only a count, such as that of the failures of expired tasks.
         if finding.task.is_none() {
             bucket.add_to_summary(finding);
             return;

@@ -74,15 +74,16 @@ impl<'a> FinishedRun<'a> {
     /// When the schedule should have started the period (day, week or month) that this run processes. After an outage,
     /// that is earlier than the run's own due time. `None` if the run's own due time applies.
     fn period_due_ms(&self) -> Option<u64> {
-        let index = self.fire.trigger.period()?.index;
-        let dates = Dates::of(self.task?)?;
+        let period_index = self.fire.trigger.period()?.index;
+        let period_dates = Dates::of(self.task?)?;
 
-        // A period with parents is due only once they are done.
-        if !dates.rule.needs.is_empty() {
+        // A period that waits for other tasks is due only once they are done.
+        let parent_tasks = &period_dates.rule.needs;
+        if !parent_tasks.is_empty() {
             return None;
         }
 
-        let due_ms = dates.due_ms_within_search_budget(index)?;
+        let due_ms = period_dates.due_ms_within_search_budget(period_index)?;
 
         // A delay is not lateness if the task did not exist yet, or if a client has chosen another time.
         let is_rescheduled_by_client = self.state.is_touched;

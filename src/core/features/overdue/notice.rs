@@ -37,8 +37,9 @@ impl Assessment<'_> {
         let mut marks = old_marks.clone();
         marks.rules = watching_rules.iter().map(|rule| rule.id).collect();
 
-        // The first reminder comes a day after the first alert, which may have been a failure alert long ago. All rules
-        // share one reminder time, so the first rule stands in for them.
+        // A reminder is due a day after `reminded_ms`, so that starts as the time of the first alert, which may have
+        // been a failure alert long ago. Only one time is stored for all rules, so the first rule's serves as an
+        // approximation.
         let is_first_report = !self
             .unfinished
             .iter()
@@ -119,6 +120,9 @@ impl Assessment<'_> {
     }
 
     /// The time at which `rule` reported this item as a failure. `None` if it has not.
+    ///
+    /// The task does not store its past alerts, so this is inferred from the rule's threshold and the task's current
+    /// streak of failures.
     fn failure_alerted_ms(&self, rule: &GroupRule, item: &UnfinishedWork) -> Option<u64> {
         let threshold = rule.when.failed_after?;
         let raised_alert = |outcome: &Outcome| match outcome.reason {
@@ -130,9 +134,13 @@ impl Assessment<'_> {
         };
 
         let alerted_ms = match &item.cause {
+            // Waiting too long for a parent task is reported as a failure too.
             Cause::Parent { has_alerted: true, .. } => {
                 // The task records whether the rule has alerted, but not when.
-                self.state.alerted.by(rule.id)?;
+                let has_rule_alerted = self.state.alerted.by(rule.id).is_some();
+                if !has_rule_alerted {
+                    return None;
+                }
                 self.context.now_ms
             }
             Cause::Failed(outcome) | Cause::TaskOrPeriodRemoved(Some(outcome)) => {
@@ -162,7 +170,7 @@ impl Assessment<'_> {
     /// there are none.
     fn event(&self, kind: EventKind, items: &[&UnfinishedWork]) -> Option<AlertEvent> {
         let oldest = items.first()?;
-        let task_id = self.state.extract.id.as_ref()?;
+        let task_id = self.task_id()?;
         let count = items.len() as u64;
 
         // The renderer breaks URLs to prevent link previews. If a flow is named after its URL, suggest `flow list`
@@ -194,6 +202,7 @@ impl Assessment<'_> {
             consecutive_failures: self.state.consecutive_failures(),
             elapsed_ms: Some(self.context.now_ms.saturating_sub(oldest.due_ms)),
             excerpt: format!("{subject}: {}\nRun: {}", advice.explanation, advice.command),
+            // Only recovery events carry this count.
             open_failures: 0,
             // A message lists prominent events first, so that a flood of plain one-shots cannot hide them.
             is_prominent: self.state.is_recurring() || is_deleted || has_long_jobs,

@@ -35,6 +35,8 @@ impl<V: View> Batch<'_, V> {
     ///
     /// Returns false and changes nothing if the rule no longer sends to the channel, the log has changed since the
     /// leader read it, or an earlier message is still unsent.
+    ///
+    /// A mailbox is the queue of one alert rule for one channel.
     pub(super) fn update_incidents(&mut self, update: &IncidentUpdate) -> Result<bool, V::Error> {
         let id = &update.mailbox;
         let rules = self.alert_rules()?;
@@ -51,12 +53,13 @@ impl<V: View> Batch<'_, V> {
         let mut log = update.log.clone();
         log.version += 1;
         if let Some((text, open_incidents)) = &update.notice {
-            let message_id = allocate_message_id(&mut mailbox, &id.row(), log.last_notice_ms);
+            let composed_ms = log.last_notice_ms;
+            let message_id = allocate_message_id(&mut mailbox, &id.row(), composed_ms);
             let mut message = AlertMessage {
                 id: message_id,
                 namespace: rule.namespace.clone(),
                 rule: rule.name.clone(),
-                created_ms: log.last_notice_ms,
+                created_ms: composed_ms,
                 events: take(&mut log.unreported_events),
             };
             message.set_notice(text.clone(), *open_incidents);

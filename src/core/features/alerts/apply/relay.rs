@@ -123,13 +123,15 @@ impl<V: View> Batch<'_, V> {
 
     /// Records an attempt to send a message: `result` is the time of sending, or the failure. Returns false if the
     /// mailbox no longer has this message.
+    ///
+    /// `message` is the message's id. Like a run's id, it serves as a `webhook-id`, so the two share a type.
     pub(super) fn record_send_result(
         &mut self,
         id: &MailboxId,
         message: FireId,
         result: Result<u64, &SendFailure>,
     ) -> Result<bool, V::Error> {
-        let Some(mut mailbox) = self.mailbox_holding(id, Some(message))? else {
+        let Some(mut mailbox) = self.mailbox_if_current_message_is(id, Some(message))? else {
             return Ok(false);
         };
 
@@ -144,9 +146,11 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Removes a message that was not fully delivered from its mailbox. Returns false if the mailbox no longer has it.
+    /// Stops sending a mailbox's message that was not fully delivered, and records why. Returns false if `message` is
+    /// no longer the id of the mailbox's current message.
     ///
-    /// `message` is the id of the message that the leader saw in the mailbox, or `None` if it saw none.
+    /// [`MessageEnd::Forgotten`] is for an empty mailbox, so `message` is `None`. That ending only clears the outdated
+    /// failure of an earlier message, so that the channel stops being shown as failing.
     pub(super) fn close_message(
         &mut self,
         id: &MailboxId,
@@ -154,7 +158,7 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
         ending: &MessageEnd,
     ) -> Result<bool, V::Error> {
-        let Some(mut mailbox) = self.mailbox_holding(id, message)? else {
+        let Some(mut mailbox) = self.mailbox_if_current_message_is(id, message)? else {
             return Ok(false);
         };
 
@@ -181,8 +185,12 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Reads a mailbox, provided that `message` is still its current message.
-    fn mailbox_holding(&mut self, id: &MailboxId, message: Option<FireId>) -> Result<Option<Mailbox>, V::Error> {
+    /// Reads a mailbox, provided that `message` is still its current message. With `None`, the mailbox must have none.
+    fn mailbox_if_current_message_is(
+        &mut self,
+        id: &MailboxId,
+        message: Option<FireId>,
+    ) -> Result<Option<Mailbox>, V::Error> {
         let mailbox = self.row::<Mailbox>(&id.row())?;
         Ok(mailbox.filter(|mailbox| mailbox.message.as_ref().map(|current| current.id) == message))
     }

@@ -69,13 +69,18 @@ impl<V: View> Batch<'_, V> {
                 source,
                 number,
                 events,
-            } => self.collect_into_inbox(namespace, source.shard().0, *number, events),
+            } => {
+                // A Raft group is identified by the number of its first shard.
+                let source_group = source.shard().0;
+                self.collect_into_inbox(namespace, source_group, *number, events)
+            }
             SharedOp::Acknowledge(row, number) => self.acknowledge_shared_batch(row, *number),
             SharedOp::Distribute(namespace) => self.distribute_inbox(namespace),
             SharedOp::TakeEvents(mailbox) => self.move_events_to_incident_log(mailbox),
             SharedOp::UpdateIncidents(update) => self.update_incidents(update),
-            // The task is scheduled less often than its period requires, such as weekly for daily periods. Check how
-            // long it has had no success, without waiting for its next run.
+            // Unlike the steps above, this one raises events. The task runs too rarely for its work, such as weekly
+            // although it must process each day. Check how long it has had no success, without waiting for its next
+            // run.
             SharedOp::InspectCoarse { key, at_ms } => {
                 self.raise_time_based_alerts(*key, *at_ms, |rule, state, created_ms| {
                     rule.without_success(*key, state, *at_ms, created_ms)

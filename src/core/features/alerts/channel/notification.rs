@@ -11,24 +11,26 @@ use xcron_types::text::escaped_except;
 
 /// Builds the JSON body of an alert for a webhook channel. `dashboard` is the origin for links; without it, events have
 /// no link.
+///
+/// The body counts all of the message's events, but lists only a sample of them in full.
 pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNotification {
-    let digest = &message.events;
-    let counts = digest.counts.iter().map(|count| NotifiedCount {
+    let counts = message.events.counts.iter().map(|count| NotifiedCount {
         kind: count.kind.name().to_owned(),
         target: count.target.clone(),
         reason: count.reason.map(|reason| reason.name().into_owned()),
         count: count.count,
     });
-    let events = message
+    let sample_events = message
         .samples()
         .iter()
         .map(|event| notified_event(event, &message.namespace, dashboard));
 
     let mut totals = BTreeMap::new();
-    for (kind, total) in &digest.totals {
+    for (kind, total) in &message.events.totals {
         totals.insert(kind.name().to_owned(), *total);
     }
-    if let Some((_, open_incidents)) = message.notice() {
+    // Only a message about incidents has a notice.
+    if let Some((_notice_text, open_incidents)) = message.notice() {
         totals.insert("open_incidents".to_owned(), open_incidents);
     }
 
@@ -40,7 +42,7 @@ pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNot
         text: render(message, ChannelKind::Webhook, dashboard).text,
         totals,
         counts: counts.collect(),
-        events: events.collect(),
+        events: sample_events.collect(),
     }
 }
 

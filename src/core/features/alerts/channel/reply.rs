@@ -39,12 +39,16 @@ enum ReplyKind {
 impl Channel {
     /// Decides from `reply` whether the service accepted a message. The channel's secrets must be decrypted, so that
     /// they can be redacted from the result.
+    ///
+    /// Returns `Ok` with a one-line summary of the reply, or an error that says whether to retry.
     pub fn judge(&self, reply: &ServiceReply) -> Sent {
         let status = reply.status;
         let body = String::from_utf8_lossy(&reply.body);
-        let summary = match self.shown(&body) {
-            shown if shown.is_empty() => format!("HTTP {status}"),
-            shown => format!("HTTP {status}: {shown}"),
+        let redacted_body = self.shown(&body);
+        let summary = if redacted_body.is_empty() {
+            format!("HTTP {status}")
+        } else {
+            format!("HTTP {status}: {redacted_body}")
         };
 
         let retry_later = |wait_ms: Option<u64>| NotSent {

@@ -2,7 +2,7 @@
 //!
 //! Messages use no markup, but services interpret even plain text: Slack, Feishu and `WeCom` read mentions in angle
 //! brackets, and all of them turn URLs into links and fetch previews. Users' text is therefore escaped by
-//! [`MessageWriter::quoted`], and only the dashboard link is clickable.
+//! [`MessageWriter::sanitized`], and only the dashboard link is clickable.
 
 use std::fmt::Write;
 
@@ -60,7 +60,8 @@ pub(super) fn link(origin: &str, namespace: &str, event: &AlertEvent) -> String 
     // `reason` says why a run ended, except in an overdue event, whose run is unfinished.
     let ended_run = event.run.filter(|run| run.reason.is_some() && !event.kind.is_overdue());
     let run = match ended_run {
-        // The event may cover several periods, so link to the task's page, which lists them.
+        // Periods (days, weeks or months to process) that fail without an attempt, as missed ones do, can share one
+        // event. Link to the task's page, which lists them all.
         Some(run) if run.attempts == 0 && run.fire.trigger.period().is_some() => String::new(),
         // The API shows no id for a skipped run, so identify the run by its due time.
         Some(run) if was_skipped(run) => format!("/runs/{}", run.fire.due_ms),
@@ -195,7 +196,7 @@ impl MessageWriter<'_> {
     }
 
     fn headline(&self, event: &AlertEvent) -> String {
-        headline(event, &self.quoted(&event.task, NAME_BYTES))
+        headline(event, &self.sanitized(&event.task, NAME_BYTES))
     }
 
     /// Renders a notice about incidents within the channel's size limit.
@@ -206,7 +207,7 @@ impl MessageWriter<'_> {
         // The text has been blanked if the reader may not see receivers' responses. Show a generic title then.
         let notice = if notice.is_empty() { "xcron: incidents" } else { notice };
         let (title, body) = notice.split_once('\n').unwrap_or((notice, ""));
-        let title = self.quoted(title, NAME_BYTES);
+        let title = self.sanitized(title, NAME_BYTES);
 
         let paragraphs: Vec<&str> = body.trim().split("\n\n").collect();
         let (summary, droppable) = paragraphs.split_last().expect("a split is never empty");
@@ -231,15 +232,20 @@ impl MessageWriter<'_> {
     fn paragraph(&mut self, text: &str) {
         self.line("");
         for line in text.lines() {
-            self.line(self.quoted(line, NOTICE_LINE_BYTES));
+            self.line(self.sanitized(line, NOTICE_LINE_BYTES));
         }
     }
 
-    /// Ends a notice with a dashboard link and the rule's name. A notice with one open incident and one sample event
-    /// links to that event's run or task, and any other to the namespace.
+    /// Ends a message about incidents (troubles such as a failing task) with a dashboard link and the rule's name.
+    ///
+    /// With one open incident and one sample event, the link leads to that event's run or task, and otherwise to the
+    /// namespace.
     fn footer(&mut self) {
         let AlertMessage { namespace, rule, .. } = self.message;
-        let has_one_incident = matches!(self.message.notice(), Some((_, 1)));
+        let has_one_incident = self
+            .message
+            .notice()
+            .is_some_and(|(_text, open_incidents)| open_incidents == 1);
         match (self.dashboard, self.message.samples()) {
             (Some(origin), [event]) if has_one_incident => self.line(link(origin, namespace, event)),
             (Some(origin), _) => {
@@ -249,14 +255,14 @@ impl MessageWriter<'_> {
             (None, _) => {}
         }
 
-        let [rule, namespace] = [rule, namespace].map(|name| self.quoted(name, NAME_BYTES));
+        let [rule, namespace] = [rule, namespace].map(|name| self.sanitized(name, NAME_BYTES));
         self.line(format_args!("Alert rule {rule}, namespace {namespace}"));
     }
 
     /// Writes the text below the title.
     fn body(&mut self, layout: Layout) {
         let message = self.message;
-        let namespace = self.quoted(&message.namespace, NAME_BYTES);
+        let namespace = self.sanitized(&message.namespace, NAME_BYTES);
         if message.is_test() {
             return self.line(format_args!("This channel of the namespace {namespace} works."));
         }
@@ -268,7 +274,7 @@ impl MessageWriter<'_> {
         }
         self.suggest_bulk_retry();
 
-        let rule = self.quoted(&message.rule, NAME_BYTES);
+        let rule = self.sanitized(&message.rule, NAME_BYTES);
         self.line(format_args!("Alert rule {rule}, namespace {namespace}"));
     }
 
@@ -303,7 +309,7 @@ impl MessageWriter<'_> {
         }
 
         let command = command(&self.message.namespace, RETRY_MANY, "", "");
-        let command = self.quoted(&command, NAME_BYTES);
+        let command = self.sanitized(&command, NAME_BYTES);
         self.line(format_args!("To retry them together, start with: {command}"));
     }
 
@@ -368,10 +374,11 @@ impl MessageWriter<'_> {
     fn excerpt(&mut self, event: &AlertEvent, bytes_max: usize) {
         let lines = event.excerpt.trim().lines();
 
-        // The excerpt of an overdue event is xcron's own text, and contains a command that must not be truncated.
+        // The excerpt of an overdue event is xcron's own text, and contains a command to copy. Each line therefore gets
+        // the largest size limit, however small `bytes_max` is.
         if event.kind.is_overdue() {
             for line in lines {
-                self.line(self.quoted(line, EXCERPT_BYTES));
+                self.line(self.sanitized(line, EXCERPT_BYTES));
             }
             return;
         }
@@ -383,7 +390,7 @@ impl MessageWriter<'_> {
                 break;
             }
 
-            let line = self.quoted(line, bytes_left - QUOTE.len());
+            let line = self.sanitized(line, bytes_left - QUOTE.len());
             self.line(format_args!("{QUOTE}{line}"));
             bytes_left = bytes_left.saturating_sub("\n".len() + QUOTE.len() + line.len());
         }
@@ -391,45 +398,48 @@ impl MessageWriter<'_> {
 
     /// Formats a callback's origin without its scheme, so that no chat service fetches it for a link preview.
     fn target(&self, origin: &str) -> String {
-        self.quoted(origin.split_once("://").map_or(origin, |(_, rest)| rest), NAME_BYTES)
+        self.sanitized(origin.split_once("://").map_or(origin, |(_, rest)| rest), NAME_BYTES)
     }
 
     /// Escapes user-supplied text so that it cannot create mentions or links, as one line of at most `bytes_max` bytes.
-    fn quoted(&self, text: &str, bytes_max: usize) -> String {
-        let text = text.replace('\t', " ");
-        let mut quoted = String::new();
+    fn sanitized(&self, text: &str, bytes_max: usize) -> String {
+        let without_tabs = text.replace('\t', " ");
+        // Line breaks and other control characters become visible escape sequences.
+        let single_line = escaped(&without_tabs);
+
+        let mut output = String::new();
         // The longest prefix that leaves room for the truncation mark.
         let mut cut_at = 0;
 
-        for c in escaped(&text).chars() {
+        for c in single_line.chars() {
             let follows = |suffix: &str| {
-                let end = quoted.len().checked_sub(suffix.len()).and_then(|at| quoted.get(at..));
+                let end = output.len().checked_sub(suffix.len()).and_then(|at| output.get(at..));
                 end.is_some_and(|end| end.eq_ignore_ascii_case(suffix))
             };
             match c {
                 // A mail in plain text has neither mentions nor previews.
-                _ if self.kind == ChannelKind::Email => quoted.push(c),
+                _ if self.kind == ChannelKind::Email => output.push(c),
                 // Look-alike characters keep the text readable, but form no mention.
-                '<' => quoted.push('‹'),
-                '>' => quoted.push('›'),
-                '@' => quoted.push('＠'),
-                '&' if self.kind == ChannelKind::Slack => quoted.push_str("&amp;"),
+                '<' => output.push('‹'),
+                '>' => output.push('›'),
+                '@' => output.push('＠'),
+                '&' if self.kind == ChannelKind::Slack => output.push_str("&amp;"),
                 // Break up URLs, bare host names and Markdown links.
-                '/' if follows(":/") => quoted.push_str(" /"),
-                '.' if follows("www") => quoted.push_str("[.]"),
-                '(' if follows("]") => quoted.push_str(" ("),
-                _ => quoted.push(c),
+                '/' if follows(":/") => output.push_str(" /"),
+                '.' if follows("www") => output.push_str("[.]"),
+                '(' if follows("]") => output.push_str(" ("),
+                _ => output.push(c),
             }
 
-            if quoted.len() > bytes_max {
-                quoted.truncate(cut_at);
-                return quoted + CUT;
+            if output.len() > bytes_max {
+                output.truncate(cut_at);
+                return output + CUT;
             }
-            if quoted.len() + CUT.len() <= bytes_max {
-                cut_at = quoted.len();
+            if output.len() + CUT.len() <= bytes_max {
+                cut_at = output.len();
             }
         }
-        quoted
+        output
     }
 
     fn line(&mut self, text: impl std::fmt::Display) {

@@ -103,6 +103,7 @@ impl NoticeEntry {
     /// Says in one line what the incident is about.
     fn headline(&self) -> String {
         let label = &self.label;
+        // The work is still unfinished, but the alert rule has stopped matching its tasks.
         if self.is_no_longer_followed() {
             return format!("no longer followed: {label}");
         }
@@ -123,6 +124,7 @@ impl NoticeEntry {
 
         let failed = self.count(FindingKind::OpenFailures);
         match self.subject {
+            // A problem's text can change, so show the latest instead of the stored `label`.
             Subject::HealthProblem(_) => self.observation.label.clone(),
             Subject::Task(_) if failed > 0 => format!("{label} failed"),
             Subject::Task(_) => format!("{label} is overdue"),
@@ -359,6 +361,7 @@ impl Notice {
             open => format!("Open: {}, with {}.", counted(open, "incident"), totals(overdue, failed)),
         }];
 
+        // Leave out overdue work, which is counted above, and recoveries, which are no trouble.
         let mut events = Vec::new();
         for (&kind, &count) in &self.events {
             if !kind.is_overdue() && kind != EventKind::Recovered {

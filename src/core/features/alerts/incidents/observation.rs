@@ -154,7 +154,7 @@ pub(super) struct Observation {
     /// The latest of the rule's new events.
     pub(super) event: Option<AlertEvent>,
     /// A new event in words, if no sample of it is known.
-    described_event: Option<String>,
+    event_summary: Option<String>,
     pub(super) causes: BTreeSet<String>,
     /// Whether an affected task sets `overdue_after`.
     pub(super) affects_task_with_deadline: bool,
@@ -221,7 +221,7 @@ impl Observation {
 
     pub(super) fn last_event(&self) -> Option<String> {
         let Some(event) = &self.event else {
-            return self.described_event.clone();
+            return self.event_summary.clone();
         };
 
         let name = if self.label_has_task_name {
@@ -310,11 +310,13 @@ impl Observations {
             observation.remark = Some(format!("Its schedule ended at {} (end_at).", rfc3339_ms(end_ms)));
         }
 
-        // A task that fails every other run has not recovered. With `period`, each failed period stays an open failure,
-        // so the recent runs need no check.
+        // A task that fails every other run has not recovered. A task that processes periods (days, weeks or months)
+        // needs no such check, because each failed period counts in `open_failures` until it is done.
         let may_be_flapping = state.is_recurring() && definition.period.is_none() && has_recent_failure(state, now_ms);
-        let time_based_alerts = state.alerted.by(rule).unwrap_or_default();
-        observation.is_unrecovered = may_be_flapping || !time_based_alerts.is_empty() || state.open_failures() > 0;
+
+        // The conditions that the rule has reported and that still hold, such as a late run or a slow job.
+        let ongoing_conditions = state.alerted.by(rule).unwrap_or_default();
+        observation.is_unrecovered = may_be_flapping || !ongoing_conditions.is_empty() || state.open_failures() > 0;
     }
 
     /// Records that a task could not be read.
@@ -355,7 +357,7 @@ impl Observations {
         let moved = self.remove(subject);
         let others = self.get_or_create(Subject::Others);
         others.opens_incident = true;
-        others.described_event = moved.last_event().or(others.described_event.take());
+        others.event_summary = moved.last_event().or(others.event_summary.take());
         others.findings.extend(moved.findings);
         others.causes.extend(moved.causes);
         others.affects_task_with_deadline |= moved.affects_task_with_deadline;
@@ -419,7 +421,7 @@ impl Observations {
         let observation = self.get_or_create(Subject::of_runs(finding));
         observation.opens_incident = true;
         observation.add_cause_and_deadline_of(finding);
-        observation.described_event = Some(one_line(&finding.message, EVENT_CHARS_MAX));
+        observation.event_summary = Some(one_line(&finding.message, EVENT_CHARS_MAX));
     }
 
     /// Tells the operator of overdue work that no rule of its own namespace reports.
@@ -451,6 +453,8 @@ impl Observations {
 
     /// Adds each of the rule's new events that can open an incident to the observation (the collected facts) of its
     /// task or target.
+    ///
+    /// `evidence` has the alert rule and the current health report.
     fn add_events(&mut self, evidence: &Evidence<'_>, events: &EventDigest) {
         // An expiring calendar that the health report mentions is an incident already.
         let has_calendar_warning = evidence
@@ -481,7 +485,9 @@ impl Observations {
 
             let observation = self.get_or_create(Subject::Target(count.target.clone()));
             observation.opens_incident = true;
-            observation.described_event = Some(format!("{}: {} {}", observation.label, count.count, word(count.kind)));
+            // For example, "runs at example.com: 3 failed".
+            let kind_in_words = word(count.kind);
+            observation.event_summary = Some(format!("{}: {} {kind_in_words}", observation.label, count.count));
         }
     }
 
