@@ -60,6 +60,7 @@ pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredRe
 
     let Some(state) = state else { return STOP };
     let end_reason = match JobStanding::of(state, ticket) {
+        // `Unaccepted` means that the report has overtaken the HTTP 202 with which the receiver accepts the job.
         JobStanding::Unaccepted | JobStanding::Running => return ACKNOWLEDGE,
         JobStanding::Unknown => return STOP,
         JobStanding::Ended { reason, .. } => reason,
@@ -139,7 +140,7 @@ pub fn decide_report<E>(
         }
         (JobStanding::Unaccepted | JobStanding::Running, Some(has_succeeded)) => {
             let attempts = attempt_count(state, &ticket);
-            let ending = ending(view, fire, attempts, has_succeeded, report.at_ms, defaults);
+            let ending = decide_rerun_and_expiry(view, fire, attempts, has_succeeded, report.at_ms, defaults);
             Some(JobOp::Finish { ticket, report, ending })
         }
         (JobStanding::Ended { attempt, reason }, _) => {
@@ -210,7 +211,8 @@ pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -
             continue;
         }
 
-        // The operation is ignored if a report moves the expected deadline in the meantime.
+        // The operation is ignored if a report moves the expected deadline in the meantime, or if another leader takes
+        // over, which begins a new generation.
         let job = OverdueJob {
             key: view.task.id.key(),
             generation: watch.generation,
@@ -224,6 +226,7 @@ pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -
             continue;
         }
 
+        // Name the limit that had passed at the job's last chance, so that a delayed check gives the same reason.
         let has_exceeded_timeout = running.deadline_ms() <= until_ms;
         let reason = if has_exceeded_timeout {
             Reason::JobTimeout
@@ -235,7 +238,7 @@ pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -
             job,
             reason,
             at_ms: watch.now_ms,
-            ending: ending(view, live.fire, live.attempts, has_succeeded, watch.now_ms, defaults),
+            ending: decide_rerun_and_expiry(view, live.fire, live.attempts, has_succeeded, watch.now_ms, defaults),
         });
     }
 
@@ -259,7 +262,7 @@ fn last_chance_ms(job: &LongJob, since_ms: u64) -> u64 {
 }
 
 /// Decides whether the run `fire` gets another attempt after its job ends at `at_ms`, and when its task may expire.
-fn ending(
+fn decide_rerun_and_expiry(
     view: &TaskView,
     fire: FireKey,
     attempts: u16,
@@ -293,20 +296,16 @@ fn ending(
 fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults: JobDefaults) -> Option<u64> {
     let TaskView { task, state } = view;
     let fixed_delay_ms = task.definition.schedule.fixed_delay_ms();
+    // A task that repeats a fixed delay after each run has its own variant of the default policy.
     let default_policy = defaults.retry.for_fixed_delay(fixed_delay_ms);
     let policy = task.definition.retry.unwrap_or(default_policy);
 
-    // With `overlap: queue_one`, the next scheduled run waits for this one, so the policy is told when that would
-    // start.
-    let has_queue_one = state.extract.is_queued;
-    let blocks_next_run = has_queue_one
-        && fire.trigger == Trigger::Schedule
-        && fixed_delay_ms.is_none()
-        && state.next_due_ms.is_some_and(|next_ms| next_ms > fire.due_ms);
+    // The policy takes into account when the next run would start, if that has to wait for this one.
+    let blocks_next_run = fixed_delay_ms.is_none() && is_next_run_queued_behind(state, fire);
+    let max_age_counts_from_ms = state.aging_since_ms(fire, policy.is_persistent(), at_ms);
     let tried = Tried {
         attempt: attempts,
-        // The policy's `max_age` counts from this time.
-        due_ms: state.aging_since_ms(fire, policy.is_persistent(), at_ms),
+        due_ms: max_age_counts_from_ms,
         next_from_ms: if blocks_next_run { state.next_start_ms() } else { None },
         success: &task.definition.callback.success,
     };
@@ -322,6 +321,14 @@ fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults:
     }
 }
 
+/// Whether the task's next scheduled run has to wait for the run `fire`, because of `overlap: queue_one`.
+fn is_next_run_queued_behind(state: &TaskState, fire: FireKey) -> bool {
+    let queues_overlapping_runs = state.extract.is_queued;
+    queues_overlapping_runs
+        && fire.trigger == Trigger::Schedule
+        && state.next_due_ms.is_some_and(|next_ms| next_ms > fire.due_ms)
+}
+
 fn retention_ms(own_ms: Option<u64>, has_failed: bool, defaults: JobDefaults) -> u64 {
     let least_ms = if has_failed { defaults.failed_retention_ms } else { 0 };
     own_ms.unwrap_or(defaults.retention_ms).max(least_ms)
@@ -329,6 +336,8 @@ fn retention_ms(own_ms: Option<u64>, has_failed: bool, defaults: JobDefaults) ->
 
 /// Returns the operation that cancels the run `id`. Without an id, it cancels all running and retrying runs and the
 /// rest of a backfill. `None` if no run matches.
+///
+/// The log calls a run a *fire*. Clients name it by its [`FireId`], and the operation by its key within the task.
 pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults: JobDefaults) -> Option<JobOp> {
     let key = view.task.id.key();
     let state = &view.state;
@@ -356,7 +365,8 @@ pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults
     }
 
     // Cancelling its last run finishes the task, which then expires after its retention.
-    let kept_ms = retention_ms(view.task.definition.retention_ms, !state.failed.is_empty(), defaults);
+    let has_failures = !state.failed.is_empty();
+    let kept_ms = retention_ms(view.task.definition.retention_ms, has_failures, defaults);
     Some(JobOp::Cancel {
         key,
         revision: state.revision,

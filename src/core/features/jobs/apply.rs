@@ -61,9 +61,9 @@ impl<V: View> Batch<'_, V> {
         }
 
         let ticket = ticket_of_attempt(attempt, terms);
-        let (loaded, tally) = self.load_task(run.key)?;
+        let (loaded, metrics) = self.load_task(run.key)?;
         if let Some(state) = &mut loaded.state {
-            mark_job_running(state, &ticket, attempt.at_ms, tally);
+            mark_job_running(state, &ticket, attempt.at_ms, metrics);
         }
 
         self.record_attempt_and_response(attempt, response)
@@ -72,20 +72,20 @@ impl<V: View> Batch<'_, V> {
     /// Records the result of an attempt whose job was already accepted. `standing` is that job's current state.
     pub(crate) fn settle_job(&mut self, settle: &Settle, standing: JobStanding) -> Result<Reply, V::Error> {
         let recorded_by = (self.group.leader.unwrap_or_default(), self.log_index);
-        let (loaded, tally) = self.load_task(settle.of.key)?;
-        Ok(settle_accepted(loaded, settle, standing, recorded_by, tally))
+        let (loaded, metrics) = self.load_task(settle.of.key)?;
+        Ok(settle_accepted(loaded, settle, standing, recorded_by, metrics))
     }
 
     /// Stores a job's heartbeat with its progress, and postpones the time at which the job counts as lost.
     ///
     /// Replies `Changed` and drops the heartbeat if the job has ended, or has only just had one stored.
     fn heartbeat(&mut self, ticket: &JobTicket, report: &StoredReport) -> Result<Reply, V::Error> {
-        let (loaded, tally) = self.load_task(ticket.key)?;
+        let (loaded, metrics) = self.load_task(ticket.key)?;
         let Some(state) = loaded.state.as_mut().filter(|state| is_unfinished(state, ticket)) else {
             return Ok(Reply::Changed);
         };
 
-        let is_first_sign = mark_job_running(state, ticket, report.at_ms, tally);
+        let is_first_sign = mark_job_running(state, ticket, report.at_ms, metrics);
         let reply = store_heartbeat(state, ticket, report);
 
         // If this heartbeat is the first sign that the job was accepted, stop any retry that is about to be sent.
@@ -100,7 +100,7 @@ impl<V: View> Batch<'_, V> {
     ///
     /// Replies `Changed` and does nothing if the operation does not apply, so that the leader decides again.
     fn finish_job(&mut self, ticket: &JobTicket, report: &StoredReport, ending: Ending) -> Result<Reply, V::Error> {
-        let (loaded, tally) = self.load_task(ticket.key)?;
+        let (loaded, metrics) = self.load_task(ticket.key)?;
         let Some(state) = &mut loaded.state else {
             return Ok(Reply::Changed);
         };
@@ -114,8 +114,8 @@ impl<V: View> Batch<'_, V> {
         }
 
         // A quick job can report its result before its 202 is recorded.
-        mark_job_running(state, ticket, report.at_ms, tally);
-        let job = end_running_job(loaded, ticket.fire, report.at_ms, reason, ending, tally);
+        mark_job_running(state, ticket, report.at_ms, metrics);
+        let job = end_running_job(loaded, ticket.fire, report.at_ms, reason, ending, metrics);
 
         let last_progress = job.and_then(|job| job.progress);
         let report = StoredReport {
@@ -138,12 +138,12 @@ impl<V: View> Batch<'_, V> {
 
     /// Ends a job that has exceeded its timeout or lost its heartbeat, and keeps its last heartbeat as its report.
     fn time_out(&mut self, job: &OverdueJob, at_ms: u64, reason: Reason, ending: Ending) -> Result<Reply, V::Error> {
-        let (loaded, tally) = self.load_task(job.key)?;
+        let (loaded, metrics) = self.load_task(job.key)?;
         if overdue_run(loaded, job).is_none_or(|live| live.attempts != ending.attempts) {
             return Ok(Reply::Changed);
         }
 
-        let ended = end_running_job(loaded, job.fire, at_ms, reason, ending, tally);
+        let ended = end_running_job(loaded, job.fire, at_ms, reason, ending, metrics);
         if let Some(heartbeat) = ended.as_ref().and_then(last_heartbeat) {
             self.store_report(job.key, job.fire, ending.attempts, heartbeat)?;
         }
@@ -153,6 +153,8 @@ impl<V: View> Batch<'_, V> {
     /// Cancels the runs in `fires` at a client's request, and asks the workers that still work on them to stop.
     ///
     /// If no run is left, the task finishes and expires at `expire_ms`. Replies `Changed` if there is nothing to do.
+    ///
+    /// `stamp` has the request's time and its idempotency key, by which a repeated request is ignored.
     fn cancel_fires(
         &mut self,
         key: TaskKey,
@@ -161,7 +163,7 @@ impl<V: View> Batch<'_, V> {
         stamp: Stamp,
         expire_ms: u64,
     ) -> Result<Reply, V::Error> {
-        let (loaded, tally) = self.load_task(key)?;
+        let (loaded, metrics) = self.load_task(key)?;
         let Some(state) = loaded.state_at_revision(revision) else {
             return Ok(Reply::Changed);
         };
@@ -185,7 +187,7 @@ impl<V: View> Batch<'_, V> {
             }
         }
 
-        cancel_runs(state, is_selected, (stamp.at_ms, Reason::Cancelled), tally);
+        cancel_runs(state, is_selected, (stamp.at_ms, Reason::Cancelled), metrics);
         state.tracking.edit_executions(|execution| {
             if must_stop(execution) {
                 execution.status = execution.stopping(stamp.at_ms);
@@ -286,25 +288,30 @@ fn settle_accepted(
     attempt: &Settle,
     standing: JobStanding,
     recorded_by: (NodeId, u64),
-    tally: &mut Tally,
+    metrics: &mut Tally,
 ) -> Reply {
     let Some(state) = &mut loaded.state else {
         return Reply::Repeat;
     };
-    let fire = attempt.of.fire;
+    let Settle {
+        of: FireRef { fire, revision, .. },
+        attempt: attempt_number,
+        expire_ms: task_expiry_ms,
+        ..
+    } = *attempt;
     let is_running = standing == JobStanding::Running;
 
     let is_new_attempt = record_new_attempt(state, attempt, recorded_by);
-    let mut attempts = attempt.attempt;
+    let mut attempts = attempt_number;
     if is_running && let Some(live) = live_mut(state, fire) {
         attempts = live.attempts.max(attempts);
         live.attempts = attempts;
     }
 
     // A response such as HTTP 410 stops the task's future runs, whatever becomes of this job.
-    if attempt.result.ends_task() && state.life == Life::Pending && is_current(state, attempt.of.revision) {
-        end_task(state, fire, attempt.at_ms, tally);
-        finish_if_done(state, attempt.expire_ms);
+    if attempt.result.ends_task() && state.life == Life::Pending && is_current(state, revision) {
+        end_task(state, fire, attempt.at_ms, metrics);
+        finish_if_done(state, task_expiry_ms);
     }
 
     // `DeliveredLast` is a success that also stops the task.
@@ -313,9 +320,9 @@ fn settle_accepted(
         let ending = Ending {
             attempts,
             retry_ms: None,
-            expire_ms: attempt.expire_ms,
+            expire_ms: task_expiry_ms,
         };
-        end_running_job(loaded, fire, attempt.at_ms, attempt.reason, ending, tally);
+        end_running_job(loaded, fire, attempt.at_ms, attempt.reason, ending, metrics);
         return Reply::Done;
     }
 
@@ -369,8 +376,10 @@ fn overdue_run<'t>(loaded: &'t mut LoadedTask, job: &OverdueJob) -> Option<&'t m
 }
 
 /// Records the long job that `ticket` identifies as running, and advances the schedule if the job is for the next due
-/// time. Returns false if the job was already accepted or its run is over.
-pub(crate) fn mark_job_running(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tally) -> bool {
+/// time.
+///
+/// Returns false if the run is over, or if the job was already *accepted*: its HTTP 202 or a first report is on record.
+pub(crate) fn mark_job_running(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, metrics: &mut Tally) -> bool {
     if JobStanding::of(state, ticket) != JobStanding::Unaccepted {
         return false;
     }
@@ -378,16 +387,15 @@ pub(crate) fn mark_job_running(state: &mut TaskState, ticket: &JobTicket, at_ms:
 
     let run = run_of_ticket(state, ticket);
 
-    // Take the run out of the task's unfinished runs, or off its schedule, to put it back as running. Pass the highest
-    // attempt number: this attempt may already be recorded as failed, and must not be rejected as a duplicate.
-    let Some(mut unfinished_run) = take(state, &run, u16::MAX, at_ms, tally) else {
+    let Some(mut unfinished_run) = take_run_or_advance_schedule(state, &run, at_ms, metrics) else {
         return false;
     };
 
+    let time_limits = ticket.terms;
     let job = LongJob {
         fire: ticket.fire,
         revision: ticket.revision,
-        terms: ticket.terms,
+        terms: time_limits,
         accepted_ms: at_ms,
         heard_ms: None,
         progress: None,
@@ -401,10 +409,25 @@ pub(crate) fn mark_job_running(state: &mut TaskState, ticket: &JobTicket, at_ms:
     true
 }
 
-/// Converts a ticket (the data in a job's report URL) to the form in which the leader records an attempt's run.
+/// Takes `run` out of the task's unfinished runs or, if it is for the next due time, off the schedule. `None` if the
+/// run is over.
+fn take_run_or_advance_schedule(
+    state: &mut TaskState,
+    run: &FireRef,
+    at_ms: u64,
+    metrics: &mut Tally,
+) -> Option<LiveFire> {
+    // The job's attempt may already be recorded as failed, so its real number could be rejected as a duplicate.
+    let after_all_attempts = u16::MAX;
+    take(state, run, after_all_attempts, at_ms, metrics)
+}
+
+/// Converts a ticket (the data in a job's report URL) to a reference to its run, which also says how to advance the
+/// task's schedule past that run.
 ///
-/// `expected_ms` is the task's next due time as the leader saw it. That is earlier than the run's own due time if the
-/// leader has `skipped` due times to reach this run. `next_due_ms` follows the run.
+/// For example, after an outage an hourly task is still due at 08:00 when the leader sends the run for 10:00. The
+/// ticket then expects the due time 08:00, skips two due times, and makes 11:00 the next. If the task has meanwhile
+/// skipped those two, the reference must expect 10:00 and skip none.
 fn run_of_ticket(state: &TaskState, ticket: &JobTicket) -> FireRef {
     let has_schedule_moved_on = state.next_due_ms != Some(ticket.expected_ms);
     let (expected_ms, skipped) = if has_schedule_moved_on {
@@ -428,33 +451,40 @@ fn run_of_ticket(state: &TaskState, ticket: &JobTicket) -> FireRef {
 
 /// Builds the ticket (the data that identifies a job in its reports) for an attempt that got a 202 response. The
 /// response can then start the job in the same way as a first report does.
-fn ticket_of_attempt(attempt: &Settle, terms: JobTerms) -> JobTicket {
-    let run = &attempt.of;
+///
+/// `report` is the dispatcher's account of that attempt.
+fn ticket_of_attempt(report: &Settle, time_limits: JobTerms) -> JobTicket {
+    let Settle {
+        of: run,
+        attempt: attempt_number,
+        ..
+    } = report;
 
     JobTicket {
         key: run.key,
         revision: run.revision,
         fire: run.fire,
-        attempt: attempt.attempt,
+        attempt: *attempt_number,
         expected_ms: run.expected_ms,
         skipped: run.skipped,
         next_due_ms: run.next_due_ms,
-        terms,
+        terms: time_limits,
         // Starting a job reads neither of these fields.
         expire_ms: 0,
         edits: 0,
     }
 }
 
-/// Ends a running job and returns it. The run gets its outcome, or waits for another attempt if `retry_ms` is set.
-/// `None` if `fire` has no running job.
+/// Ends a running job and returns it. `None` if the run `fire` has no running job.
+///
+/// If `ending` has a time for another attempt, the run waits until then. Otherwise it gets its final outcome.
 fn end_running_job(
     loaded: &mut LoadedTask,
     fire: FireKey,
     at_ms: u64,
     reason: Reason,
     ending: Ending,
-    tally: &mut Tally,
+    metrics: &mut Tally,
 ) -> Option<LongJob> {
     let state = loaded.state.as_mut()?;
     let position = state
@@ -470,12 +500,13 @@ fn end_running_job(
         live.phase = Phase::Retrying {
             at_ms: retry_ms,
             reason,
+            // This describes the attempt that has just ended, whose request did reach the receiver.
             is_sent: true,
         };
         put_back(state, live);
     } else {
         let outcome = job_outcome(fire, job.revision, ending.attempts, reason, at_ms);
-        conclude(state, outcome, tally);
+        conclude(state, outcome, metrics);
         finish_if_done(state, ending.expire_ms);
     }
 
@@ -501,8 +532,9 @@ fn job_outcome(fire: FireKey, revision: u32, attempts: u16, reason: Reason, at_m
         reason,
         is_sent: true,
         at_ms,
-        // This is filled in when the outcome is recorded.
+        // The number of task edits that the run's id has outlived. Filled in when the outcome is recorded.
         edits: 0,
+        // Set afterwards if the worker says that it cannot tell whether the work was done.
         has_reported_doubt: false,
     }
 }

@@ -28,7 +28,7 @@ impl<V: View> Batch<'_, V> {
         let ticket = &report.ticket;
         let at_ms = report.at_ms;
 
-        let (loaded, tally) = self.load_task(ticket.key)?;
+        let (loaded, metrics) = self.load_task(ticket.key)?;
         let Some(state) = &mut loaded.state else {
             return Ok(Reply::Changed);
         };
@@ -37,7 +37,8 @@ impl<V: View> Batch<'_, V> {
         }
 
         match report.ruling {
-            Ruling::StartedBeforeRestore => take_over_job(state, ticket, at_ms, tally),
+            // This cluster was restored from a backup, and the old cluster started the job after that backup.
+            Ruling::StartedBeforeRestore => adopt_job_of_old_cluster(state, ticket, at_ms, metrics),
             // The job has ended, but the task still has a record of this worker, whose status changes.
             Ruling::Late(Some(worker)) => {
                 state.tracking.edit(|tracked| {
@@ -54,9 +55,10 @@ impl<V: View> Batch<'_, V> {
             Ruling::Current | Ruling::WinsClaim | Ruling::Late(None) | Ruling::Refused => {}
         }
 
-        // Store the report itself. The remaining steps need the job that this may begin or end.
+        // Store the report's content, unless the leader found none worth storing, as in a too frequent heartbeat. The
+        // remaining steps need the job that this may begin or end.
         let is_stored = match &report.job {
-            Some(op) => self.apply_job_op(op)? == Reply::Done,
+            Some(store_op) => self.apply_job_op(store_op)? == Reply::Done,
             None => false,
         };
 
@@ -64,12 +66,8 @@ impl<V: View> Batch<'_, V> {
             Ruling::WinsClaim => return self.grant_claim(report),
             Ruling::Current if !is_stored => return Ok(Reply::Changed),
             Ruling::Late(_) if report.has_succeeded == Some(true) => {
-                self.late_success(
-                    ticket.key,
-                    ticket.run(),
-                    (at_ms, Reason::JobSucceeded),
-                    report.expire_ms,
-                )?;
+                let task_expiry_ms = report.expire_ms;
+                self.late_success(ticket.key, ticket.run(), (at_ms, Reason::JobSucceeded), task_expiry_ms)?;
             }
             Ruling::Current | Ruling::Late(_) if report.sender.is_in_doubt => self.mark_run_in_doubt(report)?,
             _ => {}
@@ -133,14 +131,14 @@ impl<V: View> Batch<'_, V> {
     /// rerun becomes a failure, because it could repeat that work.
     fn mark_run_in_doubt(&mut self, report: &RuledReport) -> Result<(), V::Error> {
         let fire = report.ticket.fire;
-        let (loaded, tally) = self.load_task(report.ticket.key)?;
+        let (loaded, metrics) = self.load_task(report.ticket.key)?;
         let Some(state) = &mut loaded.state else { return Ok(()) };
 
         if let Some(live) = state.live.iter().find(|live| live.fire == fire)
             && let Phase::Retrying { reason, .. } = live.phase
         {
             let outcome = failure(state, fire, live.attempts, (report.at_ms, reason));
-            end_early(state, outcome, report.expire_ms, tally);
+            end_early(state, outcome, report.expire_ms, metrics);
         }
 
         // The history, the open failures and the pending `on_result` calls each have a copy of the outcome.
@@ -156,10 +154,10 @@ impl<V: View> Batch<'_, V> {
 }
 
 /// Gives a restored task a run for a job that the old cluster started after the backup, and marks that job as running.
-fn take_over_job(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tally) {
+fn adopt_job_of_old_cluster(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, metrics: &mut Tally) {
     // Unscheduled runs are numbered, and later ones must not reuse this run's number.
     state.manual_fires = state.manual_fires.max(ticket.fire.number);
     state.failed.retain(|failed| failed.run() != ticket.run());
     queue(state, ticket.fire, at_ms);
-    mark_job_running(state, ticket, at_ms, tally);
+    mark_job_running(state, ticket, at_ms, metrics);
 }

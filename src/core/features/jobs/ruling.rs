@@ -30,11 +30,13 @@ pub fn decide_claimed<E>(
     read_late_report: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
 ) -> Result<ReportDecision, E> {
     let state = &view.state;
+    // The ticket comes from the report's URL. After a restore or a rerun, it can name an outdated revision or attempt.
     let ticket = ticket_for_current_state(view, ticket, sender);
     let ruling = classify_report(state, &ticket, sender, report.has_succeeded, report.at_ms);
 
     let mut job_op = match ruling {
-        // A job from before a restore is first taken over. Its report is stored when the leader decides again.
+        // A restored cluster first adopts a job that the old cluster started, and stores its report when the leader
+        // decides again.
         Ruling::Refused | Ruling::StartedBeforeRestore => None,
         // The run's current job belongs to another worker, so this report must not change it.
         Ruling::Late(_) if is_unfinished(JobStanding::of(state, &ticket)) => None,
@@ -49,6 +51,7 @@ pub fn decide_claimed<E>(
     }
 
     let response = claim_response(state, &ticket, sender, report, ruling);
+    // Even with no content to store, a report needs a log entry if it changes a worker's status or resolves a failure.
     if job_op.is_none() && !changes_workers_or_failures(state, &ticket, report, ruling) {
         return Ok(ReportDecision { op: None, response });
     }
@@ -68,8 +71,8 @@ pub fn decide_claimed<E>(
     Ok(ReportDecision { op: Some(op), response })
 }
 
-/// The response to a worker's report. Includes the fencing token of the worker's claim, unless the worker has lost the
-/// job and must stop. `None` if the response is known only after the report has been applied.
+/// Builds the response to a worker's report: whether the worker must stop, and the fencing token of its claim to the
+/// job. `None` if the response is known only after the report has been applied.
 fn claim_response(
     state: &TaskState,
     ticket: &JobTicket,
@@ -77,33 +80,51 @@ fn claim_response(
     report: &StoredReport,
     ruling: Ruling,
 ) -> Option<ClaimResponse> {
-    let is_heartbeat = report.has_succeeded.is_none();
     let must_stop = match ruling {
+        // The claim has yet to be granted, or the job to be adopted by this cluster after a restore from a backup.
         Ruling::WinsClaim | Ruling::StartedBeforeRestore => return None,
         Ruling::Refused => true,
         Ruling::Current => false,
-        // The job has ended. A worker that is still busy must stop, unless it was allowed to resume.
-        Ruling::Late(worker) => {
-            is_heartbeat && worker.is_some_and(|worker| !matches!(worker.status, ExecutionStatus::Resumed { .. }))
-        }
+        Ruling::Late(worker) => must_late_worker_stop(worker, report),
     };
 
     let mut response = response(Some(state), ticket, report);
     response.cancel |= must_stop;
-    let owns_unfinished_job = ruling == Ruling::Current;
-    if response.cancel && !owns_unfinished_job {
-        return Some(ClaimResponse::new(response, None));
-    }
 
-    let claim = claimed_execution(state, ticket, sender).and_then(|(_, execution)| execution.claim);
-    Some(ClaimResponse::new(response, claim.map(|(_, fence)| fence)))
+    // The owner of an unfinished job always gets its token, and any other worker only if it may go on.
+    let owns_job = ruling == Ruling::Current;
+    let fencing_token = if owns_job || !response.cancel {
+        fencing_token_of(state, ticket, sender)
+    } else {
+        None
+    };
+    Some(ClaimResponse::new(response, fencing_token))
+}
+
+/// Whether a worker that reports after its job has ended is still busy with work that is no longer wanted.
+///
+/// False if the task has no record of the `worker`, which leaves the decision to [`response`].
+fn must_late_worker_stop(worker: Option<WorkerUpdate>, report: &StoredReport) -> bool {
+    let Some(worker) = worker else { return false };
+    let is_still_working = report.has_succeeded.is_none();
+    let is_work_wanted = matches!(worker.status, ExecutionStatus::Resumed { .. });
+    is_still_working && !is_work_wanted
+}
+
+/// The fencing token that the sender got when it claimed the job, if it did.
+fn fencing_token_of(state: &TaskState, ticket: &JobTicket, sender: ReportSender) -> Option<u64> {
+    let (_, execution) = claimed_execution(state, ticket, sender)?;
+    let (_claimant, token) = execution.claim?;
+    Some(token)
 }
 
 /// Whether a report changes the task's record of workers or its open failures, and so must be committed even if the
 /// report itself is not stored.
 fn changes_workers_or_failures(state: &TaskState, ticket: &JobTicket, report: &StoredReport, ruling: Ruling) -> bool {
     let worker_update = match ruling {
+        // The sender becomes the job's owner, or a restored cluster adopts the job from the old one.
         Ruling::WinsClaim | Ruling::StartedBeforeRestore => return true,
+        // A report on an unfinished job takes effect only by being stored, and a refused one is ignored.
         Ruling::Current | Ruling::Refused => return false,
         // The job has ended. If the task still knows this worker, the ruling has the worker's new status.
         Ruling::Late(worker_update) => worker_update,
@@ -117,14 +138,19 @@ fn changes_workers_or_failures(state: &TaskState, ticket: &JobTicket, report: &S
     let Some(WorkerUpdate { index, status }) = worker_update else {
         return false;
     };
-    if state.tracking.executions[index].status != status {
+    let worker = &state.tracking.executions[index];
+    if worker.status != status {
         return true;
     }
 
-    // A final report is news, unless it repeats the one that ended the job. Such a repeat is merely acknowledged.
     let is_final_report = report.has_succeeded.is_some();
-    let plain_acknowledgement = ReportResponse::default();
-    is_final_report && response(Some(state), ticket, report) != plain_acknowledgement
+    is_final_report && !repeats_recorded_result(state, ticket, report)
+}
+
+/// Whether a final report on an ended job repeats the one that ended it. Only then is the response a plain
+/// acknowledgement, which neither calls the report late nor asks the worker to stop.
+fn repeats_recorded_result(state: &TaskState, ticket: &JobTicket, report: &StoredReport) -> bool {
+    response(Some(state), ticket, report) == ReportResponse::default()
 }
 
 /// Returns the operation that lets other runs start once a blocking worker has been silent for too long, or `None` if
@@ -132,6 +158,9 @@ fn changes_workers_or_failures(state: &TaskState, ticket: &JobTicket, report: &S
 ///
 /// A job can time out or be cancelled while its worker is still alive. Such a worker can block the task's other runs
 /// while its heartbeats arrive.
+///
+/// One operation covers all of the task's silent workers. If its `not_before_ms` lies ahead, they keep blocking until
+/// then.
 pub fn decide_release(view: &TaskView, watch: JobWatch) -> Option<TrackingOp> {
     for worker in &view.state.tracking.executions {
         let Some(blocks_until_ms) = worker.holds_until_ms() else {
@@ -173,6 +202,9 @@ pub fn job_of_sender(view: &TaskView, ticket: JobTicket, sender: ReportSender, n
 ///
 /// A worker *claims* a job by sending a heartbeat with a `claimant`. An *execution* is the task's record of one
 /// worker's work on a run.
+///
+/// A report that comes after its sender's job has ended is *late*: it updates only what is known of that worker and its
+/// result.
 pub(crate) fn classify_report(
     state: &TaskState,
     ticket: &JobTicket,
@@ -181,34 +213,21 @@ pub(crate) fn classify_report(
     at_ms: u64,
 ) -> Ruling {
     let standing = JobStanding::of(state, ticket);
-    let own_execution = claimed_execution(state, ticket, sender);
-
-    // An unfinished job goes to the first worker that claims it.
     if is_unfinished(standing) {
-        let winner = executions_of(state, ticket).find(|(_, execution)| execution.status == ExecutionStatus::Running);
-        return match (sender.claimant, winner) {
-            (Some(_), None) if has_succeeded.is_none() => Ruling::WinsClaim,
-            // Another worker has the job. The sender is still heard if it has claimed this run before.
-            (Some(_), Some((_, winner))) if winner.claimant() != sender.claimant => match own_execution {
-                Some((index, _)) => late_ruling(state, ticket, index, has_succeeded, at_ms),
-                None => Ruling::Refused,
-            },
-            _ => Ruling::Current,
-        };
+        return classify_report_on_unfinished_job(state, ticket, sender, has_succeeded, at_ms);
     }
 
-    if let Some((index, _)) = own_execution {
+    if let Some((index, _)) = claimed_execution(state, ticket, sender) {
         return late_ruling(state, ticket, index, has_succeeded, at_ms);
     }
 
     // A cluster that was restored from a backup takes over the jobs that the old cluster started after that backup.
-    if sender.is_from_before_restore && can_take_over_job(state, ticket, standing) {
+    if sender.is_from_before_restore && can_adopt_job(state, ticket, standing) {
         return Ruling::StartedBeforeRestore;
     }
 
-    // Each record has its job's last attempt, so the first record that reaches the ticket's attempt is the right one.
-    let execution = executions_of(state, ticket).find(|(_, execution)| ticket.attempt <= execution.attempt);
     // The job has ended, so a new worker can neither claim it nor report in place of the worker that did.
+    let execution = execution_of_attempt(state, ticket);
     let was_claimed = execution.is_some_and(|(_, execution)| execution.claim.is_some());
     if sender.claimant.is_some() && (has_succeeded.is_none() || was_claimed) {
         return Ruling::Refused;
@@ -219,6 +238,50 @@ pub(crate) fn classify_report(
         // The task has no record of this worker, so there is no status to update.
         None => Ruling::Late(None),
     }
+}
+
+/// Classifies a report on an unfinished job, which belongs to the first worker that claims it. A worker claims a job by
+/// sending a heartbeat (a report without `has_succeeded`) that names it as `claimant`.
+///
+/// [`Ruling::Current`] means that the report applies to the job in the normal way.
+fn classify_report_on_unfinished_job(
+    state: &TaskState,
+    ticket: &JobTicket,
+    sender: ReportSender,
+    has_succeeded: Option<bool>,
+    at_ms: u64,
+) -> Ruling {
+    let uses_claims = sender.claimant.is_some();
+    if !uses_claims {
+        return Ruling::Current;
+    }
+
+    let owner = executions_of(state, ticket).find(|(_, worker)| worker.status == ExecutionStatus::Running);
+    let Some((_, owner)) = owner else {
+        let is_heartbeat = has_succeeded.is_none();
+        return if is_heartbeat {
+            Ruling::WinsClaim
+        } else {
+            Ruling::Current
+        };
+    };
+    if owner.claimant() == sender.claimant {
+        return Ruling::Current;
+    }
+
+    // Another worker owns the job. If the sender owned an earlier job of this run, it is reporting late on that one.
+    match claimed_execution(state, ticket, sender) {
+        Some((index, _)) => late_ruling(state, ticket, index, has_succeeded, at_ms),
+        None => Ruling::Refused,
+    }
+}
+
+/// The record of the worker whose job included the ticket's attempt, with its index in the task's `executions`.
+///
+/// Each record has its job's last attempt. For example, with records for attempts 2 and 5, attempt 3 belongs to the
+/// second.
+fn execution_of_attempt<'s>(state: &'s TaskState, ticket: &JobTicket) -> Option<(usize, &'s Execution)> {
+    executions_of(state, ticket).find(|(_, execution)| ticket.attempt <= execution.attempt)
 }
 
 /// The ruling on a late report from the worker whose record has `index` in the task's `executions`.
@@ -255,6 +318,8 @@ fn claimed_execution<'s>(
 /// The new status of a `worker` that has sent a heartbeat after its job was recorded as ended.
 ///
 /// A worker whose work is still wanted counts as resumed. Otherwise it is told to stop.
+///
+/// Either way, it is assumed to be working until a deadline, which its heartbeats extend.
 fn status_after_late_heartbeat(
     state: &TaskState,
     ticket: &JobTicket,
@@ -264,7 +329,7 @@ fn status_after_late_heartbeat(
     let may_continue = may_continue(state, ticket, worker, at_ms);
 
     // To save writes, each stored deadline has a margin, and heartbeats within that margin leave it as it is.
-    let assumed_alive_ms = at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS);
+    let heartbeat_plus_margin_ms = at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS);
     let needed_deadline_ms = at_ms.saturating_add(worker.allowed_silence_ms);
     let stored_deadline_ms = worker.holds_until_ms();
     let deadline_suffices = stored_deadline_ms.is_some_and(|stored_ms| stored_ms > needed_deadline_ms);
@@ -275,9 +340,12 @@ fn status_after_late_heartbeat(
         ExecutionStatus::Stopping { .. } if deadline_suffices => worker.status,
         ExecutionStatus::Resumed { .. } if may_continue && deadline_suffices => worker.status,
         ExecutionStatus::Silent | ExecutionStatus::Resumed { .. } if may_continue => ExecutionStatus::Resumed {
-            until_ms: assumed_alive_ms.saturating_add(worker.allowed_silence_ms),
+            until_ms: heartbeat_plus_margin_ms.saturating_add(worker.allowed_silence_ms),
         },
-        _ => worker.stopping(assumed_alive_ms),
+        ExecutionStatus::Silent
+        | ExecutionStatus::Resumed { .. }
+        | ExecutionStatus::Superseded
+        | ExecutionStatus::Stopping { .. } => worker.stopping(heartbeat_plus_margin_ms),
     }
 }
 
@@ -297,23 +365,26 @@ fn may_continue(state: &TaskState, ticket: &JobTicket, worker: &Execution, at_ms
         return false;
     }
 
-    // While the job is being rerun, do not stop this worker at the old job's deadline: a worker that does not use
-    // claims may be doing the rerun too.
+    // While the job is being rerun, the old deadline does not apply. This same worker may be doing the rerun, which
+    // cannot be told unless its reports identify it.
     let is_rerun = state.jobs.running().iter().any(|job| state.run(job.fire) == worker.run);
     at_ms < worker.deadline_ms || is_rerun
 }
 
-/// Whether a restored task can take over a job that the old cluster started. The task must not have sent this run
-/// itself, and must have room for another run.
-fn can_take_over_job(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -> bool {
-    if state.life == Life::Deleted || !is_current(state, ticket.revision) {
+/// Whether a task that was restored from a backup can adopt a job that the old cluster started. `ticket` is the data in
+/// the job's report URL.
+///
+/// The task must still have the job's schedule, must not have sent this run itself, and must have room for another run.
+fn can_adopt_job(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -> bool {
+    let has_same_schedule = is_current(state, ticket.revision);
+    if state.life == Life::Deleted || !has_same_schedule {
         return false;
     }
 
     let is_unsent = match standing {
         // This cluster has no record of the run.
         JobStanding::Unknown => true,
-        // This cluster has skipped the run.
+        // This cluster has skipped the run: as too late (`Misfire`, `Grace`), for an overlap, or during a pause.
         JobStanding::Ended { reason, .. } => matches!(
             reason,
             Reason::Misfire | Reason::Grace | Reason::Overlap | Reason::Paused
@@ -326,6 +397,7 @@ fn can_take_over_job(state: &TaskState, ticket: &JobTicket, standing: JobStandin
     let is_ahead_of_schedule = ticket.fire.trigger == Trigger::Schedule
         && state.is_recurring()
         && state.next_due_ms.is_some_and(|next_ms| next_ms < ticket.fire.due_ms);
+    // The limit for regular runs, plus that for backfills and requested retries.
     let unfinished_runs_max = LIVE_FIRES_MAX + REPLAYS_MAX;
     let has_room = state.live.len() < unfinished_runs_max;
 
@@ -339,8 +411,9 @@ fn ticket_for_current_state(
     mut ticket: JobTicket,
     sender: ReportSender,
 ) -> JobTicket {
+    // The restore has set the task back, so the ticket's revision and due time can be ahead of the task's.
     if sender.is_from_before_restore {
-        forget_lost_edits(&mut ticket, state);
+        rewind_to_restored_revision(&mut ticket, state);
         skip_due_times_since_backup(&mut ticket, task, state);
     }
 
@@ -348,7 +421,10 @@ fn ticket_for_current_state(
     if let Some((_, execution)) = claimed_execution(state, &ticket, sender)
         && execution.status == ExecutionStatus::Running
         && let Some(live) = state.live.iter().find(|live| live.fire == execution.fire)
-        && !is_unfinished(JobStanding::of(state, &ticket))
+        && matches!(
+            JobStanding::of(state, &ticket),
+            JobStanding::Ended { .. } | JobStanding::Unknown
+        )
     {
         ticket.fire = live.fire;
         ticket.attempt = live.attempts;
@@ -358,7 +434,7 @@ fn ticket_for_current_state(
 }
 
 /// Takes a ticket back to the task's restored revision, because a restore loses the edits made after the backup.
-fn forget_lost_edits(ticket: &mut JobTicket, state: &TaskState) {
+fn rewind_to_restored_revision(ticket: &mut JobTicket, state: &TaskState) {
     if ticket.revision > state.revision {
         // A ticket stores the revision in its run's id as a number of edits before its own revision.
         let revision_in_run_id = state.tracking.id_revision(state.revision);
@@ -367,21 +443,25 @@ fn forget_lost_edits(ticket: &mut JobTicket, state: &TaskState) {
     }
 }
 
-/// Makes a job's ticket skip the due times between a restored task's next one and the job's own run. Their results are
-/// unknown, so they count as misfires: due times that passed while no node could run them.
+/// Adjusts a ticket (the data in a job's report URL) so that recording its job moves a restored task's schedule past
+/// the due times before the job's run.
+///
+/// For example, an hourly task is restored as due at 08:00, and the job for 10:00 reports. The results for 08:00 and
+/// 09:00 are unknown, so they count as misfires: due times that passed while no node could run them.
 fn skip_due_times_since_backup(ticket: &mut JobTicket, task: &Task, state: &TaskState) {
     if ticket.fire.trigger == Trigger::Schedule
         && let Some(next_ms) = state.next_due_ms
         && next_ms < ticket.fire.due_ms
         && let Ok(Some(timetable)) = task.timetable()
     {
-        let all_but_latest = timetable.missed(next_ms, ticket.fire.due_ms - 1).skipped;
+        // `missed` returns the latest due time in the range, and counts only the earlier ones as `skipped`.
+        let passed = timetable.missed(next_ms, ticket.fire.due_ms - 1);
         ticket.skipped = Skipped {
-            misfires: all_but_latest + 1,
+            misfires: passed.skipped + 1,
             ..Skipped::default()
         };
 
-        // The ticket applies only while the task's next due time is the expected one.
+        // The schedule is moved only if the task's next due time is still this one.
         ticket.expected_ms = next_ms;
     }
 }

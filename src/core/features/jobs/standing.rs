@@ -31,8 +31,9 @@ impl JobStanding {
             return standing;
         }
 
-        // The run is still next if the task's next due time is the one that the ticket expected, or the run's own. The
-        // latter happens if another leader has meanwhile skipped the due times before this run.
+        // `expected_ms` was the task's next due time when the run was sent. After an outage, that is earlier than the
+        // run's own, because the due times in between are skipped only when the run is recorded. Another leader may
+        // have skipped them since, so the run is still next with either time.
         let is_next = fire.trigger == Trigger::Schedule
             && (state.next_due_ms == Some(ticket.expected_ms) || state.next_due_ms == Some(fire.due_ms));
         let is_unfinished = is_next || state.live.iter().any(|live| live.fire == fire);
@@ -89,6 +90,8 @@ pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, at
         return live.is_running().then_some(JobStanding::Running);
     }
 
+    // The run is over, and the attempt is beyond all its jobs. Such an attempt still belongs to the last job if it only
+    // resent that job's request, as after a lost HTTP 202.
     let last_job = ended_jobs.next_back()?;
     standing_after_last_job(state, last_job)
 }
