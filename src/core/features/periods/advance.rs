@@ -16,11 +16,11 @@ use xcron_types::limits::REPLAYS_MAX;
 
 /// Records an operation's new outcomes in the task's ledger (its record of which periods are done), starts the next
 /// period, and returns the periods that have now succeeded. `first_new_outcome` is an index in `state.outcomes`.
-pub(super) fn advance(
+pub(super) fn record_outcomes_and_start_next(
     state: &mut TaskState,
     first_new_outcome: usize,
     at_ms: u64,
-    tally: &mut Tally,
+    metrics: &mut Tally,
 ) -> Vec<ClosedPeriod> {
     // Take the ledger out of the state, so that both can be changed at once.
     let Some(mut ledger) = state.ledger.take() else {
@@ -34,12 +34,13 @@ pub(super) fn advance(
     }
     closed.extend(close_late_successes(&mut ledger, &before, state, at_ms));
     record_running_jobs(&mut ledger, state);
-    record_reported_doubts(&mut ledger, state);
+    record_failures_that_may_be_done(&mut ledger, state);
 
     // Cancel the runs whose periods are done or have a newer run, but let running jobs finish.
     let is_obsolete = |run: &LiveFire| !run.is_running() && is_superseded(&ledger, run.fire);
-    cancel_runs(state, is_obsolete, (at_ms, Reason::Cancelled), tally);
+    cancel_runs(state, is_obsolete, (at_ms, Reason::Cancelled), metrics);
 
+    // A job whose heartbeats have stopped may still be working, so other periods must wait for it.
     ledger.silent_job = blocking_silent_job(&ledger, state, at_ms);
     if state.life != Life::Deleted {
         start_next(&mut ledger, state, at_ms);
@@ -106,7 +107,7 @@ fn record_running_jobs(ledger: &mut PeriodLedger, state: &TaskState) {
 
 /// Copies to the ledger the failures whose workers have since reported that the work may be done. A period that has a
 /// newer run by now is left alone.
-fn record_reported_doubts(ledger: &mut PeriodLedger, state: &TaskState) {
+fn record_failures_that_may_be_done(ledger: &mut PeriodLedger, state: &TaskState) {
     for failure in &state.failed {
         if failure.has_reported_doubt
             && let Some(entry) = entry_mut(ledger, failure.fire)
@@ -134,8 +135,9 @@ fn is_superseded(ledger: &PeriodLedger, fire: FireKey) -> bool {
 /// Records how a run ended in the ledger entry of its period. Returns the period if the run's success has completed it.
 fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
     let Some(run) = outcome.fire.trigger.period() else {
-        // An outcome without a period can be that of a skipped due time, whose periods must still be started.
-        add_due_time_if_last_was_skipped(state, &outcome);
+        // The outcome may be that of a skipped due time. The next due time then starts the periods that were left out,
+        // so there must be one.
+        ensure_due_time_after_skip(state, &outcome);
         return None;
     };
 
@@ -166,7 +168,7 @@ fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Out
 
 /// Adds an extra due time if `outcome` skipped the schedule's final one, because no later due time would start the
 /// periods that it covered.
-fn add_due_time_if_last_was_skipped(state: &mut TaskState, outcome: &Outcome) {
+fn ensure_due_time_after_skip(state: &mut TaskState, outcome: &Outcome) {
     let was_skipped = matches!(outcome.reason, Reason::Paused | Reason::Asked);
     if was_skipped && state.next_due_ms.is_none() && state.life != Life::Deleted {
         state.next_due_ms = Some(outcome.at_ms.max(outcome.fire.due_ms) + 1);
@@ -234,6 +236,7 @@ fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> 
 /// Queues a run for the oldest period that is ready. Does nothing while another period is about to be sent, a job is
 /// running or has gone silent, or the task has too many unfinished runs.
 fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
+    // Runs of periods have the same limit as other runs for past dates, such as backfills.
     let has_too_many_runs = state.live.len() >= REPLAYS_MAX;
     let is_busy = has_too_many_runs
         || state.live.iter().any(|live| is_about_to_start(state, live, at_ms))
@@ -266,7 +269,8 @@ fn next_ready_period(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Op
         u32::MAX
     };
 
-    // The periods in the backlog wait behind an earlier one, so none of them can be next.
+    // Skip the backlog: the compressed tail of a long series of ready periods. An older period of that series is always
+    // among the other entries, and would be chosen first.
     let next = ledger
         .entries
         .without_backlog()

@@ -6,7 +6,7 @@ use crate::apply::fire::{conclude, skip};
 use crate::apply::write::{answered, is_done};
 use crate::apply::{Batch, Tally, View};
 use crate::auxiliary::{AuxKey, AuxRow};
-use crate::features::periods::advance::{advance, resolve};
+use crate::features::periods::advance::{record_outcomes_and_start_next, resolve};
 use crate::features::periods::ledger::{
     ClosedPeriod, DETAIL_ROWS, Entry, Mark, ParentStatus, PeriodLedger, RestoredLedgers, Stage, failure_without_attempt,
 };
@@ -22,20 +22,20 @@ use xcron_types::limits::ANSWERED_KEPT;
 impl<V: View> Batch<'_, V> {
     /// Applies a change to a task's ledger: its record of which periods (days, weeks or months) are done.
     ///
-    /// The reply `Changed` makes the leader decide again. That is needed if the task has changed since the leader read
-    /// it, and after maintenance, which the leader may have proposed ahead of a client's write.
+    /// Replies `Changed` and does nothing if the task has changed since the leader read it, so that the leader decides
+    /// again.
     pub(crate) fn apply_period_op(&mut self, op: &PeriodOp) -> Result<Reply, V::Error> {
         let at_ms = op.stamp.at_ms;
         let generation = self.group.generation;
-        let (restored_row, mut restored) = self.latest_restore()?;
+        let (restore_row, latest_restore) = self.latest_restore()?;
 
         let (seen_revision, seen_version) = op.seen;
-        let (loaded, tally) = self.load_task(op.key)?;
+        let (loaded, metrics) = self.load_task(op.key)?;
         let Some(state) = loaded.state_at_revision(seen_revision) else {
             return Ok(Reply::Changed);
         };
         let is_repeated_request = is_done(state, op.stamp);
-        if is_repeated_request || !is_due_time_pending(state, &op.change) {
+        if is_repeated_request || !can_consume_due_time(state, &op.change) {
             return Ok(Reply::Changed);
         }
         let Some(mut ledger) = state.ledger.take_if(|ledger| ledger.version == seen_version) else {
@@ -46,33 +46,30 @@ impl<V: View> Batch<'_, V> {
         let mut overdue_alerts = Vec::new();
         match &op.change {
             // The leader has worked out how an edit, a resume or the schedule's end affects the periods.
-            Change::Review(review) => closed = apply_review(&mut ledger, state, review, at_ms, tally),
+            Change::Review(review) => closed = apply_review(&mut ledger, state, review, at_ms, metrics),
+            // Periods have come due. `OpenRanges` is the same change in compressed form.
             Change::Open(periods, due_times) => {
-                open_due_periods(&mut ledger, state, Vec::new(), periods, *due_times, at_ms, tally);
+                open_due_periods(&mut ledger, state, Vec::new(), periods, *due_times, at_ms, metrics);
             }
             Change::OpenRanges(ranges, periods, due_times) => {
-                open_due_periods(&mut ledger, state, ranges.unpack(), periods, *due_times, at_ms, tally);
+                open_due_periods(&mut ledger, state, ranges.unpack(), periods, *due_times, at_ms, metrics);
             }
             // After a restore or an import, the old cluster may have run any period that is due.
             Change::PutInDoubt(periods) => {
-                add_periods(&mut ledger, state, periods, at_ms, tally);
-                put_in_doubt(&mut ledger, state, at_ms, tally);
-                ledger.handled_restore_epoch = restored.epoch;
+                add_periods(&mut ledger, state, periods, at_ms, metrics);
+                put_in_doubt(&mut ledger, state, at_ms, metrics);
+                ledger.handled_restore_epoch = latest_restore.epoch;
                 ledger.is_imported = false;
             }
+            // A client has asked to run these periods.
             Change::Start(entries) => add_requested_periods(&mut ledger, state, entries, op.stamp, generation),
             Change::Resolve(index, note) => {
                 let run = ledger.latest_run(*index);
                 closed.extend(resolve(&mut ledger, *index, note, at_ms));
                 state.resolve(run.identity(), ResolvedBy::Person, at_ms, note);
             }
-            Change::Parents(updates) => {
-                for (index, parents) in updates {
-                    if let Some(entry) = ledger.entries.get_mut(index) {
-                        overdue_alerts.extend(update_parent_status(entry, parents));
-                    }
-                }
-            }
+            // The leader has checked whether the tasks that these periods wait for are done.
+            Change::Parents(updates) => overdue_alerts = update_parent_statuses(&mut ledger, updates),
         }
 
         ledger.version = ledger.version.wrapping_add(1);
@@ -81,10 +78,8 @@ impl<V: View> Batch<'_, V> {
         // Remember the request, so that a repetition is recognised.
         answered(state, op.stamp);
 
-        // The first ledger to handle a restore fixes the time until which the old cluster may have run periods.
-        if matches!(op.change, Change::PutInDoubt(_)) && restored.epoch > 0 && restored.at_ms.is_none() {
-            restored.at_ms = Some(at_ms);
-            self.put_row(restored_row, &restored)?;
+        if matches!(op.change, Change::PutInDoubt(_)) {
+            self.record_restore_time_once(restore_row, latest_restore, at_ms)?;
         }
 
         if let Some(text) = overdue_alerts.first() {
@@ -92,10 +87,23 @@ impl<V: View> Batch<'_, V> {
         }
         self.store_closed_periods(op.key, closed)?;
 
-        if op.change.is_maintenance() {
-            return Ok(Reply::Changed);
+        Ok(reply_after_applying(&op.change))
+    }
+
+    /// Records when the first ledger handled the group's latest restore from a backup. The old cluster may have run
+    /// periods until then.
+    fn record_restore_time_once(
+        &mut self,
+        row: AuxKey,
+        mut restore: RestoredLedgers,
+        at_ms: u64,
+    ) -> Result<(), V::Error> {
+        let was_ever_restored = restore.epoch > 0;
+        if was_ever_restored && restore.at_ms.is_none() {
+            restore.at_ms = Some(at_ms);
+            self.put_row(row, &restore)?;
         }
-        Ok(Reply::Done)
+        Ok(())
     }
 
     /// Updates the task's ledger (its record of which periods are done) after `op`. Called after every operation that
@@ -106,16 +114,17 @@ impl<V: View> Batch<'_, V> {
         op: &Op<'_>,
         first_new_outcome: usize,
     ) -> Result<(), V::Error> {
-        let (loaded, tally) = self.load_task(key)?;
+        let (loaded, metrics) = self.load_task(key)?;
         let Some(state) = &mut loaded.state else { return Ok(()) };
 
         let at_ms = time_of(op, state);
-        request_catch_up(state, op, at_ms);
+        request_catch_up_if_resumed_or_rescheduled(state, op, at_ms);
 
         let outcomes_before = state.outcomes.len();
-        let succeeded_periods = advance(state, first_new_outcome, at_ms, tally);
+        let succeeded_periods = record_outcomes_and_start_next(state, first_new_outcome, at_ms, metrics);
 
-        // New outcomes mean that runs were cancelled. Notify the dispatcher, which may be about to send one of them.
+        // That step adds outcomes only by cancelling runs whose periods are done or have a newer run. Notify the
+        // dispatcher, which may be about to send one of them.
         loaded.refreshes_dispatcher |= state.outcomes.len() > outcomes_before;
         self.store_closed_periods(key, succeeded_periods)
     }
@@ -169,22 +178,37 @@ impl<V: View> Batch<'_, V> {
 
 /// Whether the due time that `change` consumes is still pending and the task is not paused. Always true for a change
 /// that consumes no due time.
-fn is_due_time_pending(state: &TaskState, change: &Change) -> bool {
-    let (Change::Open(_, Some(due_times)) | Change::OpenRanges(_, _, Some(due_times))) = change else {
+///
+/// Only a change that *opens* periods, by adding those that have come due to the task's ledger, consumes a due time. If
+/// it consumes several, the earliest is checked.
+fn can_consume_due_time(state: &TaskState, change: &Change) -> bool {
+    let (Change::Open(_, Some(consumed)) | Change::OpenRanges(_, _, Some(consumed))) = change else {
         return true;
     };
     if state.pause.is_some() {
         return false;
     }
 
-    let is_from_schedule = due_times.schedule_advance.is_some();
+    let is_from_schedule = consumed.schedule_advance.is_some();
     if is_from_schedule {
-        return state.next_due_ms == Some(due_times.due_ms);
+        return state.next_due_ms == Some(consumed.due_ms);
     }
 
     // A pause or an edit has turned the due time into a stored run.
-    let fire = FireKey::scheduled(due_times.due_ms);
+    let fire = FireKey::scheduled(consumed.due_ms);
     state.live.iter().any(|live| live.fire == fire)
+}
+
+/// The reply to a change that has taken effect.
+///
+/// If a client's write finds the ledger outdated, the leader first proposes *maintenance* in its place, which only
+/// brings the ledger up to date. `Changed` then makes the leader process the write again.
+fn reply_after_applying(change: &Change) -> Reply {
+    if change.is_maintenance() {
+        Reply::Changed
+    } else {
+        Reply::Done
+    }
 }
 
 /// When `op` happened. Replicas must not read a clock, so the time comes from the operation or from the task's state.
@@ -213,28 +237,32 @@ fn time_of(op: &Op<'_>, state: &TaskState) -> u64 {
 
 /// If `op` has resumed the task or changed its schedule, asks the leader to review the task's periods, and to start
 /// those of past due times at once instead of at the next due time.
-fn request_catch_up(state: &mut TaskState, op: &Op<'_>, at_ms: u64) {
+///
+/// The request is stored in the metadata of the task's ledger (its record of which periods are done). A ledger in the
+/// format of release 0.3.0 has none, and waits for the next due time.
+fn request_catch_up_if_resumed_or_rescheduled(state: &mut TaskState, op: &Op<'_>, at_ms: u64) {
     let Some(ledger) = &mut state.ledger else { return };
     let Some(metadata) = &mut ledger.metadata else { return };
 
     let catches_up = match op {
         Op::Resume(_) => true,
-        // The edit that adds `period`, and so activates the ledger, waits for its first due time as a new task does.
-        Op::ChangeSchedule(..) => metadata.activated_or_retired_revision != state.revision,
+        // A task that has only now got its `period` waits for its first due time, as a new task does.
+        Op::ChangeSchedule(..) => !metadata.was_period_added_or_removed_by(state.revision),
         _ => false,
     };
 
     if catches_up && state.pause.is_none() {
         metadata.review_requested_ms = Some(at_ms);
         metadata.catches_up_at_once = true;
+        // A new version rejects the operations that the leader decided without this request.
         ledger.version = ledger.version.wrapping_add(1);
     }
 }
 
 /// Adds the periods that have come due to the ledger, and moves the schedule past their `due_times`, if any.
 ///
-/// The periods to run are either in `due_periods`, or, if the operation carried them in compressed form, in
-/// `unpacked_entries`.
+/// `due_periods` has the periods to run, the missed periods and the ledger's new position. An operation may carry the
+/// periods to run separately, in compressed form. They then arrive as `unpacked_entries`.
 fn open_due_periods(
     ledger: &mut PeriodLedger,
     state: &mut TaskState,
@@ -242,17 +270,17 @@ fn open_due_periods(
     due_periods: &DuePeriods,
     due_times: Option<ConsumedDueTimes>,
     at_ms: u64,
-    tally: &mut Tally,
+    metrics: &mut Tally,
 ) {
     if let Some(due_times) = due_times {
         let starts_any_period = !due_periods.entries.is_empty() || !unpacked_entries.is_empty();
-        consume_due_times(state, due_times, starts_any_period, at_ms, tally);
+        consume_due_times(state, due_times, starts_any_period, at_ms, metrics);
     }
 
     for entry in unpacked_entries {
         ledger.insert(entry);
     }
-    add_periods(ledger, state, due_periods, at_ms, tally);
+    add_periods(ledger, state, due_periods, at_ms, metrics);
 }
 
 /// Uses up `due_times`, so that they do not come due again. Together they count as one run towards `max_runs` if they
@@ -262,7 +290,7 @@ fn consume_due_times(
     due_times: ConsumedDueTimes,
     starts_any_period: bool,
     at_ms: u64,
-    tally: &mut Tally,
+    metrics: &mut Tally,
 ) {
     if let Some(advance) = due_times.schedule_advance {
         advance_schedule(state, due_times.due_ms, advance);
@@ -277,7 +305,14 @@ fn consume_due_times(
         state.begun += 1;
     } else {
         let skipped_count = 1;
-        skip(state, due_times.due_ms, skipped_count, Reason::NothingDue, at_ms, tally);
+        skip(
+            state,
+            due_times.due_ms,
+            skipped_count,
+            Reason::NothingDue,
+            at_ms,
+            metrics,
+        );
 
         // `skip` has counted the due time as past for a second time.
         state.dues_past -= skipped_count;
@@ -294,13 +329,14 @@ fn advance_schedule(state: &mut TaskState, due_ms: u64, advance: ScheduleAdvance
     state.forget_move();
 }
 
-/// Adds the new and the missed periods of `due_periods` to the ledger. The missed ones are reported as one failure.
+/// Adds the periods (days, weeks or months) that have come due to the ledger, which records their states. Those that
+/// get no run are *missed*, and are reported together as one failure.
 fn add_periods(
     ledger: &mut PeriodLedger,
     state: &mut TaskState,
     due_periods: &DuePeriods,
     at_ms: u64,
-    tally: &mut Tally,
+    metrics: &mut Tally,
 ) {
     for entry in &due_periods.entries {
         ledger.insert(entry.clone());
@@ -309,6 +345,7 @@ fn add_periods(
         ledger.set(*index, Mark::Missed);
     }
 
+    // Record how far the schedule has got: the first period that is not due yet, and the end of the one before it.
     if let Some(position) = due_periods.new_position {
         ledger.next = position.next;
         ledger.end_ms = position.end_ms;
@@ -316,8 +353,9 @@ fn add_periods(
 
     if let Some(oldest) = due_periods.missed.first() {
         ledger.missed_ms = at_ms;
-        let failure = failure_without_attempt(ledger.first_run(*oldest), Reason::Missed, at_ms);
-        record_failure(state, failure, due_periods.missed.len(), tally);
+        let unsent_run = ledger.first_run(*oldest);
+        let failure = failure_without_attempt(unsent_run, Reason::Missed, at_ms);
+        record_failure(state, failure, due_periods.missed.len(), metrics);
     }
 }
 
@@ -328,30 +366,36 @@ fn apply_review(
     state: &mut TaskState,
     review: &Review,
     at_ms: u64,
-    tally: &mut Tally,
+    metrics: &mut Tally,
 ) -> Vec<ClosedPeriod> {
-    for entry in review.in_doubt.iter().chain(&review.late_workdays) {
-        ledger.insert(entry.clone());
-    }
-    if let Some(oldest) = review.in_doubt.iter().find_map(Entry::failure) {
-        record_failure(state, oldest, review.in_doubt.len(), tally);
-    }
-
-    // A past day off that has become a workday is missed. Each gets its own alert, which names the later period that
-    // included its hours.
-    for missed in review.late_workdays.iter().filter_map(Entry::failure) {
-        record_failure(state, missed, 1, tally);
-    }
-
-    add_periods(ledger, state, &review.due_periods, at_ms, tally);
-
+    add_possibly_done_periods(ledger, state, review, metrics);
+    add_periods(ledger, state, &review.due_periods, at_ms, metrics);
     clear_review_request(ledger, review.has_ended);
 
+    // The task's new definition begins at a later period (`period.first`), so the ones before it need no run.
     let mut closed = Vec::new();
     for index in &review.skipped {
         closed.extend(resolve(ledger, *index, "Skipped by a later `first`.", at_ms));
     }
     closed
+}
+
+/// Records as failed the periods of `review` whose work another run may have done, so that a person checks them.
+fn add_possibly_done_periods(ledger: &mut PeriodLedger, state: &mut TaskState, review: &Review, metrics: &mut Tally) {
+    for entry in review.in_doubt.iter().chain(&review.late_workdays) {
+        ledger.insert(entry.clone());
+    }
+
+    // These periods came due while the task was running without recording periods. They share one alert.
+    if let Some(oldest) = review.in_doubt.iter().find_map(Entry::failure) {
+        record_failure(state, oldest, review.in_doubt.len(), metrics);
+    }
+
+    // These days off became workdays afterwards: for example a Sunday, after Monday's period has covered the weekend.
+    // Each gets its own alert, which names the covering period.
+    for missed in review.late_workdays.iter().filter_map(Entry::failure) {
+        record_failure(state, missed, 1, metrics);
+    }
 }
 
 /// Clears the request for a review, and the inputs that the review has handled.
@@ -370,19 +414,19 @@ fn clear_review_request(ledger: &mut PeriodLedger, has_schedule_ended: bool) {
 }
 
 /// Records a single outcome for `count` failed periods starting with `oldest`, so that they raise only one alert.
-fn record_failure(state: &mut TaskState, oldest: Outcome, count: usize, tally: &mut Tally) {
+fn record_failure(state: &mut TaskState, oldest: Outcome, count: usize, metrics: &mut Tally) {
     let outcome = Outcome {
         count: count as u64,
         revision: state.revision,
         ..oldest
     };
-    conclude(state, outcome, tally);
+    conclude(state, outcome, metrics);
 }
 
 /// Stops every unfinished period after a restore or an import, because the old cluster may have run it.
 ///
 /// Each becomes a failure that is *in doubt*, which runs again only if a client names it.
-fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, tally: &mut Tally) {
+fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, metrics: &mut Tally) {
     let period_runs: Vec<_> = state
         .live
         .extract_if(.., |live| live.fire.trigger.period().is_some())
@@ -398,7 +442,7 @@ fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, ta
     }
 
     if let Some(oldest) = ledger.entries.values().find_map(Entry::failure) {
-        record_failure(state, oldest, ledger.entries.len(), tally);
+        record_failure(state, oldest, ledger.entries.len(), metrics);
     }
 }
 
@@ -468,4 +512,15 @@ fn update_parent_status(entry: &mut Entry, parents: &ParentStatus) -> Option<Str
         None => format!("{task}, which is deleted, is unreachable or has no period"),
     };
     Some(format!("Period {} is still waiting for {awaited}.", entry.run.label()))
+}
+
+/// Calls [`update_parent_status`] for each period index in `updates`, and returns the texts of the alerts.
+fn update_parent_statuses(ledger: &mut PeriodLedger, updates: &[(u32, ParentStatus)]) -> Vec<String> {
+    let mut overdue_alerts = Vec::new();
+    for (index, parents) in updates {
+        if let Some(entry) = ledger.entries.get_mut(index) {
+            overdue_alerts.extend(update_parent_status(entry, parents));
+        }
+    }
+    overdue_alerts
 }

@@ -17,7 +17,8 @@ const SAME_DUE_MS: u64 = 12 * 3_600_000;
 ///
 /// `None` if the schedule keeps up with the periods, or if the task has already run this way.
 pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
-    if state.life != Life::Pending || state.ledger.is_none() || state.revision == 1 {
+    let is_unedited = state.revision == 1;
+    if state.life != Life::Pending || state.ledger.is_none() || is_unedited {
         return None;
     }
 
@@ -26,20 +27,23 @@ pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
     let scheduled: Vec<&Outcome> = runs.filter(|run| run.fire.trigger.is_scheduled()).collect();
     let has_run_since_edit = scheduled.last().is_some_and(|run| run.revision == state.revision);
 
-    // The schedule was coarse before the edit if at least half of the consecutive runs came from one due time. Outcomes
-    // do not record that, so it is assumed of runs that ended close together.
-    let pairs = scheduled.windows(2);
-    let pairs_of_one_due = pairs
-        .filter(|pair| pair[0].at_ms.abs_diff(pair[1].at_ms) < SAME_DUE_MS)
-        .count();
-    let was_coarse = pairs_of_one_due > 0 && 2 * pairs_of_one_due >= scheduled.len() - 1;
-    if has_run_since_edit || was_coarse {
+    if has_run_since_edit || usually_ran_several_periods_at_once(&scheduled) {
         return None;
     }
 
     // Give up if the schedule takes too many steps to search.
     let periods = steps::quickly(|| periods_per_due(task, state.next_due_ms?))??;
     (periods > 1).then_some(periods)
+}
+
+/// Whether `runs` show that the schedule was coarse already, so that each due time started several periods in a row.
+///
+/// Outcomes do not record which due time started them, so the test is whether at least half of the gaps between them
+/// are short.
+fn usually_ran_several_periods_at_once(runs: &[&Outcome]) -> bool {
+    let gaps_ms = runs.windows(2).map(|pair| pair[0].at_ms.abs_diff(pair[1].at_ms));
+    let short_gaps = gaps_ms.filter(|gap_ms| *gap_ms < SAME_DUE_MS).count();
+    short_gaps > 0 && 2 * short_gaps >= runs.len() - 1
 }
 
 /// The median number of periods between consecutive due times, from `first_due_ms` on.

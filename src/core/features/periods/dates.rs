@@ -1,7 +1,7 @@
 //! Maps due times to periods, and periods to their start and end times. Only leaders compute these, because replicas
 //! must not depend on time zone data.
 
-use crate::features::periods::holidays::History;
+use crate::features::periods::holidays::CalendarHistory;
 use crate::features::periods::ledger::{Entry, Mark, ParentStatus, PeriodLedger, Stage};
 use crate::features::periods::rule::PeriodRule;
 use crate::op::period::{DuePeriods, LedgerPosition};
@@ -53,6 +53,10 @@ impl<'t> Dates<'t> {
             .is_none_or(|calendar| calendar.days.has(Day(index.into())))
     }
 
+    pub(super) fn is_day_off(&self, index: u32) -> bool {
+        !self.is_in_calendar(index)
+    }
+
     /// Whether the period `index`, for which no run has been created yet, needs one. Always true unless the task's
     /// calendar makes it a day off.
     pub(crate) fn must_process(&self, ledger: &PeriodLedger, index: u32) -> bool {
@@ -60,8 +64,8 @@ impl<'t> Dates<'t> {
     }
 
     /// The task's calendar with its earlier versions. `None` unless the periods are business days.
-    pub(super) fn history(&self) -> Option<History<'_>> {
-        Some(History {
+    pub(super) fn history(&self) -> Option<CalendarHistory<'_>> {
+        Some(CalendarHistory {
             calendar: self.business_calendar?,
             clock: &self.clock,
             created_ms: self.created_ms,
@@ -77,9 +81,11 @@ impl<'t> Dates<'t> {
             return None;
         }
 
+        // The periods that a due time has reached must be run in any case.
+        let first_unreached = ledger.next;
         let has_reached_max_runs = timetable.runs_max != 0 && state.begun >= timetable.runs_max.into();
         if has_reached_max_runs {
-            return Some(ledger.next);
+            return Some(first_unreached);
         }
 
         let mut end_index = match self.end_at_ms {
@@ -90,13 +96,22 @@ impl<'t> Dates<'t> {
         // A schedule can also run out by itself, like a cron expression for a single year. The task must then run every
         // period up to the one that contains its last due date.
         if self.end_at_ms.is_none() || runs_out_by_itself(timetable) {
-            // Each run looks back by `periods_back` periods, so that many remain after the last run.
-            let remaining = (ledger.next..ledger.next + PERIODS_SEARCHED).filter(|index| self.is_in_calendar(*index));
-            let last_required = remaining.take(self.rule.periods_back.into()).last();
-            end_index = end_index.min(last_required.map_or(0, |last| last + 1));
+            end_index = end_index.min(self.period_after_last_due_date(first_unreached));
         }
 
-        Some(end_index.max(ledger.next))
+        Some(end_index.max(first_unreached))
+    }
+
+    /// The index after that of the period which contains an ended schedule's last due date. `first_unreached` is the
+    /// first period that no due time has reached.
+    ///
+    /// For example, if each run processes the previous day and the last was due on 31 December, that day itself is
+    /// unreached, and the result is 1 January.
+    fn period_after_last_due_date(&self, first_unreached: u32) -> u32 {
+        let unreached =
+            (first_unreached..first_unreached + PERIODS_SEARCHED).filter(|index| self.is_in_calendar(*index));
+        let last_required = unreached.take(self.rule.periods_back.into()).last();
+        last_required.map_or(first_unreached, |last| last + 1)
     }
 
     /// The periods that never got a run because the schedule ended: their dates lie before the end, but the due times
@@ -183,7 +198,7 @@ impl<'t> Dates<'t> {
 
     /// Like [`Self::latest_due_ms`], but returns `None` if that due time is not after the task's creation, unless the
     /// task's period ledger already has a past (it has advanced, was imported, or comes from a deleted task).
-    pub(super) fn latest_applicable_due_ms(&self, ledger: &PeriodLedger, at_ms: u64) -> Option<u64> {
+    pub(super) fn latest_due_ms_in_lifetime(&self, ledger: &PeriodLedger, at_ms: u64) -> Option<u64> {
         let is_continued = ledger.next > ledger.first || ledger.is_from_earlier_task() || ledger.is_imported;
         self.latest_due_ms(at_ms)
             .filter(|due_ms| is_continued || *due_ms > self.created_ms)
@@ -196,7 +211,7 @@ impl<'t> Dates<'t> {
         state: &TaskState,
         now_ms: u64,
     ) -> std::ops::Range<u32> {
-        let end = match self.latest_applicable_due_ms(ledger, now_ms) {
+        let end = match self.latest_due_ms_in_lifetime(ledger, now_ms) {
             Some(due_ms) if state.next_due_ms.is_some() => self.period_at(due_ms) + 1,
             _ => 0,
         };
@@ -332,20 +347,20 @@ impl<'t> Dates<'t> {
 /// The ledger entry of the period that `fire` processes. A test call or a preview has no stored entry, so one is
 /// computed from its due time. `None` for a task without `period`.
 pub(crate) fn period_of_run(task: &Task, state: &TaskState, fire: FireKey) -> Option<Entry> {
-    let run = fire.trigger.period();
+    let period = fire.trigger.period();
 
     // An imported entry has no start and end times, so it is computed too.
-    if let Some(run) = run
+    if let Some(period) = period
         && let Some(ledger) = &state.ledger
-        && let Some(stored) = ledger.entries.at(run.index)
-        && stored.span_ms.1 != 0
+        && let Some(stored) = ledger.entries.at(period.index)
+        && stored.has_start_and_end()
     {
         return Some(stored.clone());
     }
 
     let dates = Dates::of(task)?;
-    let index = match run {
-        Some(run) => run.index,
+    let index = match period {
+        Some(period) => period.index,
         None => dates.period_at(fire.due_ms),
     };
 

@@ -65,22 +65,30 @@ impl<V: View> Batch<'_, V> {
     /// `period`, creates a ledger or continues the existing one. Without `period`, retires the ledger: it is kept, but
     /// starts no runs.
     pub(crate) fn define_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        // This copy is mutable only so that the initial ledger that it carries can be moved into the task's state.
         let Some(mut task) = self.definition(key)? else {
             return Ok(());
         };
         let restore_epoch = self.latest_restore_epoch()?;
-        let may_upgrade = self.replicas_are_newer_than_0_3()?;
+        let replicas_can_store_metadata = self.replicas_are_newer_than_0_3()?;
 
-        let (loaded, tally) = self.load_task(key)?;
+        let (loaded, metrics) = self.load_task(key)?;
         let Some(state) = &mut loaded.state else { return Ok(()) };
+        // Replicas must not read a clock, so take the time of the last client request that the task has answered.
         let latest_write = state.answered.last();
         let at_ms = latest_write.map_or(task.created_ms, |write| write.at_ms);
 
         let discarded = if task.definition.period.is_some() {
             // An old ledger with another unit, such as weeks instead of days, cannot be continued and is returned.
-            activate_ledger(state, &mut task.definition, restore_epoch, may_upgrade, at_ms)
+            activate_ledger(
+                state,
+                &mut task.definition,
+                restore_epoch,
+                replicas_can_store_metadata,
+                at_ms,
+            )
         } else {
-            state.retire_ledger((at_ms, Reason::Updated), tally);
+            state.retire_ledger((at_ms, Reason::Updated), metrics);
             if state.retired_ledger.is_some() && state.life == Life::Pending {
                 finish_if_done(state, at_ms + LEDGER_KEPT_MS);
             }
@@ -109,10 +117,12 @@ impl<V: View> Batch<'_, V> {
         mut imported: Box<PeriodLedger>,
         at_ms: u64,
     ) -> Result<bool, V::Error> {
-        // The ledger was not in any backup from which this cluster was restored, so those restores count as handled.
+        // After a restore from a backup, the leader stops the unfinished periods of each ledger that has not handled
+        // that restore's number (its epoch). This ledger was not in the backup, so exempt it.
         imported.handled_restore_epoch = self.latest_restore_epoch()?;
 
         let (loaded, _) = self.load_task(id.key())?;
+        // A ledger is stored in a task's state, so an id without a task gets the state of a deleted one.
         let state = loaded.state.get_or_insert_with(|| tombstone(id));
 
         match state.ledger.as_mut().or(state.retired_ledger.as_mut()) {
@@ -124,6 +134,7 @@ impl<V: View> Batch<'_, V> {
             }
             // The ledger stays retired until the id gets a task with `period`.
             None => {
+                // Save the record's own expiry, which is extended below, so that purging the ledger can restore it.
                 imported.id_reserved_until_ms = state.expire_ms.unwrap_or(at_ms);
                 state.retired_ledger = Some(imported);
             }
@@ -150,16 +161,16 @@ fn calendar_of(definition: &Definition) -> Option<(String, String)> {
 }
 
 /// Gives a task with `period` its ledger (the record of which periods are done). That is the one in use, or else one
-/// that was retired by a delete or by the removal of `period`, or else the definition's initial one. Returns the
-/// previous ledger if that must be discarded because it has another unit.
+/// that was retired by a delete or by the removal of `period`, or else a new one. Returns the previous ledger if that
+/// must be discarded because it has another unit.
 ///
-/// `restore_epoch` identifies the latest restore from a backup, which a new ledger need not handle. `may_upgrade` says
-/// whether every replica can store the ledger's metadata.
+/// The new ledger is moved out of `definition`, where the leader has put an empty one or the client's import.
+/// `restore_epoch` identifies the latest restore from a backup, which a new ledger need not handle.
 fn activate_ledger(
     state: &mut TaskState,
     definition: &mut Definition,
     restore_epoch: u32,
-    may_upgrade: bool,
+    replicas_can_store_metadata: bool,
     at_ms: u64,
 ) -> Option<Box<PeriodLedger>> {
     let calendar = calendar_of(definition);
@@ -170,14 +181,9 @@ fn activate_ledger(
     let mut ledger = state.ledger.take().or(state.retired_ledger.take());
     let discarded = ledger.take_if(|old| old.unit != rule.unit);
 
-    // The initial ledger never replaces recorded periods.
     if let Some(mut initial) = rule.initial.ledger.take() {
         initial.handled_restore_epoch = restore_epoch;
-        match &mut ledger {
-            Some(old) if old.is_upgraded() && old.is_unused() => replace_periods(old, *initial),
-            Some(_) => {}
-            None => ledger = Some(initial),
-        }
+        install_unless_periods_are_recorded(&mut ledger, initial);
     }
     let Some(mut ledger) = ledger else {
         return discarded;
@@ -186,22 +192,24 @@ fn activate_ledger(
     ledger.in_order = rule.in_order;
     reset_parent_waits(&mut ledger, rule);
 
-    if may_upgrade || ledger.is_upgraded() {
+    if replicas_can_store_metadata || ledger.metadata.is_some() {
         let metadata = ledger.metadata.get_or_insert_default();
         metadata.calendar = calendar;
 
-        // When the schedule ends, the leader reports the periods that are left without a run. Do not ask for that
-        // twice.
-        let is_end_handled = was_in_use && state.is_schedule_over() && metadata.unhandled_schedule_end.is_none();
-        if !is_end_handled {
+        // Store the schedule's end as a reminder: when it comes, the leader reports the periods left without a run, and
+        // clears the reminder. Do not ask for that report twice.
+        let was_end_reported = was_in_use && state.is_schedule_over() && metadata.unhandled_schedule_end.is_none();
+        if !was_end_reported {
             metadata.unhandled_schedule_end = Some(end_of(&definition.bounds));
         }
 
-        // A task that continues a retired ledger skips the periods before its own `period.first`. For a new ledger, the
-        // range is empty.
         if !was_in_use {
-            let skip_until = if was_retired { rule.first.unwrap_or(0) } else { 0 };
-            metadata.skipped_periods = ledger.next..skip_until;
+            // A task that continues a retired ledger skips from where that stopped to its own `period.first`.
+            let skip_nothing = ledger.next..0;
+            metadata.skipped_periods = match rule.first {
+                Some(first) if was_retired => ledger.next..first,
+                _ => skip_nothing,
+            };
             metadata.activated_or_retired_revision = state.revision;
         }
 
@@ -213,6 +221,16 @@ fn activate_ledger(
 
     state.ledger = Some(ledger);
     discarded
+}
+
+/// Makes `initial` the task's ledger, unless the `current` one has recorded any period. A ledger in the format of
+/// release 0.3.0 always stays, because it must behave as in that release.
+fn install_unless_periods_are_recorded(current: &mut Option<Box<PeriodLedger>>, initial: Box<PeriodLedger>) {
+    match current {
+        Some(old) if old.is_upgraded() && old.is_unused() => replace_periods(old, *initial),
+        Some(_) => {}
+        None => *current = Some(initial),
+    }
 }
 
 /// Makes the waiting periods check their parent tasks again, because `needs` may have changed.
@@ -247,6 +265,8 @@ fn replace_periods(ledger: &mut PeriodLedger, source: PeriodLedger) {
     let old = std::mem::replace(ledger, source);
 
     let mut metadata = old.metadata.unwrap_or_default();
+    // Two parts of the metadata are facts about past periods, and so come from `source`: the dates that were holidays,
+    // and the runs that no ledger recorded.
     if let Some(imported) = ledger.metadata.take() {
         metadata.former_holidays = imported.former_holidays;
         for range_ms in imported.runs_without_period_ms {
@@ -255,6 +275,7 @@ fn replace_periods(ledger: &mut PeriodLedger, source: PeriodLedger) {
     }
     ledger.metadata = Some(metadata);
 
+    // These describe the task: whether its periods run in order, and how long its id is reserved after a delete.
     ledger.in_order = old.in_order;
     ledger.id_reserved_until_ms = old.id_reserved_until_ms;
     ledger.version = old.version.wrapping_add(1);

@@ -45,12 +45,14 @@ pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms:
     let change = if comes_from_other_cluster {
         change_after_restore(&dates, ledger, state, restored, now_ms)
     } else if let Some(review) = full_review(&dates, ledger, state, now_ms) {
+        // This covers edits, resumes, calendar changes and the end of the schedule.
         Change::Review(review)
     } else {
-        // Without a due time, this finds only the past days off that have become workdays, as missed periods.
+        // `full_review` ignores a ledger in the format of release 0.3.0, so handle its calendar changes here. Without a
+        // due time, this finds only the past days off that have become workdays, as missed periods.
         let due_periods = dates.due_periods(ledger, None, 0);
 
-        // Even an operation that opens nothing makes the ledger stop waiting for a job that is past its deadline.
+        // Any operation, even one without periods, makes the ledger stop waiting for a job that is past its deadline.
         let is_job_wait_over = ledger.silent_job.is_some_and(|job| job.deadline_ms <= now_ms);
         if due_periods.missed.is_empty() && !is_job_wait_over {
             return None;
@@ -78,12 +80,13 @@ fn change_after_restore(
     now_ms: u64,
 ) -> Change {
     let doubt_until_ms = old_cluster_horizon_ms(ledger, state, restored, now_ms);
-    let due_ms = dates.latest_applicable_due_ms(ledger, doubt_until_ms);
+    let due_ms = dates.latest_due_ms_in_lifetime(ledger, doubt_until_ms);
 
-    // If the task has taken an old ledger back into use, commit the effects of that first: the periods that its new
-    // `period.first` skips must not be put in doubt. Only the list of changes is needed, so work on a copy.
+    // A task that was re-created, or got its `period` back, continues its old ledger. Commit the effects of that first:
+    // the periods that its new `period.first` skips must not be put in doubt.
     let reactivation = review_reactivation(dates, &mut ledger.clone(), now_ms);
-    if reactivation != Review::default() {
+    let has_changes = reactivation != Review::default();
+    if has_changes {
         return Change::Review(reactivation);
     }
 
@@ -107,14 +110,14 @@ fn old_cluster_horizon_ms(ledger: &PeriodLedger, state: &TaskState, restored: Re
 }
 
 /// Returns the next operation on the task's ledger (its record of which periods are done), or `None` if there is
-/// nothing to do. Pending maintenance from [`review`] comes first.
+/// nothing to do.
 ///
-/// A due time sends no request itself. It *opens* every period up to its own, and each of those then gets a run.
-///
-/// `restored` describes the cluster's latest restore from a backup, after which maintenance is needed.
+/// A due time sends no request itself. It *opens* every period up to its own, and each of those then gets a run. Before
+/// that, [`review`] brings the ledger up to date with any edit, calendar change or restore from a backup. `restored`
+/// describes the latest restore.
 pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
-    if let Some(maintenance) = review(task, state, restored, now_ms) {
-        return Some(maintenance);
+    if let Some(update) = review(task, state, restored, now_ms) {
+        return Some(update);
     }
     if state.pause.is_some() {
         return None;
@@ -123,7 +126,8 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
     let ledger = state.ledger.as_deref()?;
     let dates = Dates::of(task)?;
 
-    // A due time that had just come when the task was paused or edited was queued as a run. Handle that one first.
+    // A pause or an edit saves a due time that has just come as a queued run. For a task with periods, that run is only
+    // a placeholder for the due time, which is handled first.
     let queued_run = state
         .live
         .iter()
@@ -170,14 +174,13 @@ fn open_next_due(
 
     // After an outage, several due times have passed: the latest one, and `skipped` earlier ones.
     let passed = timetable.missed(scheduled_ms, (now_ms - jitter_ms).max(scheduled_ms));
-    let due_periods = dates.due_periods(
-        ledger,
-        dates.latest_due_ms(passed.latest_ms),
-        dates.rule.catch_up.into(),
-    );
+    // A time to which a client has moved the run need not be on the schedule, so round it down to one that is.
+    let on_schedule_ms = dates.latest_due_ms(passed.latest_ms);
+    let due_periods = dates.due_periods(ledger, on_schedule_ms, dates.rule.catch_up.into());
 
     let runs_begun = state.begun + u64::from(!due_periods.entries.is_empty());
     let following_ms = timetable.following(passed.latest_ms, runs_begun);
+    // Pass over the future due times that a client has already skipped or run early.
     let next_due_ms = skip_spent_due_times(timetable, state, following_ms);
     let consumed = ConsumedDueTimes {
         due_ms,
@@ -188,9 +191,9 @@ fn open_next_due(
     };
 
     // Stamp the operation with the due time rather than the current time, so that a late first run is reported as late.
-    let latest_due_ms = if passed.skipped == 0 { due_ms } else { passed.latest_ms };
+    let stamp_ms = if passed.skipped == 0 { due_ms } else { passed.latest_ms };
     let change = encode_change(ledger, due_periods, consumed);
-    Some(leader_op(task, ledger, latest_due_ms + jitter_ms, change))
+    Some(leader_op(task, ledger, stamp_ms + jitter_ms, change))
 }
 
 /// Builds the change that adds the periods in `due_periods` to the ledger and uses up the due times in `due_times`. The
@@ -215,7 +218,8 @@ pub(crate) fn before_retiring(
     latest_restore: RestoredLedgers,
     at_ms: u64,
 ) -> Option<Op<'static>> {
-    // Pending maintenance goes first. The leader calls this function again once that is applied.
+    // First bring the ledger up to date with any restore, edit or calendar change. The leader calls this function again
+    // once that is applied.
     if let Some(maintenance) = review(task, state, latest_restore, at_ms) {
         return Some(maintenance);
     }
@@ -226,14 +230,16 @@ pub(crate) fn before_retiring(
     }
     let dates = Dates::of(task)?;
 
-    // Unless the task is paused, opened periods would start running, so mark them as missed instead.
+    // Due periods beyond `runs_max` are recorded as missed instead of getting a run. Allow runs only if a pause keeps
+    // them from starting.
     let runs_max = if state.pause.is_some() {
         dates.rule.catch_up.into()
     } else {
         0
     };
-    let due_periods = dates.due_periods(ledger, dates.latest_applicable_due_ms(ledger, at_ms), runs_max);
+    let due_periods = dates.due_periods(ledger, dates.latest_due_ms_in_lifetime(ledger, at_ms), runs_max);
 
+    // The ledger's position in the schedule moves only if a period has come due.
     let has_passed_periods = due_periods.new_position.is_some();
     if !has_passed_periods {
         return None;

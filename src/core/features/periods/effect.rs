@@ -19,6 +19,7 @@ const LEDGER_IS_KEPT: &str = "The ledger is kept. If `period` returns, closed pe
 /// `is_changed` is false if the write left the task unchanged.
 pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u64) -> LedgerPreview {
     let mut preview = LedgerPreview::default();
+    // The ledger records which periods are done. A task keeps it even after a delete or the removal of its `period`.
     let Some(mut ledger) = state.any_ledger().cloned() else {
         return preview;
     };
@@ -28,17 +29,18 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
     let mut effect = LedgerEffect::default();
     let mut has_backlog = false;
 
-    let is_activated_or_retired = is_changed
+    let adds_or_removes_period = is_changed
         && ledger
             .metadata
             .as_ref()
-            .is_some_and(|metadata| metadata.activated_or_retired_revision == state.revision);
+            .is_some_and(|metadata| metadata.was_period_added_or_removed_by(state.revision));
 
-    if let Some(dates) = Dates::of(task)
+    let dates_if_task_has_period = Dates::of(task);
+    if let Some(dates) = dates_if_task_has_period
         && state.life != Life::Deleted
     {
-        // A task that takes an old ledger back into use may skip periods, or may have run some without recording them.
-        // Anticipate those changes on this copy of the ledger.
+        // A task that was re-created, or got its `period` back, may skip periods. Others are *in doubt*, because it may
+        // have run them without recording that. Anticipate both on this copy of the ledger.
         review_reactivation(&dates, &mut ledger, now_ms);
         effect.next = next_to_open(&dates, &ledger);
         let forecast = forecast_runs(&dates, &ledger, state, now_ms);
@@ -47,19 +49,16 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
         has_backlog = forecast.has_backlog;
         effect.in_doubt = labels_in_doubt(&ledger);
 
-        if is_activated_or_retired {
+        if adds_or_removes_period {
             effect.skipped = labels_skipped(&ledger);
             notes.extend(reused_ledger_note(&ledger, &effect.next));
         }
-        notes.extend(note_if_first_is_ignored(&dates, &ledger, id));
+        notes.extend(note_if_requested_start_is_ignored(&dates, &ledger, id));
         notes.extend(record_and_explain_last_period(task, dates, &ledger, &mut effect));
     } else {
-        // The task is deleted or has lost its `period`, so nothing will run its unfinished periods.
-        let unclosed = ledger.unclosed().into_iter();
-        effect.left_behind = unclosed.map(|index| ledger.unit.label(index)).collect();
-        effect.next = ledger.unit.label(ledger.next);
+        list_periods_left_behind(&ledger, &mut effect);
 
-        if is_activated_or_retired && state.life != Life::Deleted {
+        if adds_or_removes_period && state.life != Life::Deleted {
             notes.push(LEDGER_IS_KEPT.to_owned());
         }
     }
@@ -69,6 +68,14 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
     }
     preview.periods = Some(effect);
     preview
+}
+
+/// Fills in `effect` for a task that is deleted or has lost its `period`, so that nothing will run its unfinished
+/// periods.
+fn list_periods_left_behind(ledger: &PeriodLedger, effect: &mut LedgerEffect) {
+    let unclosed = ledger.unclosed().into_iter();
+    effect.left_behind = unclosed.map(|index| ledger.unit.label(index)).collect();
+    effect.next = ledger.unit.label(ledger.next);
 }
 
 /// The label of the first period that still needs a run.
@@ -87,9 +94,12 @@ struct RunForecast {
 }
 
 /// Predicts which past periods (days, weeks or months) will run or be missed by the task's next due time.
+///
+/// The task has a *backlog* if that is more than the one period that a due time normally starts: a period is due
+/// already, or the due time will start several of which one is over.
 fn forecast_runs(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> RunForecast {
-    // The next run covers the periods up to its original due time if it was brought forward, or up to now if it is
-    // late.
+    // The next run covers the periods up to now if it is late, or up to its original due time if a client brought it
+    // forward. That time is `moved_from_ms`, which is 0 for an unmoved run.
     let covered_until_ms = state
         .next_due_ms
         .and_then(|due_ms| dates.latest_due_ms(due_ms.max(state.moved_from_ms).max(now_ms)));
@@ -200,7 +210,7 @@ fn list_notes(effect: &LedgerEffect, id: &str, has_backlog: bool) -> Vec<String>
 }
 
 /// Returns a note if `period.first` has no effect because the ledger already began with a different period.
-fn note_if_first_is_ignored(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<String> {
+fn note_if_requested_start_is_ignored(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<String> {
     let requested_first = dates.rule.first?;
     let is_unfinished = |index| !ledger.is_closed(index) && dates.has_or_needs_run(ledger, index);
 
@@ -233,8 +243,8 @@ fn record_and_explain_last_period(
 
     // Without `end_at`, a cron line with a year can still run out.
     let bounds = &task.definition.bounds;
-    let end_ms = bounds.end_ms.unwrap_or(task.created_ms + TEN_YEARS_MS);
-    let last_due_ms = steps::within(SCHEDULE_STEPS_MAX, || final_due_ms(&dates, end_ms))??;
+    let schedule_end_ms = bounds.end_ms.unwrap_or(task.created_ms + TEN_YEARS_MS);
+    let last_due_ms = final_due_ms_within_search_budget(&dates, schedule_end_ms)?;
 
     let last = dates.period_at(last_due_ms);
     let next = (last + 1..last + PERIODS_SEARCHED).find(|index| dates.is_in_calendar(*index))?;
@@ -261,7 +271,8 @@ fn record_and_explain_last_period(
     let mut note = format!(
         "The last period that will run is {last_label}{caveat}. To include {next_label}, set `end_at` to {later_end}."
     );
-    if dates.end_ms(next) <= end_ms {
+    let next_period_end_ms = dates.end_ms(next);
+    if next_period_end_ms <= schedule_end_ms {
         note.push_str(" Otherwise it becomes missed, because it lies before `end_at`.");
     }
     Some(note)
@@ -274,4 +285,9 @@ fn final_due_ms(dates: &Dates<'_>, end_ms: u64) -> Option<u64> {
         return None;
     }
     timetable.previous(end_ms)
+}
+
+/// Like [`final_due_ms`], but also `None` if searching the schedule takes too many steps.
+fn final_due_ms_within_search_budget(dates: &Dates<'_>, end_ms: u64) -> Option<u64> {
+    steps::within(SCHEDULE_STEPS_MAX, || final_due_ms(dates, end_ms)).flatten()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::features::periods::apply::new_round;
 use crate::features::periods::dates::Dates;
-use crate::features::periods::holidays::{FORMER_HOLIDAYS_MAX, History, former_holidays};
+use crate::features::periods::holidays::{CalendarHistory, FORMER_HOLIDAYS_MAX, former_holidays};
 use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, failure_without_attempt};
 use crate::features::periods::packed::PackedLedger;
 use crate::features::periods::rule::{InitialLedger, PeriodRule};
@@ -43,7 +43,7 @@ pub(crate) fn read(
         return Ok(None);
     };
 
-    let unit = Unit::ALL[period.unit as usize];
+    let unit = stored_unit(period.unit);
     if let Some(conflict) = conflict_with(definition, unit) {
         return Err(malformed(format!("`period` {conflict}")));
     }
@@ -85,7 +85,8 @@ pub(crate) fn read(
 
 /// Says why a task with this definition cannot have a `period` of `unit`, in a phrase that follows the field's name.
 fn conflict_with(definition: &Definition, unit: Unit) -> Option<&'static str> {
-    if !definition.schedule.is_periodic() || definition.schedule == Schedule::Manual {
+    let is_one_shot = !definition.schedule.is_periodic();
+    if is_one_shot || definition.schedule == Schedule::Manual {
         Some("requires a recurring schedule")
     } else if unit == Unit::BusinessDay && definition.bounds.calendar.is_none() {
         Some("with `business_day` requires `schedule.calendar`")
@@ -155,6 +156,11 @@ fn api_unit(unit: Unit) -> PeriodUnit {
     unit
 }
 
+/// The inverse of [`api_unit`].
+fn stored_unit(unit: PeriodUnit) -> Unit {
+    Unit::ALL[unit as usize]
+}
+
 /// Converts the task's active ledger (its record of which periods are done) to the export format. If the task names a
 /// calendar, the caller must first load its dates into the definition's `attached` field.
 pub(crate) fn exported_ledger(task: &Task, state: &TaskState) -> Option<ExportedLedger> {
@@ -186,22 +192,23 @@ pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<Re
         return None;
     }
     let ledger = state.any_ledger()?;
-    let id = state.extract.id.as_ref()?;
+    let task_id = state.extract.id.as_ref()?;
 
     // The definition may be gone, so the time zone comes from the ledger.
-    let stored_calendar = ledger.metadata.as_ref().and_then(|metadata| metadata.calendar.as_ref());
-    let clock = stored_calendar.and_then(|(_, timezone)| LocalClock::new(timezone).ok());
-    let history = calendar.zip(clock.as_ref()).map(|(calendar, clock)| History {
+    let calendar_name_and_zone = ledger.metadata.as_ref().and_then(|metadata| metadata.calendar.as_ref());
+    let clock = calendar_name_and_zone.and_then(|(_, timezone)| LocalClock::new(timezone).ok());
+    let calendar_history = calendar.zip(clock.as_ref()).map(|(calendar, clock)| CalendarHistory {
         calendar,
         clock,
         // Without a task's creation time, all earlier versions of the calendar count.
         created_ms: 0,
     });
 
-    let mut content = LedgerContent::new(api_unit(ledger.unit), to_export(ledger, history));
+    let mut content = LedgerContent::new(api_unit(ledger.unit), to_export(ledger, calendar_history));
+    // Runs made since the task lost its `period` may have done work that the ledger does not show.
     content.ledger.ran_without_period = runs_without_period(ledger, state);
 
-    Some(RetiredLedger::new(id, ledger.unclosed().len() as u64, content))
+    Some(RetiredLedger::new(task_id, ledger.unclosed().len() as u64, content))
 }
 
 /// The first and last due time of each series of runs that the task made while it had no `period`.
@@ -229,10 +236,11 @@ fn runs_without_period(ledger: &PeriodLedger, state: &TaskState) -> Vec<[Timesta
 
 /// Validates a ledger that is imported without a task definition, and converts it to its stored form.
 pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedger>, Invalid> {
-    let unit = Unit::ALL[given.unit as usize];
+    let unit = stored_unit(given.unit);
     let mut ledger = parse_export(unit, &given.ledger, now_ms)?;
     let metadata = ledger.metadata.get_or_insert_default();
 
+    // In these time ranges the task ran without a `period`, so it may have done work that the ledger does not show.
     for [first, last] in &given.ledger.ran_without_period {
         if first > last {
             return Err(must_be(
@@ -243,6 +251,7 @@ pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedge
         metadata.add_runs_without_period((first.as_millis().min(now_ms), last.as_millis().min(now_ms)));
     }
 
+    // These dates need no run, because they were holidays at the time, although the calendar no longer lists them.
     let field = "ledger.former_holidays";
     let labels = &given.ledger.former_holidays;
     if labels.len() > FORMER_HOLIDAYS_MAX as usize {
@@ -259,11 +268,16 @@ pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedge
 }
 
 /// Converts a ledger to the export format, with one letter for the state of each period.
-fn to_export(ledger: &PeriodLedger, history: Option<History<'_>>) -> ExportedLedger {
+///
+/// `calendar_history` has the earlier versions of the task's calendar, if its periods are business days. They show the
+/// *former holidays*: dates that need no run, although today's calendar makes them business days.
+fn to_export(ledger: &PeriodLedger, calendar_history: Option<CalendarHistory<'_>>) -> ExportedLedger {
+    const NOT_STARTED: char = '-';
+
     let mut export = ExportedLedger::default();
     export.first = ledger.unit.label(ledger.first);
     export.next = ledger.unit.label(ledger.next);
-    export.former_holidays = former_holidays(ledger, history);
+    export.former_holidays = former_holidays(ledger, calendar_history);
     if ledger.end_ms != 0 {
         export.end = Some(Timestamp::from_millis(ledger.end_ms));
     }
@@ -272,7 +286,7 @@ fn to_export(ledger: &PeriodLedger, history: Option<History<'_>>) -> ExportedLed
         .recorded_indexes()
         .map(|index| state_letter(ledger, index))
         .collect();
-    export.states = letters.trim_end_matches('-').into();
+    export.states = letters.trim_end_matches(NOT_STARTED).into();
     export
 }
 
@@ -293,11 +307,13 @@ fn parse_export(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<P
     let first = parse_label(unit, "ledger.first", &given.first)?;
     let mut ledger = Box::new(PeriodLedger::new(unit, first));
     ledger.next = parse_label(unit, "ledger.next", &given.next)?;
+    // The end of the period before `next`, or 0 if unknown.
     ledger.end_ms = given.end.map_or(0, Timestamp::as_millis);
     ledger.is_imported = true;
 
-    // `touched` describes a run that a client has moved. If its new time has come, the exporting cluster may have done
-    // the periods up to its original due time. Cap that time at one year ahead.
+    // `touched` describes a run that a client has brought forward. The exporting cluster may have kept running, so once
+    // the new time has come, it may have done the periods up to the run's original due time. Remember that time, capped
+    // at one year ahead, so that those periods are not repeated unchecked.
     if let Some([moved_to, moved_from]) = given.touched
         && moved_to.as_millis() <= now_ms
     {
@@ -334,8 +350,11 @@ fn import_period(ledger: &mut PeriodLedger, index: u32, letter: char, now_ms: u6
         }
         'u' => insert_in_doubt(ledger, index, FIRST_ROUND, now_ms),
         'a' => {
-            // A rerun gets a new round number, and so a new `webhook-id`.
-            let unique_seed = [0, 0, now_ms];
+            // A rerun gets a new round number, and so a new `webhook-id`. The number is a hash of three values, of
+            // which an import knows only the time.
+            let leader_generation = 0;
+            let ledger_version = 0;
+            let unique_seed = [leader_generation, ledger_version, now_ms];
             insert_in_doubt(ledger, index, new_round(unique_seed), now_ms);
         }
         _ => return Err(must_be("ledger.states", "made of s, r, m, u, a and -")),

@@ -15,7 +15,7 @@ use xcron_schedule::{Calendar, Day, LocalClock};
 pub(super) const FORMER_HOLIDAYS_MAX: u32 = 500;
 
 /// A calendar with its earlier versions, as one task sees it.
-pub(super) struct History<'a> {
+pub(super) struct CalendarHistory<'a> {
     pub(super) calendar: &'a Calendar,
     pub(super) clock: &'a LocalClock,
     /// When the task was created, or 0 if the task is deleted or has lost its `period`, so that only its period ledger
@@ -23,13 +23,14 @@ pub(super) struct History<'a> {
     pub(super) created_ms: u64,
 }
 
-impl History<'_> {
+impl CalendarHistory<'_> {
     /// Whether the task must still process the date `index`, which has no period in the ledger yet. Considers both the
     /// current calendar and the version in force on that date.
     pub(super) fn must_process(&self, ledger: &PeriodLedger, index: u32) -> bool {
         let day = Day(index.into());
         let current = &self.calendar.days;
-        if !current.has(day) {
+        let is_business_day_now = current.has(day);
+        if !is_business_day_now {
             return false;
         }
 
@@ -43,13 +44,14 @@ impl History<'_> {
 
         // A new ledger judges past dates by the calendar as it was when the task was created. A re-created task
         // continues an older ledger, so earlier calendar versions still count.
-        let just_after_creation_ms = self.created_ms + 1;
         let began_ms = if ledger.is_from_earlier_task() {
             0
         } else {
-            just_after_creation_ms
+            // `as_of` sees only the changes before the given time, so add 1 to include one made at the creation.
+            self.created_ms + 1
         };
-        let day_end_ms = self.clock.instant_ms((u64::from(index) + 1) * 86_400_000);
+        let local_midnight_ms = (u64::from(index) + 1) * 86_400_000;
+        let day_end_ms = self.clock.instant_ms(local_midnight_ms);
 
         let was_business_day = self.calendar.as_of(day_end_ms.max(began_ms)).has(day);
         let was_holiday_before_import = imported_holidays(ledger).binary_search(&index).is_ok();
@@ -68,7 +70,7 @@ fn imported_holidays(ledger: &PeriodLedger) -> &[u32] {
 /// calendar makes them business days. Omits dates before `ledger.next`, which the task has already moved past.
 ///
 /// Only a task whose periods are business days has a calendar `history`, so each period index here is a day number.
-pub(super) fn former_holidays(ledger: &PeriodLedger, history: Option<History<'_>>) -> Vec<String> {
+pub(super) fn former_holidays(ledger: &PeriodLedger, history: Option<CalendarHistory<'_>>) -> Vec<String> {
     let mut dates: BTreeSet<u32> = imported_holidays(ledger).iter().copied().collect();
 
     if let Some(history) = history {

@@ -123,6 +123,11 @@ impl LedgerMetadata {
             ranges[0].1 = end_ms;
         }
     }
+
+    /// Whether the write that made the task's `revision` took the ledger into use or out of use.
+    pub(super) fn was_period_added_or_removed_by(&self, revision: u32) -> bool {
+        self.activated_or_retired_revision == revision
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -100,7 +100,10 @@ impl Listing<'_> {
 
         let mut list = PeriodList::default();
         list.first = unit.label(self.ledger.first);
-        list.open = (self.ledger.open().count() + self.missed_but_unrecorded.len()) as u64;
+        // The open failures are the failed and missed periods, including those that the ledger has yet to mark as
+        // missed, as just after a calendar change.
+        let recorded_failures = self.ledger.open().count();
+        list.open = (recorded_failures + self.missed_but_unrecorded.len()) as u64;
 
         for index in self.indexes().rev().filter(|index| *index <= newest) {
             let Some(state) = self.state_of(index) else { continue };
@@ -174,14 +177,7 @@ impl Listing<'_> {
     /// Describes the period `index` for the API.
     fn status(&self, index: u32, period_state: PeriodState) -> PeriodStatus {
         let mut status = PeriodStatus::new(self.ledger.unit.label(index), period_state);
-        if let Some(details) = self.details(index) {
-            let (start_ms, end_ms) = details.span_ms;
-            status.start = timestamp_unless_zero(start_ms);
-            status.end = timestamp_unless_zero(end_ms);
-            status.ended_at = timestamp_unless_zero(details.at_ms);
-            status.fire_id = Some(details.run.identity().id(self.key).to_string());
-            status.note = details.note;
-        }
+        self.add_times_run_id_and_note(&mut status, index);
 
         // A period has an entry from the creation of its run until it is done.
         let Some(entry) = self.ledger.entries.get(&index) else {
@@ -198,6 +194,7 @@ impl Listing<'_> {
 
         if let Some(failure) = entry.failure() {
             status.in_doubt = failure.is_in_doubt();
+            // The reason of a missed period would only repeat its state.
             if period_state != PeriodState::Missed {
                 status.reason = Some(failure.reason.name().into());
             }
@@ -210,6 +207,17 @@ impl Listing<'_> {
 
         status.waits_for = wait_reason(self.ledger, self.state, entry, self.now_ms);
         status
+    }
+
+    /// Fills in what is still known of the period `index`: the time that it covers, its run, and its note.
+    fn add_times_run_id_and_note(&self, status: &mut PeriodStatus, index: u32) {
+        let Some(details) = self.details(index) else { return };
+        let (start_ms, end_ms) = details.span_ms;
+        status.start = timestamp_unless_zero(start_ms);
+        status.end = timestamp_unless_zero(end_ms);
+        status.ended_at = timestamp_unless_zero(details.at_ms);
+        status.fire_id = Some(details.run.identity().id(self.key).to_string());
+        status.note = details.note;
     }
 
     /// The run, times and note of the period `index`, if they are still known.
@@ -262,8 +270,9 @@ pub fn started_by(state: &TaskState, request: u128) -> Option<FireKey> {
 
 /// The reason why the period of `entry` has not started. `None` if it is running or has failed.
 fn wait_reason(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: u64) -> Option<PeriodWait> {
-    let is_blocked = |run: &LiveFire| state.must_stay(run);
-    let has_started = |run: &LiveFire| run.attempts > 0 || (run.at_ms() <= now_ms && !is_blocked(run));
+    let waits_for_pause_or_other_run = |run: &LiveFire| state.must_stay(run);
+    let has_started =
+        |run: &LiveFire| run.attempts > 0 || (run.at_ms() <= now_ms && !waits_for_pause_or_other_run(run));
     let live = state.live.iter().find(|live| live.fire == entry.fire());
     if entry.failure().is_some() || live.is_some_and(has_started) {
         return None;
@@ -289,6 +298,7 @@ fn wait_reason(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: 
     {
         return Some(wait_for_period("earlier_period", Some(ledger.unit.label(oldest))));
     }
+    // A job whose heartbeats have stopped may still be working, so other periods wait until its deadline.
     if let Some(job) = ledger.silent_job {
         return Some(wait_for_period(
             "job_in_doubt",

@@ -36,19 +36,20 @@ impl Question {
     ///
     /// The period's due time, from which the child's wait is timed, is 0 if it is unknown.
     pub fn answer(&self, parent: Option<(&Task, &TaskState)>) -> Option<Unmet> {
-        // A parent that is missing or has no `period` blocks its children.
+        // A parent that is missing or has no `period` blocks its children, although there is no period to name.
+        let parent_unavailable = Unmet::default();
         let Some((task, state)) = parent else {
-            return Some(Unmet::default());
+            return Some(parent_unavailable);
         };
         let Some((ledger, dates)) = state.ledger.as_deref().zip(Dates::of(task)) else {
-            return Some(Unmet::default());
+            return Some(parent_unavailable);
         };
 
         let first = ledger.unit.index(self.from).max(ledger.first);
         let last = ledger.unit.index(Day(self.to.0 - 1));
         let schedule_end = dates.first_period_after_end(ledger, state).unwrap_or(u32::MAX);
         let blocking = (first..=last).find(|index| match ledger.mark(*index) {
-            // A period without a run blocks the child only if the parent still has to run it.
+            // A period without a run blocks the child, unless it lies beyond the parent's schedule or is a day off.
             Mark::Unopened => *index < schedule_end && dates.must_process(ledger, *index),
             _ => !ledger.is_closed(*index),
         })?;
@@ -58,7 +59,7 @@ impl Question {
             Some(entry) => {
                 // A due time from before the parent existed does not make the parent late.
                 let scheduled_ms = scheduled_ms.filter(|due_ms| *due_ms >= task.created_ms);
-                entry.first_due_ms(scheduled_ms).max(entry.not_before_ms)
+                entry.due_ms_before_retries(scheduled_ms).max(entry.not_before_ms)
             }
             None => scheduled_ms.unwrap_or(0),
         };
@@ -87,9 +88,9 @@ pub struct Judged {
 /// the parents' responses so far. The result has the queries still to send, or else the operation that stores any
 /// changes.
 pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u64) -> Judged {
-    let mut judged = Judged::default();
+    let mut result = Judged::default();
     let Some((ledger, rule)) = state.ledger.as_deref().zip(task.definition.period.as_deref()) else {
-        return judged;
+        return result;
     };
     let parents: Vec<(&str, TaskKey)> = rule
         .needs
@@ -99,23 +100,24 @@ pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u6
 
     let mut updates = Vec::new();
     for entry in ledger.unmet() {
-        let end = ledger.unit.first_day(entry.run.index + 1);
-        let status = match judged.find_blocker(&parents, entry.from, end, answers) {
-            Some((parent, unmet)) => judged.record_wait(entry, parent, unmet, rule.alert_after_ms, now_ms),
+        let period_index = entry.run.index;
+        let end = ledger.unit.first_day(period_index + 1);
+        let status = match result.find_blocker_and_queue_queries(&parents, entry.from, end, answers) {
+            Some((parent, unmet)) => result.record_wait(entry, parent, unmet, rule.alert_after_ms, now_ms),
             None => ParentStatus::Met,
         };
 
         let is_stored = matches!(&entry.stage, Stage::Waiting(stored) if *stored == status);
         if !is_stored {
-            updates.push((entry.run.index, status));
+            updates.push((period_index, status));
         }
     }
 
     // A parent that has not responded yet may still block a period, so store nothing until all have.
-    if !updates.is_empty() && judged.unanswered.is_empty() {
-        judged.op = Some(leader_op(task, ledger, now_ms, Change::Parents(updates)));
+    if !updates.is_empty() && result.unanswered.is_empty() {
+        result.op = Some(leader_op(task, ledger, now_ms, Change::Parents(updates)));
     }
-    judged
+    result
 }
 
 impl Judged {
@@ -124,7 +126,7 @@ impl Judged {
     ///
     /// Each parent is queried with a [`Question`]. Queries without a response in `answers` are added to
     /// `self.unanswered`, and those that found an unfinished period to `self.blocked_by`.
-    fn find_blocker<'a>(
+    fn find_blocker_and_queue_queries<'a>(
         &mut self,
         parents: &[(&'a str, TaskKey)],
         from: Day,

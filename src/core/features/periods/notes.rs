@@ -128,6 +128,8 @@ pub fn of_calendar(
 
 /// Describes the effect on the past period `index`, which the calendar `new` turns into a business day or a day off.
 /// `None` if the user has nothing to consider.
+///
+/// A period is *unopened* until it gets a run or is marked as missed or resolved, and *owed* if the task must run it.
 fn effect_on_period(ledger: &PeriodLedger, index: u32, new: &BusinessDays) -> Option<String> {
     let day = Day(index.into());
     let mark = ledger.mark(index);
@@ -147,12 +149,14 @@ fn effect_on_period(ledger: &PeriodLedger, index: u32, new: &BusinessDays) -> Op
         return Some(effect.to_owned());
     }
 
-    let is_missed = matches!(mark, Mark::Unopened | Mark::Missed) && index < ledger.next;
+    let has_due_time_passed = index < ledger.next;
+    let is_missed = matches!(mark, Mark::Unopened | Mark::Missed) && has_due_time_passed;
     if !is_missed {
         return None;
     }
 
     let effect = "its due time has passed, so the period is missed until you run or resolve it.";
+    // A business day's period includes the days off before it, so Monday's run may have done Sunday's work.
     match ledger.covering(index) {
         Some(later) if mark == Mark::Unopened => {
             let label = ledger.unit.label(later);

@@ -24,10 +24,7 @@ pub(crate) fn unfinished_periods(task: Option<&Task>, state: &TaskState, now_ms:
 
     for index in ledger.missed() {
         let missed = failure_without_attempt(ledger.first_run(index), Reason::Missed, ledger.missed_ms);
-        let due_ms = due_times
-            .since_creation(index)
-            .unwrap_or(u64::MAX)
-            .min(ledger.missed_ms);
+        let due_ms = due_times.of_missed_period(index, ledger.missed_ms);
         unfinished.push(UnfinishedWork::new(missed.fire, due_ms, Cause::Failed(missed)));
     }
 
@@ -64,7 +61,7 @@ impl<'a> DueTimes<'a> {
 
     /// The scheduled due time of the period `index`. `None` if that precedes the task's creation, because such a
     /// period counts as due only from the due time that creates its run.
-    fn since_creation(&self, index: u32) -> Option<u64> {
+    fn scheduled_ms_unless_before_creation(&self, index: u32) -> Option<u64> {
         // Comparing period indexes first saves one schedule search per period in a long catch-up.
         if index + 1 < self.period_at_creation {
             return None;
@@ -76,8 +73,33 @@ impl<'a> DueTimes<'a> {
 
     /// When the period of `entry` could first have started. Retries do not move this time.
     fn earliest_start_ms(&self, entry: &Entry, jitter_ms: u64) -> u64 {
-        let scheduled_ms = self.since_creation(entry.run.index);
-        (entry.first_due_ms(scheduled_ms) + jitter_ms).max(entry.not_before_ms)
+        let scheduled_ms = self.scheduled_ms_unless_before_creation(entry.run.index);
+        (entry.due_ms_before_retries(scheduled_ms) + jitter_ms).max(entry.not_before_ms)
+    }
+
+    /// When the missed period `index` came due. That was at the latest at `marked_missed_ms`, when the ledger last
+    /// marked periods as missed.
+    fn of_missed_period(&self, index: u32, marked_missed_ms: u64) -> u64 {
+        match self.scheduled_ms_unless_before_creation(index) {
+            Some(scheduled_ms) => scheduled_ms.min(marked_missed_ms),
+            None => marked_missed_ms,
+        }
+    }
+
+    /// When the period `index`, which has no run yet, came due.
+    ///
+    /// A new task is not late for the periods from before its creation until its first due time. For example, if it is
+    /// created in March to catch up from January, January's periods come due in March.
+    fn of_period_without_run(&self, dates: &Dates<'_>, index: u32, new_task_first_due_ms: Option<u64>) -> u64 {
+        if let Some(due_ms) = self
+            .scheduled_ms_unless_before_creation(index)
+            .or(new_task_first_due_ms)
+        {
+            return due_ms;
+        }
+
+        // If the schedule has no time for the period, it is due at its end.
+        dates.scheduled_due_ms(index).unwrap_or_else(|| dates.end_ms(index))
     }
 }
 
@@ -93,19 +115,20 @@ fn add_periods_with_run(
     let has_parents = due_times.dates.is_some_and(|dates| !dates.rule.needs.is_empty());
 
     for entry in ledger.entries.values() {
-        let start_ms = due_times.earliest_start_ms(entry, jitter_ms);
+        let originally_due_ms = due_times.earliest_start_ms(entry, jitter_ms);
 
         // A period that is merely queued reports the period that holds it up.
         let cause = match (cause_of(entry, state), &blocker) {
             (Cause::Queued, Some((index, blocking_cause))) if *index != entry.run.index => blocking_cause.clone(),
             (own_cause, _) => own_cause,
         };
-        let mut item = UnfinishedWork::new(entry.fire(), start_ms, cause);
+        let mut item = UnfinishedWork::new(entry.fire(), originally_due_ms, cause);
 
-        // Time spent waiting for parent tasks does not count towards the default overdue deadline. The run is queued
-        // once the parents are done, so its due time is the end of that wait.
+        // Time spent waiting for parent tasks does not count towards the default overdue deadline.
         if has_parents && entry.run.by == StartedBy::Schedule && entry.failure().is_none() {
-            item.excused_until_ms = entry.fire().due_ms;
+            // A period's run is created once the parents are done, and gets that moment as its own due time.
+            let parents_done_ms = entry.fire().due_ms;
+            item.excused_until_ms = parents_done_ms;
         }
         unfinished.push(item);
     }
@@ -130,30 +153,20 @@ fn periods_without_run(
         ));
     }
 
-    let passed = dates.due_without_run(ledger, state, now_ms);
-    if passed.is_empty() {
+    let past_due_range = dates.due_without_run(ledger, state, now_ms);
+    if past_due_range.is_empty() {
         return unfinished;
     }
 
-    // A new task owes the periods from before its creation only since its first due time.
-    let is_new_task = ledger.next == ledger.first && !ledger.is_from_earlier_task();
-    let first_due_ms = match &dates.timetable {
-        Some(timetable) if is_new_task => timetable.next_after(due_times.created_ms),
-        _ => None,
-    };
+    let new_task_first_due_ms = first_due_ms_if_new(dates, ledger, due_times.created_ms);
 
     // If a client has postponed the due time, the wait is deliberate and is excused until then.
     let excused_until_ms = rescheduled_due_ms(state).unwrap_or(0);
     let jitter_ms = state.delay_ms;
 
-    for index in passed.filter(|index| dates.awaits_first_run(ledger, *index)) {
-        // A period from before the task's creation falls back on a new task's first due time, then on the schedule's
-        // time regardless of the creation. If the schedule has none, the period is due at its end.
-        let due_ms = due_times
-            .since_creation(index)
-            .or(first_due_ms)
-            .or_else(|| dates.scheduled_due_ms(index))
-            .unwrap_or_else(|| dates.end_ms(index));
+    // The range also includes days off, and periods that a client has run or resolved early.
+    for index in past_due_range.filter(|index| dates.awaits_first_run(ledger, *index)) {
+        let due_ms = due_times.of_period_without_run(dates, index, new_task_first_due_ms);
         // A run that looks back at a period must wait until that period is over.
         let not_before_ms = if dates.rule.periods_back == 0 {
             0
@@ -166,11 +179,21 @@ fn periods_without_run(
             fire: ledger.first_run(index).fire(due_ms, no_run_number),
             due_ms: not_before_ms.max(due_ms + jitter_ms),
             excused_until_ms,
-            cause: cause_of_unopened(state, now_ms),
+            cause: why_no_run_was_created(state, now_ms),
         });
     }
 
     unfinished
+}
+
+/// The task's first due time, provided that its ledger is new: no due time has advanced it, and no earlier task has
+/// used it.
+fn first_due_ms_if_new(dates: &Dates<'_>, ledger: &PeriodLedger, created_ms: u64) -> Option<u64> {
+    let is_new_task = ledger.next == ledger.first && !ledger.is_from_earlier_task();
+    match &dates.timetable {
+        Some(timetable) if is_new_task => timetable.next_after(created_ms),
+        _ => None,
+    }
 }
 
 /// The task's next due time, if a client has moved the run there.
@@ -179,7 +202,7 @@ fn rescheduled_due_ms(state: &TaskState) -> Option<u64> {
     if is_moved { state.next_due_ms } else { None }
 }
 
-fn cause_of_unopened(state: &TaskState, now_ms: u64) -> Cause {
+fn why_no_run_was_created(state: &TaskState, now_ms: u64) -> Cause {
     if state.pause.is_some() {
         Cause::Paused
     } else if state.next_due_ms.is_some_and(|next_ms| next_ms <= now_ms) {

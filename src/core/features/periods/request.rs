@@ -33,6 +33,8 @@ struct RequestContext<'a> {
 /// no period to run.
 ///
 /// Attempts due up to `unrecorded_to_ms` may have been sent without being recorded, so their periods count as running.
+///
+/// `stamp` has the request's time and idempotency key.
 pub(crate) fn decide(
     intent: &Intent,
     task: &Task,
@@ -57,14 +59,15 @@ pub(crate) fn decide(
     let change = match intent {
         Intent::RunPeriod(request) => Change::Start(vec![context.entry_for_request(request)?]),
         Intent::Redrive(id) => {
-            let index = context.failed_period(key, id, retrying)?;
+            let index = context.failed_or_retrying_period(key, id, retrying)?;
             Change::Start(vec![context.entry(index, StartedBy::Redrive)])
         }
         Intent::Backfill { from_ms, to_ms } => {
             let periods = context.backfill(*from_ms..*to_ms);
             Change::Start(periods.map(|index| context.entry(index, StartedBy::Backfill)).collect())
         }
-        Intent::Resolve(id, note) => context.resolve(context.failed_period(key, id, retrying)?, note)?,
+        // A client names the period to resolve either by the id of its run or by its label, such as `2027-03-02`.
+        Intent::Resolve(id, note) => context.resolve(context.failed_or_retrying_period(key, id, retrying)?, note)?,
         Intent::ResolvePeriod(label, note) => context.resolve(context.parse_label(label)?, note)?,
         // Only `Intent::Run` remains, which names no period. Run the oldest failed or missed one, except those whose
         // work may have been done anyway.
@@ -72,7 +75,7 @@ pub(crate) fn decide(
     };
 
     if let Change::Start(entries) = &change {
-        check_room(context.ledger, entries)?;
+        check_unfinished_period_limit(context.ledger, entries)?;
         if entries.is_empty() {
             return Ok(None);
         }
@@ -81,7 +84,7 @@ pub(crate) fn decide(
 }
 
 /// Fails if starting `entries` would give the task too many unfinished periods.
-fn check_room(ledger: &PeriodLedger, entries: &[Entry]) -> Result<(), Rejection> {
+fn check_unfinished_period_limit(ledger: &PeriodLedger, entries: &[Entry]) -> Result<(), Rejection> {
     let new_count = entries
         .iter()
         .filter(|entry| !ledger.entries.contains_key(&entry.run.index))
@@ -139,9 +142,9 @@ impl<'a> RequestContext<'a> {
         let invalid = |error: String| Rejection::Invalid(malformed(format!("`period` {error}")));
         let index = self.ledger.unit.parse(label).map_err(invalid)?;
 
-        // A period that has been opened remains valid if the calendar later makes it a day off.
-        let was_opened = index >= self.ledger.first && self.ledger.mark(index) != Mark::Unopened;
-        if !was_opened && !self.dates.is_in_calendar(index) {
+        // A period that the ledger has recorded remains valid if the calendar later makes it a day off.
+        let is_recorded = index >= self.ledger.first && self.ledger.mark(index) != Mark::Unopened;
+        if !is_recorded && self.dates.is_day_off(index) {
             return Err(invalid(format!("{label} is not a business day of the task's calendar")));
         }
 
@@ -153,7 +156,12 @@ impl<'a> RequestContext<'a> {
     }
 
     /// The index of the period whose run `id` has failed. `retrying` is that run if it is still waiting for a retry.
-    fn failed_period(&self, key: TaskKey, id: &FireId, retrying: Option<&LiveFire>) -> Result<u32, Rejection> {
+    fn failed_or_retrying_period(
+        &self,
+        key: TaskKey,
+        id: &FireId,
+        retrying: Option<&LiveFire>,
+    ) -> Result<u32, Rejection> {
         if self.ledger.overdue().any(|waiting| waiting.run().id(key) == *id) {
             return Err(Rejection::PeriodConflict(
                 "the period is waiting for a parent: retry or resolve that, and it starts by itself".to_owned(),
@@ -216,15 +224,17 @@ impl<'a> RequestContext<'a> {
         })
     }
 
-    /// Builds the entry for a new run of period `index`. An unfinished period keeps its round (the number that tells a
-    /// deliberate rerun from the first run), start time and end time.
+    /// Builds the ledger entry for a new run of period `index`.
+    ///
+    /// Only an unfinished period has an entry already. Such a period keeps its start and end times, and its `run`, so
+    /// that the receiver sees the same `webhook-id` again.
     fn entry(&self, index: u32, by: StartedBy) -> Entry {
         let fresh = self.dates.new_entry(self.ledger, index, self.now_ms);
 
         let mut entry = match self.ledger.entries.get(&index) {
             None => fresh,
             // An imported entry has no start and end times to keep.
-            Some(imported) if imported.span_ms.1 == 0 => Entry {
+            Some(imported) if !imported.has_start_and_end() => Entry {
                 run: imported.run,
                 ..fresh
             },

@@ -42,7 +42,7 @@ impl TaskState {
     /// Takes the task's period ledger out of use but keeps it, and cancels the runs of its periods. Periods that a
     /// receiver may be working on are marked as in doubt. Does nothing to a ledger that is still in the format of
     /// release 0.3.0.
-    pub(crate) fn retire_ledger(&mut self, (at_ms, reason): (u64, Reason), tally: &mut Tally) {
+    pub(crate) fn retire_ledger(&mut self, (at_ms, reason): (u64, Reason), metrics: &mut Tally) {
         let Some(mut ledger) = self.ledger.take_if(|ledger| ledger.is_upgraded()) else {
             return;
         };
@@ -51,10 +51,11 @@ impl TaskState {
 
         let first_cancelled = self.outcomes.len();
         let is_period_run = |run: &LiveFire| run.fire.trigger.period().is_some();
-        cancel_runs(self, is_period_run, (at_ms, reason), tally);
+        cancel_runs(self, is_period_run, (at_ms, reason), metrics);
 
         // Each cancelled run leaves its period failed, so that the period is not forgotten.
         for outcome in &mut self.outcomes[first_cancelled..] {
+            // Use the flag with which a worker would report that the work may be done, because it has the same effect.
             outcome.has_reported_doubt = in_doubt.contains(&outcome.fire);
 
             let mut entries = ledger.entries.values_mut();
@@ -63,9 +64,11 @@ impl TaskState {
             }
         }
 
-        // Note the revision that retired the ledger, and drop the pending work that needs a schedule.
         let metadata = ledger.metadata.get_or_insert_default();
         metadata.activated_or_retired_revision = self.revision;
+
+        // Withdraw the requests that need a schedule: to start the periods of past due times, and to report those that
+        // the schedule's end leaves without a run.
         metadata.catches_up_at_once = false;
         metadata.unhandled_schedule_end = None;
 
@@ -154,10 +157,12 @@ impl<V: View> Batch<'_, V> {
         };
 
         if has_succeeded {
-            return self.close_retired(key, index, None, at_ms);
+            let resolution_note = None;
+            return self.close_retired(key, index, resolution_note, at_ms);
         }
 
-        // The job is now known to have failed, so the period is no longer in doubt.
+        // The delete or edit cancelled the run, and left its period as failed but *in doubt*, because the receiver
+        // might still complete it. The failure is now certain.
         if let Some(ledger) = &mut state.retired_ledger
             && let Some(entry) = ledger.entries.get_mut(&index)
             && let Stage::Failed(outcome) = &mut entry.stage
@@ -214,11 +219,14 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         };
 
+        // The deleted task's record was kept longer for the ledger's sake. Restore its normal expiry time, and remove
+        // the record only if that time has passed.
         if state.life == Life::Deleted {
             state.expire_ms = Some(ledger.id_reserved_until_ms);
             self.expire(key, at_ms)?;
         }
 
+        // The details of finished periods are in separate rows, which must go too.
         self.drop_ledger(key, &ledger)?;
         Ok(true)
     }

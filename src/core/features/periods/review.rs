@@ -8,12 +8,14 @@ use crate::reason::Reason;
 use crate::task::{Outcome, TaskState};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
-/// Computes which periods are skipped or put in doubt when a task that was deleted or had lost its `period` takes its
-/// old period ledger back into use. Also applies these changes to `ledger`, so pass a copy.
+/// Computes the changes (a *review*) that an old period ledger needs when its task is re-created or gets its `period`
+/// back. Some periods are skipped, and others are put in doubt, because their work may be done.
+///
+/// Also applies these changes to `ledger`, so pass a copy.
 pub(super) fn review_reactivation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
     let mut review = Review::default();
 
-    // Taking a ledger back into use requests a review, so without a request there is nothing to do.
+    // Every reactivation sets `review_requested_ms`, which stays set until it has been handled.
     let metadata = match &ledger.metadata {
         Some(metadata) if metadata.review_requested_ms.is_some() => metadata.clone(),
         _ => return review,
@@ -32,7 +34,8 @@ pub(super) fn review_reactivation(dates: &Dates<'_>, ledger: &mut PeriodLedger, 
         for index in dates.periods_processed_between(first_ms, last_ms) {
             // Two series of runs can reach the same period.
             let is_listed = review.in_doubt.last().is_some_and(|last| last.run.index >= index);
-            if is_listed || ledger.is_closed(index) || !dates.has_or_needs_run(ledger, index) {
+            let is_day_off_without_run = || !dates.has_or_needs_run(ledger, index);
+            if is_listed || ledger.is_closed(index) || is_day_off_without_run() {
                 continue;
             }
 
@@ -60,6 +63,8 @@ pub(super) fn full_review(dates: &Dates<'_>, ledger: &PeriodLedger, state: &Task
 
     // Each step changes a copy of the ledger, so that later steps see its result.
     let mut ledger = ledger.clone();
+
+    // A task that was re-created, or got its `period` back, may skip periods or may have run some unrecorded.
     let mut review = review_reactivation(dates, &mut ledger, now_ms);
     review.has_ended = has_ended;
 
@@ -68,7 +73,7 @@ pub(super) fn full_review(dates: &Dates<'_>, ledger: &PeriodLedger, state: &Task
         add_late_workday(&mut review, dates, &mut ledger, index, now_ms);
     }
 
-    // The steps above start no periods, but may have missed some. Those follow the ones that the catch-up misses.
+    // So far, `due_periods` holds only periods marked as missed. Keep those when the catch-up replaces it.
     let mut missed_so_far = review.due_periods.missed;
     review.due_periods = periods_to_catch_up(dates, &ledger, state, now_ms);
     review.due_periods.missed.append(&mut missed_so_far);
@@ -122,7 +127,7 @@ fn catch_up_due_ms(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, 
         0 => now_ms,
         original_ms => now_ms.min(original_ms - 1),
     };
-    dates.latest_applicable_due_ms(ledger, until_ms)
+    dates.latest_due_ms_in_lifetime(ledger, until_ms)
 }
 
 /// Marks a period as failed without an attempt, and returns its entry. If the ledger has no room for the entry, marks

@@ -56,11 +56,17 @@ pub struct Unmet {
 impl Entry {
     /// When the period first came due, given its due time in the schedule. A retry or a late start moves `due_ms`, but must not
     /// make the period look young.
-    pub(crate) fn first_due_ms(&self, scheduled_ms: Option<u64>) -> u64 {
+    pub(crate) fn due_ms_before_retries(&self, scheduled_ms: Option<u64>) -> u64 {
         match scheduled_ms {
             Some(scheduled_ms) if self.run.round == 0 => scheduled_ms.min(self.due_ms),
             _ => self.due_ms,
         }
+    }
+
+    /// Whether the period's start and end times are known. An export does not include them.
+    pub(crate) fn has_start_and_end(&self) -> bool {
+        let (_, end_ms) = self.span_ms;
+        end_ms != 0
     }
 
     /// Whether the entry is for a missed period. Missed periods normally have no entry, but a date that became a

@@ -70,8 +70,10 @@ impl Ranges {
             return Vec::new();
         };
 
+        // The next period to start is chosen among the decoded entries only. A period may have to wait for its own end,
+        // so an encoded one must not end before those.
         let are_ready_to_start = first.stage == Stage::Waiting(ParentStatus::Met);
-        if !are_ready_to_start || !steps.iter().all(|(step, _)| step.keeps_time_order()) {
+        if !are_ready_to_start || !steps.iter().all(|(step, _)| step.never_ends_before_previous()) {
             return Vec::new();
         }
 
@@ -118,14 +120,14 @@ impl Step {
 
     /// Whether the next period is certain to end no earlier than the previous one. A step is at least one day plus
     /// `extra_ms` long.
-    fn keeps_time_order(self) -> bool {
+    fn never_ends_before_previous(self) -> bool {
         self.extra_ms >= -DAY_MS
     }
 
-    /// Reconstructs a delta-encoded ledger entry from the one before it.
+    /// Reconstructs a delta-encoded ledger entry by applying this step to the `previous` entry.
     ///
-    /// A step has the increase of the period's index, and the period's length as one day per index plus `extra_ms`. For
-    /// example, the next week is `periods: 1` with six extra days.
+    /// The step has the increase of the period's index, and the period's length as one day per index plus `extra_ms`.
+    /// For example, the next week is `periods: 1` with six extra days.
     fn after(self, previous: &Entry) -> Entry {
         let (_, start_ms) = previous.span_ms;
         let length_ms = i64::from(self.periods) * DAY_MS + self.extra_ms;
@@ -133,6 +135,8 @@ impl Step {
 
         let mut entry = previous.clone();
         entry.run.index += self.periods;
+        // A period's first date and start time directly follow the previous period, even across days off. For example,
+        // Monday's business day begins on Saturday.
         entry.from = previous.run.unit.first_day(previous.run.index + 1);
         entry.span_ms = (start_ms, end_ms);
         let waits_for_period_end = previous.not_before_ms != 0;
