@@ -116,8 +116,12 @@ impl Directory {
 
 /// Recomputes a task's next due time after its calendar has changed. `None` if the task is up to date. `expire_ms` is
 /// when the task expires if no run is left.
+///
+/// The result is a compare-and-set, which applies only while the task has its present revision and next due time.
 pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_ms: u64) -> Option<Move> {
     let business = timetable.business()?;
+
+    // A calendar's version is the time of its last change.
     let known_version_ms = state.calendar_ms;
     let is_up_to_date = known_version_ms == business.calendar.since_ms;
     if state.life != Life::Pending || is_up_to_date {
@@ -143,7 +147,8 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
         update.moved_from_ms = business.moved_ms(state.moved_from_ms);
     } else if can_affect_next_run(state, change_ms) {
         let latest_due_ms = state.latest_due_ms().unwrap_or(0);
-        let after_ms = change_ms.max(business.created_ms).max(latest_due_ms);
+        let task_created_ms = business.created_ms;
+        let after_ms = change_ms.max(task_created_ms).max(latest_due_ms);
         update.next_due_ms = skip_spent_due_times(timetable, state, timetable.next_after(after_ms));
     }
     Some(update)

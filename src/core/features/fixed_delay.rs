@@ -70,10 +70,10 @@ impl TaskView {
 
 impl<V: View> Batch<'_, V> {
     /// If the latest operation has ended a scheduled run of a fixed-delay task, makes the next run due one delay later.
-    /// A successful run also closes the task's earlier failures.
+    /// A successful run also marks the task's earlier failures as resolved.
     ///
-    /// Manual runs and redrives do not count. They can end while the request for the next due time is in flight, and
-    /// moving that time would repeat its work under another id.
+    /// Manual runs and requested retries do not count. They can end while the request for the next due time is in
+    /// flight, and moving that time would repeat its work under another id.
     pub(crate) fn start_fixed_delay(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let Some(ended) = self.ended_delayed_run(key) else {
             return Ok(());
@@ -84,7 +84,8 @@ impl<V: View> Batch<'_, V> {
 
         let delay_ms = task.definition.schedule.fixed_delay_ms();
         let start_ms = task.definition.bounds.start_ms.unwrap_or(0);
-        let replicas_can_close_failures = self.is_tracking()?;
+        // Resolutions are part of a task's tracking state, which a group keeps only once all its replicas support it.
+        let can_store_resolutions = self.is_tracking()?;
 
         let Some(delay_ms) = delay_ms else { return Ok(()) };
         let Some(state) = self.state_mut(key) else {
@@ -99,8 +100,8 @@ impl<V: View> Batch<'_, V> {
 
         // A success makes up for earlier failures, unless placeholders make each run send a different request.
         let has_placeholders = state.extract.is_template;
-        if ended.verdict == Verdict::Delivered && replicas_can_close_failures && !has_placeholders {
-            close_earlier_failures(state, &ended);
+        if ended.verdict == Verdict::Delivered && can_store_resolutions && !has_placeholders {
+            resolve_earlier_failures(state, &ended);
         }
         Ok(())
     }
@@ -121,7 +122,7 @@ impl<V: View> Batch<'_, V> {
 
 /// Closes the failures whose request `success` has repeated. A failure in doubt may have left half of its work behind,
 /// so it waits for a person.
-fn close_earlier_failures(state: &mut TaskState, success: &Outcome) {
+fn resolve_earlier_failures(state: &mut TaskState, success: &Outcome) {
     let is_repeated = |failed: &mut Outcome| failed.fire.due_ms < success.fire.due_ms && !failed.is_in_doubt();
     let closed: Vec<Outcome> = state.failed.extract_if(.., is_repeated).collect();
 

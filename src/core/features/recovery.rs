@@ -95,40 +95,42 @@ pub fn route_of(namespace: &str, state: &TaskState, url: &str) -> Route {
     Route::new(secondary_index::namespace(namespace), number)
 }
 
-/// Parks the run of a failed attempt, which must not be repeated before `not_before_ms`. Returns `None` if the run has
-/// ended, or if waking it would gain little.
+/// Parks the run whose failed attempt `report` describes. Returns `None` if the run has ended, or if waking it would
+/// gain little.
 ///
 /// A parked run waits out a long backoff, but its leader can wake it once the receiver works again, or send it early as
-/// a *probe* to find that out.
+/// a *probe* to find that out. Neither happens before `not_before_ms`, which reflects a minimum wait such as the
+/// receiver's `Retry-After`.
 ///
 /// `route` groups the runs that go to the same endpoint, and so recover together.
 pub fn park(
-    attempt: &Settle,
+    report: &Settle,
     state: &TaskState,
     policy: &RetryPolicy,
     route: Route,
     not_before_ms: u64,
 ) -> Option<ParkedRun> {
-    let AttemptResult::Retry { at_ms: retry_ms } = attempt.result else {
+    let AttemptResult::Retry { at_ms: retry_ms } = report.result else {
         return None;
     };
-    if retry_ms <= not_before_ms || retry_ms <= attempt.at_ms + UNPARKED_DELAY_MS_MAX {
+    if retry_ms <= not_before_ms || retry_ms <= report.at_ms + UNPARKED_DELAY_MS_MAX {
         return None;
     }
 
     let probe_gap_ms = PROBE_REST_MS.max(policy.age_max_ms / PROBES_PER_RUN_MAX);
+    let run = &report.of;
     Some(ParkedRun {
-        key: attempt.of.key,
-        fire: attempt.of.fire,
+        key: run.key,
+        fire: run.fire,
         route,
-        // The queue that the task's callbacks share with other tasks, which is that of its scheduled runs.
+        // A flow is a set of tasks that share a queue (a lane). The lane of the task's scheduled runs identifies it.
         flow: state.lane(Trigger::Schedule),
-        attempts: attempt.attempt,
-        revision: attempt.of.revision,
+        attempts: report.attempt,
+        revision: run.revision,
         retry_ms,
         not_before_ms,
-        probe_from_ms: not_before_ms.max(attempt.at_ms + probe_gap_ms),
-        was_unavailable: is_unavailable(attempt.reason),
+        probe_from_ms: not_before_ms.max(report.at_ms + probe_gap_ms),
+        was_unavailable: is_unavailable(report.reason),
     })
 }
 

@@ -75,8 +75,8 @@ pub fn check(
         return Err(UndeleteResult::NotSelected);
     }
 
-    let cleared = cleared_state(state);
-    if !is_worth_restoring(definition, state, &cleared) {
+    let removed_by_delete = cleared_state(state);
+    if !is_worth_restoring(definition, state, &removed_by_delete) {
         return Err(UndeleteResult::Finished);
     }
 
@@ -85,7 +85,8 @@ pub fn check(
         return Err(UndeleteResult::DeletedAgain);
     }
 
-    if state.revision != query.revision || is_other_task(definition, state, &cleared.runs) {
+    // The backup's definition must be the one that was deleted.
+    if state.revision != query.revision || was_id_reused(definition, state, &removed_by_delete.runs) {
         return Err(UndeleteResult::Changed);
     }
     Ok(checked)
@@ -120,7 +121,7 @@ fn is_selected(query: &UndeleteQuery, state: &TaskState, deleted_ms: Option<u64>
 
 /// Whether the deleted task's record, `state`, evidently belongs to a different task than `definition`. Equal revisions
 /// prove nothing, because revisions restart once an id has expired.
-fn is_other_task(definition: &Definition, state: &TaskState, cancelled_runs: &[Outcome]) -> bool {
+fn was_id_reused(definition: &Definition, state: &TaskState, cancelled_runs: &[Outcome]) -> bool {
     // A task can never change the unit of its periods, such as from days to weeks.
     if let Some(rule) = &definition.period
         && let Some(ledger) = state.any_ledger()

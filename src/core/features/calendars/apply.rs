@@ -35,6 +35,8 @@ impl<V: View> Batch<'_, V> {
                 // with its calendar first. `Reply::Changed` makes the leader process that write again.
                 return Ok(Reply::Changed);
             }
+            // The calendar is running out of dates: its `valid_until` is near or past, or it lacks a year's holidays.
+            // The alert's text is derived from the calendar, so one path serves both.
             CalendarOp::Warn { seen, tasks, at_ms } | CalendarOp::WarnOfMissingYear { seen, tasks, at_ms } => {
                 if let Some(mut copy) = self.calendar_if_unchanged(*seen)?
                     && copy.warned_ms < *at_ms
@@ -121,14 +123,10 @@ impl<V: View> Batch<'_, V> {
             return Ok(reply);
         };
 
-        // Record the calendar version on which the next due time is based, or 0 for none.
-        state.calendar_ms = match terms.calendar {
-            Some(seen) if state.extract.calendar == Some(seen.id) => seen.since_ms,
-            _ => 0,
-        };
+        record_calendar_version(state, terms.calendar);
 
-        if let Some((initial, at_ms)) = terms.outset.clone() {
-            set_initial_state(state, initial, at_ms);
+        if let Some((initial_state, created_ms)) = terms.outset.clone() {
+            set_initial_state(state, initial_state, created_ms);
         }
         Ok(reply)
     }
@@ -152,4 +150,13 @@ fn set_initial_state(state: &mut TaskState, initial: InitialState, at_ms: u64) {
         .map(|(until_ms, note)| PauseState { at_ms, until_ms, note });
     state.begun = initial.runs.into();
     state.templated.note_success(initial.last_success_ms);
+}
+
+/// Records the calendar version (the time of its last change) on which the task's next due time is based, or 0 if the
+/// task does not use the calendar that the leader has `seen`.
+fn record_calendar_version(state: &mut TaskState, seen: Option<SeenCalendar>) {
+    state.calendar_ms = match seen {
+        Some(seen) if state.extract.calendar == Some(seen.id) => seen.since_ms,
+        _ => 0,
+    };
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxKey, AuxRow};
-use crate::features::runs::{HOUR_MS, HourCounts, RunRow, RunSummary, RunUsage, excerpt, namespace_prefix};
+use crate::features::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSummary, RunUsage, excerpt, namespace_prefix};
 use crate::op::Reply;
 use crate::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
 use crate::reason::Reason;
@@ -23,6 +23,21 @@ fn is_listed(state: &TaskState, outcome: &Outcome) -> bool {
         Verdict::Cancelled => outcome.attempts > 0 || state.is_recurring(),
         Verdict::Failed | Verdict::Skipped => true,
     }
+}
+
+/// Subtracts a removed run from the list's size, and tells readers that the list is incomplete up to that run's end.
+fn record_removed_run(list: &mut ListUsage, key: &AuxKey, row: &RunRow) {
+    list.runs = list.runs.saturating_sub(1);
+    list.bytes = list.bytes.saturating_sub(row.bytes(key));
+    list.truncated_ms = list.truncated_ms.max(row.outcome.at_ms.saturating_add(1));
+}
+
+/// Records that the leader found no remaining run that ended before `before_ms`, so that scans can skip that part of
+/// the list.
+fn mark_empty_before(list: &mut ListUsage, before_ms: u64) {
+    // The leader may have missed the runs added since the previous removal, so scans must still reach those.
+    let oldest_unseen_ms = list.oldest_added_ms.take().unwrap_or(u64::MAX);
+    list.oldest_ms = list.oldest_ms.max(before_ms.min(oldest_unseen_ms));
 }
 
 impl<V: View> Batch<'_, V> {
@@ -122,6 +137,7 @@ impl<V: View> Batch<'_, V> {
     fn remove_runs(&mut self, removal: &RemoveRuns) -> Result<Reply, V::Error> {
         let usage = self.row::<RunUsage>(&RunUsage::key_of(&removal.namespace, self.group_key()))?;
         let list = usage.map(|usage| usage.lists[removal.verdict as usize]);
+        // The number of removals so far serves as the list's version.
         let Some(mut list) = list.filter(|list| list.removals == removal.removals) else {
             return Ok(Reply::Changed);
         };
@@ -131,33 +147,27 @@ impl<V: View> Batch<'_, V> {
         for key in removal.keys.iter().filter(is_of_list) {
             let Some(row) = self.row::<RunRow>(key)? else { continue };
             self.remove_row(key.clone())?;
-
-            list.runs = list.runs.saturating_sub(1);
-            list.bytes = list.bytes.saturating_sub(row.bytes(key));
-
-            // Tell readers that the list is incomplete before this time.
-            list.truncated_ms = list.truncated_ms.max(row.outcome.at_ms.saturating_add(1));
+            record_removed_run(&mut list, key, &row);
         }
 
-        // Later scans stop at `oldest_ms`. The leader may have missed recently added runs, so that bound must not pass
-        // them.
-        let unseen_ms = list.oldest_added_ms.take().unwrap_or(u64::MAX);
-        list.oldest_ms = list.oldest_ms.max(removal.before_ms.min(unseen_ms));
+        mark_empty_before(&mut list, removal.before_ms);
         list.removals += 1;
 
         self.edit_usage(&removal.namespace, |usage| usage.lists[removal.verdict as usize] = list)?;
         Ok(Reply::Done)
     }
 
-    /// Removes the hourly counts of a namespace that the leader has chosen.
+    /// Removes old statistics of a namespace: the rows in `removal.keys`, each of which counts the run outcomes of one
+    /// hour.
     fn remove_counts(&mut self, removal: &RemoveCounts) -> Result<Reply, V::Error> {
-        // Write the batch's pending counts first, so that they cannot bring a removed row back.
+        // Flush the counts that this batch holds in memory first, so that they cannot bring a removed row back.
         self.close_counts();
 
         let prefix = namespace_prefix(&removal.namespace);
         let mut deleted_rows = 0;
         for key in &removal.keys {
-            let is_of_namespace = key.kind == HourCounts::KIND && key.order.starts_with(&prefix);
+            let sort_key = &key.order;
+            let is_of_namespace = key.kind == HourCounts::KIND && sort_key.starts_with(&prefix);
             if is_of_namespace && self.remove_row(key.clone())? {
                 deleted_rows += 1;
             }

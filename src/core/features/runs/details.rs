@@ -44,44 +44,55 @@ impl<V: View> Batch<'_, V> {
         captured: Option<&Captured>,
     ) -> Result<Reply, V::Error> {
         let reply = self.settle(report)?;
-        if reply == Reply::Stale {
-            return Ok(reply);
+        if reply != Reply::Stale {
+            let has_changed_run = reply == Reply::Done;
+            self.store_response(report, captured, has_changed_run)?;
         }
+        Ok(reply)
+    }
 
-        let key = report.of.key;
-        let Some(state) = self.state_mut(key) else {
-            return Ok(reply);
+    /// Stores the `captured` response to the attempt in `report`, which has just been applied.
+    ///
+    /// A task's state has a short record of each recent attempt. The response goes into a separate row, the attempt's
+    /// *detail*, and `state.details` lists the attempts that have one.
+    fn store_response(
+        &mut self,
+        report: &Settle,
+        captured: Option<&Captured>,
+        has_changed_run: bool,
+    ) -> Result<(), V::Error> {
+        let run = &report.of;
+        let Some(state) = self.state_mut(run.key) else {
+            return Ok(());
         };
         if captured.is_none() && state.details.is_empty() {
-            return Ok(reply);
+            return Ok(());
         }
 
         let attempt = AttemptKey {
-            fire: report.of.fire,
+            fire: run.fire,
             number: report.attempt,
         };
         let is_same_attempt = |record: &AttemptRecord| record.fire == attempt.fire && record.number == attempt.number;
-
-        // The response is worth storing if the report has taken effect (`Done`) or has added an attempt record. A run
-        // that was cancelled in flight gets only the record, and a repeated report that ends a job has only the effect.
         let last_record = state.attempts.last();
         let is_recorded = last_record.is_some_and(|record| is_same_attempt(record) && record.at_ms == report.at_ms);
 
-        // One due time can run twice if the task got a new schedule that also contains it. The earlier run's details
+        // One due time can run twice if the task got a new schedule that also contains it. The earlier run's detail
         // must then be replaced.
         let is_second_run = is_recorded && state.attempts.iter().rev().skip(1).any(is_same_attempt);
         if is_second_run && state.details.contains(&attempt) {
             let started_ms = report.at_ms.saturating_sub(report.took_ms.unwrap_or(0));
-            self.edit_detail(key, attempt, |detail| {
+            return self.edit_detail(run.key, attempt, |detail| {
                 detail.captured = captured.cloned();
-                detail.report.take_if(|old| old.at_ms < started_ms);
-                detail.late_report.take_if(|old| old.at_ms < started_ms);
-            })?;
-        } else if captured.is_some() && (is_recorded || reply == Reply::Done) {
-            self.edit_detail(key, attempt, |detail| detail.captured = captured.cloned())?;
+                drop_job_reports_before(detail, started_ms);
+            });
         }
 
-        Ok(reply)
+        // A report that has left no trace, such as a duplicate, must not overwrite the stored response.
+        if captured.is_some() && (is_recorded || has_changed_run) {
+            self.edit_detail(run.key, attempt, |detail| detail.captured = captured.cloned())?;
+        }
+        Ok(())
     }
 
     /// Creates or edits an attempt's detail, evicting old details if there are too many. The caller must
@@ -115,17 +126,18 @@ impl<V: View> Batch<'_, V> {
     ///
     /// The task must have at least one stored detail.
     fn evict_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        // This marker row is written once every replica is newer than release 0.4.0.
-        let keeps_causes = self.row::<CausesKept>(&CausesKept::row(self.group_key()))?.is_some();
+        // Replicas must evict the same details, and release 0.4.0 always evicts the oldest. The marker row `CausesKept`
+        // is written once every replica is newer.
+        let all_replicas_keep_failure_causes = self.row::<CausesKept>(&CausesKept::row(self.group_key()))?.is_some();
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
 
-        // Until every replica keeps causes, all must evict the oldest detail, as release 0.4.0 does.
-        let evicted = if keeps_causes {
+        let evicted = if all_replicas_keep_failure_causes {
             state.surplus_details()
         } else {
-            vec![state.details[0]]
+            let oldest_attempt = state.details[0];
+            vec![oldest_attempt]
         };
         state.details.retain(|kept| !evicted.contains(kept));
 
@@ -224,6 +236,11 @@ impl<V: View> Batch<'_, V> {
         }
         Ok(())
     }
+}
+
+fn drop_job_reports_before(detail: &mut AttemptDetail, before_ms: u64) {
+    detail.report.take_if(|old| old.at_ms < before_ms);
+    detail.late_report.take_if(|old| old.at_ms < before_ms);
 }
 
 #[cfg(test)]
