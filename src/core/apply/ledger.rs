@@ -3,7 +3,7 @@
 
 use crate::apply::failures::cancel_runs;
 use crate::apply::fire::finish_if_done;
-use crate::apply::write::{answered as remember_request, is_done as is_repeated_request};
+use crate::apply::write::{answered, is_done};
 use crate::apply::{Batch, TaskChange, View};
 use crate::op::ledger::{Action, LedgerOp};
 use crate::op::{Reply, Stamp};
@@ -20,7 +20,7 @@ impl<V: View> Batch<'_, V> {
         // An operation without a task only marks the group as upgraded, which the caller has done.
         let Some(key) = op.key else { return Ok(Reply::Done) };
         let state = self.load_state(key)?;
-        if state.is_some_and(|state| is_repeated_request(state, op.stamp)) {
+        if state.is_some_and(|state| is_done(state, op.stamp)) {
             return Ok(Reply::Changed);
         }
 
@@ -43,7 +43,7 @@ impl<V: View> Batch<'_, V> {
         }
 
         if let Some(state) = self.state_mut(key) {
-            remember_request(state, op.stamp);
+            answered(state, op.stamp);
         }
         Ok(Reply::Done)
     }

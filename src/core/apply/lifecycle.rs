@@ -2,7 +2,7 @@
 //! `after` countdown. These wrap the basic operations in `write.rs`.
 
 use crate::apply::schedule::refresh_preconditions;
-use crate::apply::write::{answered as remember_request, hold as queue_run, is_done as is_repeated_request};
+use crate::apply::write::{answered, hold, is_done};
 use crate::apply::{Batch, View};
 use crate::op::{Delete, LifecycleOp, Rearm, Replace, Reply, Seen, Stamp, Start};
 use crate::task::lifecycle::{Deletion, Restarts};
@@ -83,8 +83,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         };
 
-        if !is_repeated_request(state, request) {
-            remember_request(state, request);
+        if !is_done(state, request) {
+            answered(state, request);
         }
         Ok(Reply::Done)
     }
@@ -175,7 +175,7 @@ impl<V: View> Batch<'_, V> {
         else {
             return Ok(Reply::Changed);
         };
-        if is_repeated_request(state, stamp) {
+        if is_done(state, stamp) {
             return Ok(Reply::Done);
         }
 
@@ -193,7 +193,7 @@ impl<V: View> Batch<'_, V> {
         state.next_due_ms = Some(series.due_ms);
         state.lifecycle.set_series(Some(series));
 
-        remember_request(state, stamp);
+        answered(state, stamp);
 
         if old_due_ms != series.due_ms {
             record_moved_due_time(state, old_due_ms);
@@ -231,7 +231,7 @@ impl<V: View> Batch<'_, V> {
 
             // Take the old due time off the schedule, so that the edit does not cancel its run.
             match state.next_due_ms.take() {
-                Some(old_due_ms) if rearm.keeps_due => queue_run(state, old_due_ms, edit.stamp.at_ms, tally),
+                Some(old_due_ms) if rearm.keeps_due => hold(state, old_due_ms, edit.stamp.at_ms, tally),
                 Some(old_due_ms) if old_due_ms != due_ms => moved_from_ms = Some(old_due_ms),
                 _ => {}
             }
@@ -276,5 +276,5 @@ fn inherit_from_deleted(state: &mut TaskState, old: TaskState, create_request: S
 
     // Take over the list of answered requests, and add the one that has created this task.
     state.answered = old.answered;
-    remember_request(state, create_request);
+    answered(state, create_request);
 }

@@ -3,7 +3,7 @@
 
 use crate::apply::failures::cancel_runs;
 use crate::apply::fire::{cancel, keep_failed, skip};
-use crate::apply::write::{hold as queue_run, pass as try_skip_paused_due_times};
+use crate::apply::write::{hold, pass};
 use crate::apply::{Batch, Tally, View};
 use crate::op::tracking::{NextDue, ScheduleChange};
 use crate::op::{Replace, Reply, Seen, Touch};
@@ -60,7 +60,7 @@ impl<V: View> Batch<'_, V> {
         }
 
         // Skip the due times that have passed during a pause, provided that the leader's count of them still fits.
-        if !try_skip_paused_due_times(state, replace.passed, at_ms, tally) {
+        if !pass(state, replace.passed, at_ms, tally) {
             return Ok(Reply::Changed);
         }
 
@@ -105,7 +105,7 @@ fn keep_or_end_old_due_time(state: &mut TaskState, decision: NextDue, at_ms: u64
     match decision {
         NextDue::Keep { .. } => state.next_due_ms = Some(due_ms),
         NextDue::Cancel => {
-            // Count the due time among those that the task has behind it. `queue_run` and `skip` do that themselves.
+            // Count the due time among those that the task has behind it. `hold` and `skip` do that themselves.
             state.dues_past += 1;
 
             let keep_other_runs = |_: &LiveFire| true;
@@ -119,7 +119,7 @@ fn keep_or_end_old_due_time(state: &mut TaskState, decision: NextDue, at_ms: u64
                 state.tracking.edit(|tracked| tracked.spent_due_times.push(original_ms));
             }
 
-            queue_run(state, due_ms, at_ms, tally);
+            hold(state, due_ms, at_ms, tally);
             skip(state, missed_from_ms, missed, Reason::Misfire, at_ms, tally);
         }
         NextDue::DropSilently => {}

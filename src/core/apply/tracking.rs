@@ -5,7 +5,7 @@
 //! first operation that 0.2.0 cannot read, which is proposed only when no 0.2.0 node is left.
 
 use crate::apply::spent::{ScheduleSnapshot, track_schedule};
-use crate::apply::write::{answered as remember_request, is_done as is_repeated_request};
+use crate::apply::write::{answered, is_done};
 use crate::apply::{Batch, View};
 use crate::auxiliary::Freeze;
 use crate::auxiliary::{AuxKey, AuxRow, CausesKept, GroupTracking, LedgersKept};
@@ -213,14 +213,13 @@ impl<V: View> Batch<'_, V> {
     }
 
     fn resolve_by_person(&mut self, key: TaskKey, run: RunRef, note: &str, stamp: Stamp) -> Result<Reply, V::Error> {
-        let is_open = |state: &&mut TaskState| {
-            !is_repeated_request(state, stamp) && state.failed.iter().any(|failed| failed.run() == run)
-        };
+        let is_open =
+            |state: &&mut TaskState| !is_done(state, stamp) && state.failed.iter().any(|failed| failed.run() == run);
         let Some(state) = self.load_state(key)?.filter(is_open) else {
             return Ok(Reply::Changed);
         };
         state.resolve(run, ResolvedBy::Person, stamp.at_ms, note);
-        remember_request(state, stamp);
+        answered(state, stamp);
         Ok(Reply::Done)
     }
 
