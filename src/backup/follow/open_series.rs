@@ -40,8 +40,7 @@ impl OpenSeries {
         let name = log_name(self.log_file_count + 1);
         let file = Bytes::from(self.location.encrypt(plaintext)?);
 
-        // `put_new` never overwrites. It succeeds if an identical file exists, as after a write whose response was
-        // lost.
+        // `put_new` succeeds if an identical file exists, as after a write whose response was lost.
         while let Err(error) = self.location.put_new(&name, &file).await {
             if let Ok(Some(existing)) = self.location.read(&name).await
                 && existing != file

@@ -197,7 +197,7 @@ impl Loader<'_> {
             return Err(CliError::new(Exit::NotFound, text).into());
         }
 
-        // Only the base snapshot of a series records its end time, which is where replaying its log begins.
+        // Only the base snapshot of a series records its end time.
         let is_series = manifest.details.ended_ms.is_some();
         if is_series {
             let history = [BackupSeries::inspect(self.root.clone(), &self.keys.all).await?];
@@ -395,7 +395,7 @@ impl Source {
 
         let mut previous_checksum = ChainLink::default();
         let mut applied_files = 0;
-        // The log begins where the base snapshot ended.
+        // The end of the base snapshot is the earliest time that can be restored.
         let mut reached_ms = self.manifest.details.ended_ms.unwrap_or(0);
         let mut stop = ReplayStop::EndOfLog { last_file: file_count };
 
