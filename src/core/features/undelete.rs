@@ -122,7 +122,7 @@ fn is_selected(query: &UndeleteQuery, state: &TaskState, deleted_ms: Option<u64>
 /// Whether the deleted task's record, `state`, evidently belongs to a different task than `definition`. Equal revisions
 /// prove nothing, because revisions restart once an id has expired.
 fn was_id_reused(definition: &Definition, state: &TaskState, cancelled_runs: &[Outcome]) -> bool {
-    // A task can never change the unit of its periods, such as from days to weeks.
+    // The ledger of a task with `period` always has the same unit as that `period`, such as days or weeks.
     if let Some(rule) = &definition.period
         && let Some(ledger) = state.any_ledger()
         && rule.unit != ledger.unit
