@@ -163,8 +163,7 @@ impl ApiResource for Rule {
                 return Err(malformed("`when.cluster` needs a token for all namespaces"));
             }
             // A rule for all failures in the namespace `default` also covers the cluster, unless it is marked `OfTeam`.
-            // That mark needs `Feature::Incidents` on every node. Until then, no rule gets the cluster's incidents
-            // anyway.
+            // That mark needs `Feature::Incidents` on every node. A rule written before then is stored without it.
             if rule.covers_cluster(request.editor.namespace.as_str()) && request.api.tasks.supports(Feature::Incidents)
             {
                 rule.set_option(RuleOption::OfTeam, true);

@@ -297,7 +297,7 @@ async fn estimate_burst(
         Purpose::Forecast => FORECAST_ROWS_MAX,
         Purpose::ResponseToWrite => NOTE_ROWS_MAX,
     };
-    // A write must respond quickly, so its search gives up on bursts that take less than a second to send.
+    // A write must respond quickly, so its search may miss bursts that take less than a second to send.
     let only_slow = matches!(purpose, Purpose::ResponseToWrite);
 
     // A read error is ignored here, because a storage fault stops the node anyway.
