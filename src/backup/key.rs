@@ -8,7 +8,7 @@ use ring::rand::{SystemRandom, generate};
 
 use crate::error::{BackupError, FailureKind, usage};
 use xcron_core::backup::file::checksum;
-use xcron_runtime::secret::{PEM_REFUSAL, derive, has_public_key as has_guessable_line, key_lines, read_key_file};
+use xcron_runtime::secret::{PEM_REFUSAL, derive, has_public_key, key_lines, read_key_file};
 
 #[derive(Clone)]
 pub struct BackupKey {
@@ -97,7 +97,7 @@ pub fn pem_refusal() -> anyhow::Error {
 fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
     let name = path.display();
     let (text, _) = read_key_file(path).with_context(|| format!("cannot read {name}"))?;
-    let is_pem_or_ssh_file = has_guessable_line(&text);
+    let is_pem_or_ssh_file = has_public_key(&text);
 
     let without_bom = text.trim_start_matches('\u{feff}');
     let lines = match key_lines(without_bom) {
@@ -111,7 +111,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
     for line in lines {
         // A PEM file may have a description above its BEGIN line. Generated keys contain no spaces.
         let is_description = is_pem_or_ssh_file && line.contains(' ');
-        let is_guessable = has_guessable_line(line) || is_description;
+        let is_guessable = has_public_key(line) || is_description;
         keys.push(BackupKey::of(line, is_guessable));
     }
     Ok(keys)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::peer::BoxFuture;
 use crate::raft::Group;
-use crate::router::alerts::alert_rows as all_rows_with_prefix;
+use crate::router::alerts::alert_rows;
 use crate::router::call::Router;
 use crate::router::refusal::Refusal;
 use crate::router::replica::{Replicas, unless_frozen};
@@ -337,7 +337,7 @@ impl Replicas {
     async fn close_expired(&self, group: &Group, namespace: &str) -> Result<u64, Refusal> {
         unless_frozen(group)?;
         let mut total = 0;
-        for (row, expired) in all_rows_with_prefix::<ExpiredFailures>(group.store(), namespace.as_bytes()).await? {
+        for (row, expired) in alert_rows::<ExpiredFailures>(group.store(), namespace.as_bytes()).await? {
             // The scan is by prefix, so it also finds namespaces with longer names.
             if row.order == namespace.as_bytes() {
                 self.propose(group, &Op::Alert(Box::new(AlertOp::ResolveExpired(row, expired.count))))
@@ -356,7 +356,7 @@ async fn add_expired_failures(
     summary: &mut WorkSummary,
 ) -> Result<(), StoreError> {
     let prefix = only_namespace.unwrap_or_default().as_bytes();
-    for (row, expired) in all_rows_with_prefix::<ExpiredFailures>(store, prefix).await? {
+    for (row, expired) in alert_rows::<ExpiredFailures>(store, prefix).await? {
         let mut finding = HealthFinding::new(FindingKind::ExpiredFailures, str::from_utf8(&row.order).ok(), "");
         finding.count = expired.count;
         summary.add(finding);

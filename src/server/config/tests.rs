@@ -72,7 +72,11 @@ fn the_page_of_settings_is_current() {
             None => format!("{} to {}", number.range.start(), number.range.end()),
         });
         let help = argument.get_help().expect("each setting says what it is");
-        format!("| `{key}` | `{}` | {range} | {help} |\n", defaults[key])
+        let default = match key {
+            "fire.prepared_bytes" | "store.cache_bytes" => "computed".to_owned(),
+            _ => format!("`{}`", defaults[key]),
+        };
+        format!("| `{key}` | {default} | {range} | {help} |\n")
     };
     let command = Config::augment_args(Command::new("xcron"));
     let rows: String = command.get_arguments().map(row).collect();

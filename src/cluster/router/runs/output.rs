@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::router::alerts::alert_rows as all_rows_with_prefix;
+use crate::router::alerts::alert_rows;
 use crate::router::replica::Replicas;
 use crate::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
@@ -55,7 +55,7 @@ async fn keep(group: LedGroup, share: u64) -> Result<Infallible, StoreError> {
 async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
     let store = group.store();
     let all_namespaces = &[];
-    let usage_by_namespace = all_rows_with_prefix::<OutputUsage>(store, all_namespaces).await?;
+    let usage_by_namespace = alert_rows::<OutputUsage>(store, all_namespaces).await?;
     for (usage_key, OutputUsage(bytes)) in usage_by_namespace {
         // The keys of a namespace's output rows all begin with the sort key of its usage row.
         let namespace_prefix = &usage_key.order;
