@@ -67,7 +67,7 @@ class Cluster(ExitStack):
         self.log = self.folder / "log"
         self.nodes: list[Process] = []
         self.token: str | None = None
-        # A command that runs each node, such as a profiler.
+        # A command that runs the first node, such as a profiler.
         self.wrapper: list[str] = []
 
         self.ports = free_ports(NODES_MAX) if on_localhost else []
@@ -116,7 +116,8 @@ class Cluster(ExitStack):
     def serve(self, data: str, *flags: str, **variables: str) -> Process:
         """Starts the next node with exactly these flags, and does not wait for it."""
         api = self.apis[len(self.nodes)]
-        node = self.spawn([*self.wrapper, self.program, "serve", "--data", data, "--listen", api, *flags], **variables)
+        wrapper = [] if self.nodes else self.wrapper
+        node = self.spawn([*wrapper, self.program, "serve", "--data", data, "--listen", api, *flags], **variables)
         self.nodes.append(node)
         return node
 

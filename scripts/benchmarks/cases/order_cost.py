@@ -1,6 +1,7 @@
 """The cost of each step in an order's life, in instructions and in CPU time."""
 
 import asyncio
+import itertools
 import json
 import os
 import re
@@ -13,11 +14,14 @@ from typing import Any
 from benchmarks.node import read_message, start_receiver
 from benchmarks.trial import Figures, Trial, call, until
 
-CONNECTIONS = 64
+IN_FLIGHT = 64
+# With more, a node under valgrind handles heartbeats too late, and loses its leaderships.
+COUNTED_CLUSTER_IN_FLIGHT = 8
 COUNTED_ORDERS = 1_280
 TIMED_ORDERS = 20_000
 STARTUP_SECS = 30
 IDLE_SECS = 10
+RETENTION_SECS = 25
 UNPAID = {"after": "30m"}
 
 # Cachegrind would be faster, but only callgrind can be asked for its count while the program runs.
@@ -28,12 +32,12 @@ def request(method: str, path: str, body: str = "") -> bytes:
     return f"{method} {path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode()
 
 
-def creates(prefix: str, count: int, schedule: dict[str, str], url: str) -> list[bytes]:
+def creates(prefix: str, count: int, schedule: dict[str, str], url: str, **fields: str) -> list[bytes]:
     requests = []
     for number in range(count):
         callback: dict[str, Any] = {"url": url, "sign_with": "shop", "body": {"order": number}}
         task = {"id": f"{prefix}-{number}", "labels": {"kind": "order"}, "schedule": schedule, "callback": callback}
-        requests.append(request("POST", "/v1/tasks", json.dumps(task)))
+        requests.append(request("POST", "/v1/tasks", json.dumps(task | fields)))
     return requests
 
 
@@ -41,12 +45,12 @@ def deletes(prefix: str, count: int) -> list[bytes]:
     return [request("DELETE", f"/v1/tasks/{prefix}-{number}") for number in range(count)]
 
 
-async def send_in_turn(api: str, requests: Iterator[bytes]) -> None:
-    """Sends requests over one connection. Repeats after a 5xx, because a node under valgrind can miss its deadlines."""
-    host, port = api.split(":")
-    reader, writer = await asyncio.open_connection(host, port)
+async def send_in_turn(apis: list[str], requests: Iterator[bytes]) -> None:
+    """Sends one request at a time, to each node in turn. Repeats after a 5xx, because a node under valgrind can miss its deadlines."""
+    addresses = [api.split(":") for api in apis]
+    connections = [await asyncio.open_connection(host, port) for host, port in addresses]
 
-    for message in requests:
+    for message, (reader, writer) in zip(requests, itertools.cycle(connections), strict=False):
         for _ in range(20):
             writer.write(message)
             status_line, _headers, body = await read_message(reader)
@@ -55,18 +59,24 @@ async def send_in_turn(api: str, requests: Iterator[bytes]) -> None:
         if int(status_line[1]) >= 300:
             raise SystemExit(f"a request failed: {body!r}")
 
-    writer.close()
+    for _, writer in connections:
+        writer.close()
 
 
 async def send(trial: Trial, requests: list[bytes]) -> None:
     """Spreads the requests over all nodes."""
     unsent = iter(requests)
-    apis = (trial.apis[number % len(trial.nodes)] for number in range(CONNECTIONS))
-    await asyncio.gather(*(send_in_turn(api, unsent) for api in apis))
+    apis = trial.apis[: len(trial.nodes)]
+    is_counted_cluster = bool(trial.wrapper) and len(apis) > 1
+    in_flight = COUNTED_CLUSTER_IN_FLIGHT if is_counted_cluster else IN_FLIGHT
+    await asyncio.gather(*(send_in_turn(apis, unsent) for _ in range(in_flight)))
 
 
 class InstructionCounter:
-    """Reads the counts of nodes that run under callgrind."""
+    """Reads the counts of the first node, which stands for each of the others.
+
+    Only that node runs under callgrind, because three such nodes on two cores are too slow to keep their leaders.
+    """
 
     def __init__(self, trial: Trial) -> None:
         self.trial = trial
@@ -75,16 +85,16 @@ class InstructionCounter:
         self.idle_per_sec = 0.0
 
     def dump(self) -> tuple[int, float]:
-        """Returns the instructions of all nodes, and the seconds, since the previous dump."""
+        """Returns the node's instructions, and the seconds, since the previous dump."""
         self.dumps += 1
-        total = 0
-        for node in self.trial.nodes:
-            self.trial.run(f"callgrind_control --dump {node.pid}")
-            profile = self.trial.folder / f"count.{node.pid}.{self.dumps}"
-            total += int(re.findall(r"^totals: (\d+)", profile.read_text(), re.MULTILINE)[0])
-            if self.trial.arguments.profiles:
-                os.makedirs(self.trial.arguments.profiles, exist_ok=True)
-                shutil.copy(profile, self.trial.arguments.profiles)
+        pid = self.trial.nodes[0].pid
+        self.trial.run(f"callgrind_control --dump {pid}")
+        profile = self.trial.folder / f"count.{pid}.{self.dumps}"
+        total = int(re.findall(r"^totals: (\d+)", profile.read_text(), re.MULTILINE)[0])
+
+        if self.trial.arguments.profiles:
+            os.makedirs(self.trial.arguments.profiles, exist_ok=True)
+            shutil.copy(profile, self.trial.arguments.profiles)
 
         began = self.dumped_at
         self.dumped_at = time.monotonic()
@@ -97,9 +107,9 @@ class InstructionCounter:
         self.idle_per_sec = total / secs
 
     def per_order(self) -> float:
-        """Returns the instructions for each order since the previous dump, without those that idle nodes spend anyway."""
+        """Returns the cluster's instructions for each order since the previous dump, without those that idle nodes spend anyway."""
         total, secs = self.dump()
-        return (total - secs * self.idle_per_sec) / COUNTED_ORDERS
+        return (total - secs * self.idle_per_sec) * len(self.trial.nodes) / COUNTED_ORDERS
 
 
 def elections(trial: Trial) -> list[bytes]:
@@ -108,15 +118,24 @@ def elections(trial: Trial) -> list[bytes]:
     return re.findall(rb"^xcron_\w*elections_total (\d+)", pages, re.MULTILINE)
 
 
+async def warm_up(trial: Trial) -> None:
+    """Takes some orders through every step, because valgrind stalls a node while it translates code for its first use."""
+    url = await start_receiver(200, lambda _headers, _body: None)
+    await send(trial, creates("warm", COUNTED_ORDERS // 4, UNPAID, url))
+    await send(trial, deletes("warm", 30))
+    await send(trial, creates("warm-run", 30, {"after": "1s"}, url, retention="1s"))
+
+
 async def count_instructions(trial: Trial) -> Figures:
     delivered: set[bytes] = set()
     url = await start_receiver(200, lambda _, body: delivered.add(body))
-    await send(trial, creates("warm", COUNTED_ORDERS // 4, UNPAID, url))
+    counter = InstructionCounter(trial)
+    await warm_up(trial)
+    counter.dump()
 
     # New leaders check the due times of all groups, which must count neither as idle work nor as an order's.
     await asyncio.sleep(STARTUP_SECS)
     elections_before = elections(trial)
-    counter = InstructionCounter(trial)
     counter.measure_idle()
 
     # Each pause lets the followers apply the entries that they have collected.
@@ -131,21 +150,31 @@ async def count_instructions(trial: Trial) -> Figures:
     delete = counter.per_order()
 
     # A node prepares runs before they are due, so the count of a run starts with its create.
-    due = datetime.fromtimestamp(int(time.time() + create_secs * 2 + 5), UTC)
-    await send(trial, creates("unpaid", COUNTED_ORDERS, {"at": due.isoformat()}, url))
+    lead_secs = int(create_secs * 2 + 5)
+    due = datetime.fromtimestamp(int(time.time()) + lead_secs, UTC)
+    # A burst would cost a cluster's counted node its leaderships, so there the runs come due at the pace of their creates.
+    schedule = {"at": due.isoformat()} if len(trial.nodes) == 1 else {"after": f"{lead_secs}s"}
+    await send(trial, creates("unpaid", COUNTED_ORDERS, schedule, url, retention=f"{RETENTION_SECS}s"))
     await asyncio.to_thread(until, lambda: len(delivered) == COUNTED_ORDERS)
     await asyncio.sleep(6)
-    figures = {"create": create, "delete": delete, "run": counter.per_order() - create}
+    run = counter.per_order() - create
+    if time.time() > due.timestamp() + RETENTION_SECS:
+        raise SystemExit("the counts are invalid: the removals began before the runs were counted")
+
+    await asyncio.sleep(RETENTION_SECS)
+    figures = {"create": create, "delete": delete, "run": run, "removal": counter.per_order()}
+    if json.loads(call(trial.apis[0], "/v1/tasks?id_prefix=unpaid"))["tasks"]:
+        raise SystemExit("the counts are invalid: some orders were not removed in time")
 
     if elections(trial) != elections_before:
-        raise SystemExit("the counts are invalid: the nodes were too slow under valgrind to keep their leaders")
+        raise SystemExit(f"the counts are invalid, because leaders changed:\n{trial.log.read_text()[-3_000:]}")
     if min(figures.values()) <= 0:
         raise SystemExit("the counts are invalid: the nodes did more work while idle than under load")
     return figures
 
 
 def instructions(trial: Trial) -> Figures:
-    """Counts the instructions of --nodes for a create, a delete and a signed run. Needs valgrind."""
+    """Counts the instructions of --nodes for a create, a delete, a signed run and a removal after retention. Needs valgrind."""
     trial.wrapper = CALLGRIND
     trial.found(trial.arguments.nodes)
     return asyncio.run(count_instructions(trial))

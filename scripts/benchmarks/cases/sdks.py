@@ -40,7 +40,7 @@ def sources(program: str) -> Path:
 @functools.cache
 def typescript_package(program: str) -> Path:
     package, compiler = sources(program) / "typescript", TOOLS / "bench/node_modules/.bin/tsc"
-    if not compiler.exists():
+    if not all((TOOLS / "bench/node_modules" / name.split("@")[0]).exists() for name in NPM_PACKAGES):
         install = ["npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--no-fund", *NPM_PACKAGES]
         subprocess.run(install, cwd=TOOLS / "bench", stdout=sys.stderr, check=True)
     subprocess.run([compiler, "--noCheck", "--declaration", "false", "--types", "null"], cwd=package, check=True)
