@@ -126,11 +126,11 @@ impl<'t> Dates<'t> {
             Some(end) if self.end_at_ms.is_none_or(|end_ms| end_ms <= now_ms) => end,
             _ => 0,
         };
-        (ledger.next..end).filter(|index| self.awaits_first_run(ledger, *index))
+        (ledger.next..end).filter(|index| self.needs_first_run(ledger, *index))
     }
 
     /// Whether the period `index` needs a run, and has not been opened yet.
-    pub(super) fn awaits_first_run(&self, ledger: &PeriodLedger, index: u32) -> bool {
+    pub(super) fn needs_first_run(&self, ledger: &PeriodLedger, index: u32) -> bool {
         ledger.mark(index) == Mark::Unopened && self.must_process(ledger, index)
     }
 
@@ -292,7 +292,7 @@ impl<'t> Dates<'t> {
         } else {
             0..0
         };
-        passed.filter(|index| self.awaits_first_run(ledger, *index))
+        passed.filter(|index| self.needs_first_run(ledger, *index))
     }
 
     /// Computes the periods that become due with the due time `due_ms`. At most `runs_max` of them get a run, and older

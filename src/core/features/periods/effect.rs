@@ -81,7 +81,7 @@ fn list_periods_left_behind(ledger: &PeriodLedger, effect: &mut LedgerEffect) {
 /// The label of the first period that still needs a run.
 fn next_to_open(dates: &Dates<'_>, ledger: &PeriodLedger) -> String {
     let mut candidates = ledger.next..ledger.recorded_indexes().end + PERIODS_SEARCHED;
-    let next = candidates.find(|index| dates.awaits_first_run(ledger, *index));
+    let next = candidates.find(|index| dates.needs_first_run(ledger, *index));
     ledger.unit.label(next.unwrap_or(ledger.next))
 }
 

@@ -165,7 +165,7 @@ fn periods_without_run(
     let jitter_ms = state.delay_ms;
 
     // The range also includes days off, and periods that a client has run or resolved early.
-    for index in past_due_range.filter(|index| dates.awaits_first_run(ledger, *index)) {
+    for index in past_due_range.filter(|index| dates.needs_first_run(ledger, *index)) {
         let due_ms = due_times.of_period_without_run(dates, index, new_task_first_due_ms);
         // A run that looks back at a period must wait until that period is over.
         let not_before_ms = if dates.rule.periods_back == 0 {

@@ -23,7 +23,7 @@ pub(super) fn review_reactivation(dates: &Dates<'_>, ledger: &mut PeriodLedger, 
 
     // The periods before the new definition's `period.first` count as resolved.
     for index in metadata.skipped_periods {
-        if dates.awaits_first_run(ledger, index) {
+        if dates.needs_first_run(ledger, index) {
             ledger.set(index, Mark::Resolved);
             review.skipped.push(index);
         }
