@@ -221,6 +221,7 @@ impl<V: View> Batch<'_, V> {
     /// Removes the record of a task whose retention has passed.
     pub(crate) fn expire(&mut self, key: TaskKey, at_ms: u64) -> Result<Reply, V::Error> {
         self.count_expiring_failures(key, at_ms)?;
+        self.drop_expiring_details(key, at_ms)?;
         if self.keep_expiring_task_for_ledger(key, at_ms)? {
             return Ok(Reply::Done);
         }

@@ -126,9 +126,8 @@ impl<V: View> Batch<'_, V> {
     ///
     /// The task must have at least one stored detail.
     fn evict_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        // Replicas must evict the same details, and release 0.4.0 always evicts the oldest. The marker row `CausesKept`
-        // is written once every replica is newer.
-        let all_replicas_keep_failure_causes = self.row::<CausesKept>(&CausesKept::row(self.group_key()))?.is_some();
+        // Replicas must evict the same details, and release 0.4.0 always evicts the oldest.
+        let all_replicas_keep_failure_causes = self.replicas_are_newer_than_0_4()?;
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
@@ -167,6 +166,27 @@ impl<V: View> Batch<'_, V> {
             self.set_detail(key, attempt, None)?;
         }
         Ok(())
+    }
+
+    /// Removes the stored responses and reports of a task that expires by `at_ms`, and frees their share of the quota.
+    ///
+    /// Release 0.4.0 removes them with the task but keeps counting their bytes. Replicas must write the same rows, so
+    /// this does nothing until all of them are newer.
+    pub(crate) fn drop_expiring_details(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
+        let Some(state) = self.load_state(key)? else {
+            return Ok(());
+        };
+
+        let is_expiring = state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
+        if is_expiring && !state.details.is_empty() && self.replicas_are_newer_than_0_4()? {
+            self.drop_details(key)?;
+        }
+        Ok(())
+    }
+
+    fn replicas_are_newer_than_0_4(&mut self) -> Result<bool, V::Error> {
+        let marker = self.row::<CausesKept>(&CausesKept::row(self.group_key()))?;
+        Ok(marker.is_some())
     }
 
     /// Removes the stored responses and reports of `attempts`.

@@ -2,6 +2,7 @@
 
 use crate::apply::testing::MemoryGroup;
 use crate::auxiliary::AuxRow;
+use crate::features::runs::output::{KeptOutput, OutputUsage};
 use crate::features::runs::testing;
 use crate::op::tracking::TrackingOp;
 use crate::op::{AttemptResult, Create, Delete, FireRef, Op, Replace, Reply, Settle, Skipped, Stamp};
@@ -258,4 +259,24 @@ fn the_operations_on_output_are_frozen() {
     };
     let bytes = postcard::to_stdvec(&[TrackingOp::KeepCauses, save]).expect("encodes");
     assert_eq!(bytes, [&[11, 12][..], &KEY.0, &[100, 0, 0, 5, 1, b'a']].concat());
+}
+
+/// Lets a task with one stored response expire at `at_ms`, and returns the number of rows that still count its bytes.
+fn counting_rows_after_expiry(start: TrackingOp, at_ms: u64) -> usize {
+    let mut group = with_task();
+    group.apply(Op::Tracking(start.into()));
+    group.apply(responded(settle(1, AttemptResult::Delivered), "done"));
+    group.apply(Op::Expire { key: KEY, at_ms });
+    group.rows::<KeptOutput>().len() + group.rows::<OutputUsage>().len()
+}
+
+#[test]
+fn expiry_frees_the_quota_of_a_response() {
+    assert_eq!(counting_rows_after_expiry(TrackingOp::KeepCauses, 999), 2);
+    assert_eq!(counting_rows_after_expiry(TrackingOp::KeepCauses, 1_000), 0);
+}
+
+#[test]
+fn an_expiry_from_before_the_upgrade_replays_as_its_release_applied_it() {
+    assert_eq!(counting_rows_after_expiry(TrackingOp::Start, 1_000), 2);
 }
