@@ -145,6 +145,7 @@ impl Alerts<'_> {
     /// The badge for one kind of alert event, with the count if there are several, as in "Failed × 3".
     fn event(&self, kind: &str, count: impl Arg<u64>) -> Badge {
         let visit = self.v;
+        let count = count.value();
         let (tone, text) = match kind {
             "failed" => ("bad", visit.t("Failed")),
             "overdue" | "still_overdue" => ("bad", visit.t("Overdue")),
@@ -155,10 +156,12 @@ impl Alerts<'_> {
             "no_success_for" => ("bad", visit.t("No success")),
             "recovered" => ("good", visit.t("Recovered")),
             "calendar_expires" => ("warn", visit.t("Calendar expires")),
+            "open_incidents" if count == 0 => ("good", visit.t("No open incident")),
+            "open_incidents" => ("bad", visit.t("Open incident")),
             other => return Badge::new("idle", other),
         };
 
-        match count.value() {
+        match count {
             0 | 1 => Badge::new(tone, text),
             count => Badge::new(tone, format!("{text} × {}", grouped(count))),
         }

@@ -71,7 +71,10 @@ fn repeats_open_failure(report: &HealthReport, finding: &HealthFinding) -> bool 
 }
 
 /// Returns the key by which health findings about one-shot tasks share a row on the overview: their cause and reason.
-/// `None` for a recurring task. A summary finding that names no task gets the key of the oldest named one.
+/// `None` for a recurring task.
+///
+/// A summary of unnamed tasks has no cause, so it joins the most common one among the named tasks that fit its reason.
+/// If none fits, the summary gets its own row.
 fn shared_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Option<[&'r Option<String>; 2]> {
     if finding.recurring {
         return None;
@@ -80,9 +83,18 @@ fn shared_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Opt
         return Some([&finding.cause, &finding.reason]);
     }
 
-    let mut one_shots = report.findings.iter().filter(|other| !other.recurring);
-    let oldest = one_shots.find(|other| other.kind == finding.kind && other.namespace == finding.namespace)?;
-    Some([&oldest.cause, &oldest.reason])
+    let mut tasks_by_cause = BTreeMap::<_, usize>::new();
+    for other in &report.findings {
+        let is_named_one_shot = other.task.is_some() && !other.recurring;
+        let is_alike = other.kind == finding.kind && other.namespace == finding.namespace;
+        let fits_reason = finding.reason.is_none() || other.reason == finding.reason;
+        if is_named_one_shot && is_alike && fits_reason {
+            *tasks_by_cause.entry([&other.cause, &other.reason]).or_default() += 1;
+        }
+    }
+
+    let (most_common, _) = tasks_by_cause.into_iter().max_by_key(|(_, tasks)| *tasks)?;
+    Some(most_common)
 }
 
 /// Converts a `HealthFinding` from the server into a row of the overview, which the dashboard calls a `Finding`.

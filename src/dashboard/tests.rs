@@ -177,6 +177,19 @@ async fn the_overview_counts_failed_timers_in_one_row() {
 }
 
 #[tokio::test]
+async fn the_overview_counts_unnamed_timers_under_their_own_reason() {
+    let paused = r#"{"kind":"overdue","severity":"unfinished","message":"","namespace":"shop","task":"p","count":1,
+        "since":"2030-01-01T00:00:00Z","cause":"paused"}"#;
+    let retrying = r#"{"kind":"overdue","severity":"unfinished","message":"","namespace":"shop","task":"r","count":1,
+        "since":"2030-01-01T00:01:00Z","cause":"retrying","reason":"http_500"}"#;
+    let others = r#"{"kind":"overdue","severity":"unfinished","message":"","namespace":"shop","count":31,
+        "reason":"http_500"}"#;
+
+    let page = overview_with(&[paused, retrying, others]).await;
+    assert!(page.contains("HTTP 500 (and 31 more of other tasks)"), "{page}");
+}
+
+#[tokio::test]
 async fn a_list_continues_after_an_empty_page() {
     let host = FakeHost::new(&[
         ("page_token=second", 200, &failed_page(1, r#""third""#)),
