@@ -99,6 +99,11 @@ impl<V: View> Batch<'_, V> {
             TrackingOp::Freeze(stage) => self.advance_freeze(stage),
             TrackingOp::RaiseGeneration(generation_min) => self.set_next_leader_generation_min(generation_min),
 
+            TrackingOp::DropOutput {
+                ref namespace,
+                ref attempts,
+            } => self.drop_output_of_namespace(namespace, attempts),
+
             // Long jobs and their workers. `Release` frees the runs that wait behind a silent worker.
             TrackingOp::Report(ref report) => self.apply_job_report(report),
             TrackingOp::SaveOutput {

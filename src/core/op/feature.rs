@@ -77,7 +77,9 @@ impl Op<'_> {
             Self::Tracking(op) => match **op {
                 TrackingOp::Freeze(_) => Feature::Continuity,
                 TrackingOp::Park(_) | TrackingOp::Wake { .. } => Feature::Recovery,
-                TrackingOp::KeepCauses | TrackingOp::SaveOutput { .. } => Feature::JobOutput,
+                TrackingOp::KeepCauses | TrackingOp::SaveOutput { .. } | TrackingOp::DropOutput { .. } => {
+                    Feature::JobOutput
+                }
                 TrackingOp::Start
                 | TrackingOp::Report(_)
                 | TrackingOp::Release { .. }

@@ -7,7 +7,7 @@ use crate::op::job::{JobOp, JobTicket};
 use crate::op::{Stamp, Touch};
 use crate::task::parked::ParkedRun;
 use crate::task::tracking::ExecutionStatus;
-use crate::task::{FireKey, RunRef};
+use crate::task::{AttemptKey, FireKey, RunRef};
 use xcron_types::id::TaskKey;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +69,12 @@ pub enum TrackingOp {
         /// When the leader received the output.
         at_ms: u64,
         output: String,
+    },
+    /// Like [`crate::op::runs::RunsOp::DropOutput`], but also frees the quota of tasks that no longer exist. Releases
+    /// up to 0.4.0 kept counting the output of expired tasks.
+    DropOutput {
+        namespace: String,
+        attempts: Vec<(TaskKey, AttemptKey)>,
     },
 }
 
@@ -167,6 +173,7 @@ impl TrackingOp {
             | Self::Freeze(_)
             | Self::KeepCauses
             | Self::SaveOutput { .. }
+            | Self::DropOutput { .. }
             | Self::Position { .. } => None,
         }
     }

@@ -10,9 +10,11 @@ use crate::router::replica::Replicas;
 use crate::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
+use xcron_core::features::runs::namespace_of;
 use xcron_core::features::runs::output::{KeptOutput, OutputUsage};
 use xcron_core::op::Op;
 use xcron_core::op::runs::RunsOp;
+use xcron_core::op::tracking::TrackingOp;
 use xcron_core::task::AttemptKey;
 use xcron_runtime::failure::Failure;
 use xcron_storage::store::{GroupStore, StoreError, key};
@@ -76,7 +78,7 @@ async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
                 .or_else(|| last_row.map(|(row, _)| key::auxiliary_position(row)));
 
             let dropped = choose_dropped(store, rows.found, &mut surplus_bytes, &mut spared, bytes_max / 2)?;
-            if !dropped.is_empty() && !group.commit(Op::Runs(RunsOp::DropOutput(dropped))).await {
+            if !dropped.is_empty() && !group.commit(drop_op(store, &usage_key, dropped)).await {
                 // The commit has failed, for example because this node no longer leads. A later pass tries again.
                 return Ok(());
             }
@@ -84,6 +86,17 @@ async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
         }
     }
     Ok(())
+}
+
+/// The operation that drops the output of `attempts`, in the newest form that all of the group's replicas can read.
+fn drop_op(store: &GroupStore, usage_key: &AuxKey, attempts: Vec<(TaskKey, AttemptKey)>) -> Op<'static> {
+    let replicas_are_newer_than_0_4 = store.keeps_causes();
+    if !replicas_are_newer_than_0_4 {
+        return Op::Runs(RunsOp::DropOutput(attempts));
+    }
+
+    let namespace = namespace_of(usage_key);
+    Op::Tracking(Box::new(TrackingOp::DropOutput { namespace, attempts }))
 }
 
 /// Chooses the attempts among `rows` that lose their output, until `surplus_bytes` are freed.

@@ -201,6 +201,18 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
+    /// Like [`Self::drop_output`], but also frees the quota of a task that is gone and so cannot name its namespace.
+    pub(crate) fn drop_output_of_namespace(
+        &mut self,
+        namespace: &str,
+        attempts: &[(TaskKey, AttemptKey)],
+    ) -> Result<Reply, V::Error> {
+        for &(key, attempt) in attempts {
+            self.record_output_size_in(namespace, key, attempt, 0)?;
+        }
+        self.drop_output(attempts)
+    }
+
     /// Writes an attempt's detail, or removes it if `detail` is `None`, and updates the namespace's count of stored
     /// output bytes.
     fn set_detail(
@@ -237,7 +249,16 @@ impl<V: View> Batch<'_, V> {
             states.find_map(|state| state.extract.id.clone())
         });
         let namespace = id.as_ref().map_or(DEFAULT, TaskId::namespace);
+        self.record_output_size_in(namespace, key, attempt, bytes)
+    }
 
+    fn record_output_size_in(
+        &mut self,
+        namespace: &str,
+        key: TaskKey,
+        attempt: AttemptKey,
+        bytes: u64,
+    ) -> Result<(), V::Error> {
         let size_row = KeptOutput::row(namespace, key, attempt);
         let old_bytes = self.row::<KeptOutput>(&size_row)?.map_or(0, |kept| kept.bytes);
         if bytes == 0 {

@@ -11,7 +11,7 @@ use crate::stored::encode_task;
 use crate::target::Target;
 use crate::task::testing::{once, task};
 use crate::task::{AttemptDetail, AttemptKey, BodyFault, Captured, FireKey, StoredReport, Task};
-use xcron_types::id::TaskKey;
+use xcron_types::id::{Namespace, TaskKey};
 
 const KEY: TaskKey = TaskKey([7; 16]);
 const TARGET: Target = Target([9; 16]);
@@ -279,4 +279,48 @@ fn expiry_frees_the_quota_of_a_response() {
 #[test]
 fn an_expiry_from_before_the_upgrade_replays_as_its_release_applied_it() {
     assert_eq!(counting_rows_after_expiry(TrackingOp::Start, 1_000), 2);
+}
+
+fn drop_first_output_of_team() -> TrackingOp {
+    let attempt = AttemptKey {
+        fire: FireKey::scheduled(100),
+        number: 1,
+    };
+    TrackingOp::DropOutput {
+        namespace: "t".to_owned(),
+        attempts: vec![(KEY, attempt)],
+    }
+}
+
+#[test]
+fn eviction_frees_the_quota_that_an_earlier_release_left_to_an_expired_task() {
+    let mut task = task("a", once(100, "http://h/"));
+    task.id = task.id.within(&Namespace::parse("t").expect("a name"));
+    let create = Create {
+        key: KEY,
+        task: encode_task(&task).into(),
+        due_ms: 100,
+        target: TARGET,
+        stamp: None,
+    };
+
+    let mut group = MemoryGroup::default();
+    group.apply_all(&[
+        Op::Lead { node: 1 },
+        Op::Tracking(TrackingOp::Start.into()),
+        Op::Create(create),
+        responded(settle(1, AttemptResult::Delivered), "done"),
+    ]);
+    assert_eq!(group.apply(Op::Expire { key: KEY, at_ms: 1_000 }), Reply::Done);
+    assert_eq!(group.rows::<OutputUsage>().len(), 1);
+
+    group.apply(Op::Tracking(drop_first_output_of_team().into()));
+    assert!(group.rows::<KeptOutput>().is_empty());
+    assert!(group.rows::<OutputUsage>().is_empty());
+}
+
+#[test]
+fn the_eviction_for_a_namespace_is_frozen() {
+    let bytes = postcard::to_stdvec(&drop_first_output_of_team()).expect("encodes");
+    assert_eq!(bytes, [&[13, 1, b't', 1][..], &KEY.0, &[100, 0, 0, 1]].concat());
 }
