@@ -15,13 +15,17 @@ from benchmarks.node import read_message, start_receiver
 from benchmarks.trial import Figures, Trial, call, until
 
 IN_FLIGHT = 64
-# With more, a node under valgrind handles heartbeats too late, and loses its leaderships.
+# With more of these, a node under valgrind handles heartbeats too late, and loses its leaderships.
 COUNTED_CLUSTER_IN_FLIGHT = 8
+COUNTED_CLUSTER_GROUPS = 10
+STEPS = ("create", "delete", "run", "removal")
+ATTEMPTS_MAX = 5
 COUNTED_ORDERS = 1_280
 TIMED_ORDERS = 20_000
 STARTUP_SECS = 30
 IDLE_SECS = 10
 RETENTION_SECS = 25
+UNCALLED_URL = "http://127.0.0.1:9/release"
 UNPAID = {"after": "30m"}
 
 # Cachegrind would be faster, but only callgrind can be asked for its count while the program runs.
@@ -82,7 +86,10 @@ class InstructionCounter:
         self.trial = trial
         self.dumps = 0
         self.dumped_at = time.monotonic()
-        self.idle_per_sec = 0.0
+        self.elections = elections(trial)
+        self.has_kept_leaders = True
+        # The instructions and the seconds of each step.
+        self.steps: dict[str, tuple[int, float]] = {}
 
     def dump(self) -> tuple[int, float]:
         """Returns the node's instructions, and the seconds, since the previous dump."""
@@ -96,20 +103,28 @@ class InstructionCounter:
             os.makedirs(self.trial.arguments.profiles, exist_ok=True)
             shutil.copy(profile, self.trial.arguments.profiles)
 
+        elections_before = self.elections
+        self.elections = elections(self.trial)
+        self.has_kept_leaders = self.elections == elections_before
+
         began = self.dumped_at
         self.dumped_at = time.monotonic()
         return total, self.dumped_at - began
 
-    def measure_idle(self) -> None:
-        self.dump()
-        time.sleep(IDLE_SECS)
-        total, secs = self.dump()
-        self.idle_per_sec = total / secs
+    def record(self, step: str) -> None:
+        """Charges the work since the previous dump to `step`, unless an election has distorted that work."""
+        work = self.dump()
+        if self.has_kept_leaders:
+            self.steps.setdefault(step, work)
+        else:
+            print(f"leaders changed during the step {step!r}", flush=True)
+            self.trial.settle()
 
-    def per_order(self) -> float:
-        """Returns the cluster's instructions for each order since the previous dump, without those that idle nodes spend anyway."""
-        total, secs = self.dump()
-        return (total - secs * self.idle_per_sec) * len(self.trial.nodes) / COUNTED_ORDERS
+    def per_order(self, step: str) -> float:
+        """Returns the cluster's instructions for each order, without those that idle nodes spend anyway."""
+        idle_total, idle_secs = self.steps["idle"]
+        total, secs = self.steps[step]
+        return (total - secs * idle_total / idle_secs) * len(self.trial.nodes) / COUNTED_ORDERS
 
 
 def elections(trial: Trial) -> list[bytes]:
@@ -126,48 +141,63 @@ async def warm_up(trial: Trial) -> None:
     await send(trial, creates("warm-run", 30, {"after": "1s"}, url, retention="1s"))
 
 
-async def count_instructions(trial: Trial) -> Figures:
+async def count_paid_orders(trial: Trial, counter: InstructionCounter, prefix: str) -> float:
+    """Counts an idle period, creates and deletes. Returns the seconds that the creates took."""
+    counter.dump()
+    await asyncio.sleep(IDLE_SECS)
+    counter.record("idle")
+
+    # Each pause lets the followers apply the entries that they have collected.
+    began = time.monotonic()
+    await send(trial, creates(prefix, COUNTED_ORDERS, UNPAID, UNCALLED_URL))
+    create_secs = time.monotonic() - began
+    await asyncio.sleep(1)
+    counter.record("create")
+
+    await send(trial, deletes(prefix, COUNTED_ORDERS))
+    await asyncio.sleep(1)
+    counter.record("delete")
+    return create_secs
+
+
+async def count_unpaid_orders(trial: Trial, counter: InstructionCounter, prefix: str, lead_secs: int) -> None:
+    """Counts runs and removals. A node prepares runs before they are due, so the count of a run includes its create."""
     delivered: set[bytes] = set()
     url = await start_receiver(200, lambda _, body: delivered.add(body))
+    due = datetime.fromtimestamp(int(time.time()) + lead_secs, UTC)
+    # A burst would cost a cluster's counted node its leaderships, so there the runs come due at the pace of their creates.
+    schedule = {"at": due.isoformat()} if len(trial.nodes) == 1 else {"after": f"{lead_secs}s"}
+
+    await send(trial, creates(prefix, COUNTED_ORDERS, schedule, url, retention=f"{RETENTION_SECS}s"))
+    await asyncio.to_thread(until, lambda: len(delivered) == COUNTED_ORDERS)
+    await asyncio.sleep(6)
+    if time.time() > due.timestamp() + RETENTION_SECS:
+        raise SystemExit("the counts are invalid: the removals began before the runs were counted")
+    counter.record("run")
+
+    await asyncio.sleep(RETENTION_SECS)
+    counter.record("removal")
+    if json.loads(call(trial.apis[0], f"/v1/tasks?id_prefix={prefix}"))["tasks"]:
+        raise SystemExit("the counts are invalid: some orders were not removed in time")
+
+
+async def count_instructions(trial: Trial) -> Figures:
     counter = InstructionCounter(trial)
     await warm_up(trial)
     counter.dump()
 
-    # New leaders check the due times of all groups, which must count neither as idle work nor as an order's.
-    await asyncio.sleep(STARTUP_SECS)
-    elections_before = elections(trial)
-    counter.measure_idle()
+    for attempt in range(ATTEMPTS_MAX):
+        # New leaders check the due times of all groups, which must count neither as idle work nor as an order's.
+        await asyncio.sleep(STARTUP_SECS)
+        create_secs = await count_paid_orders(trial, counter, f"paid{attempt}")
+        await count_unpaid_orders(trial, counter, f"unpaid{attempt}", lead_secs=int(create_secs * 2 + 5))
+        if counter.steps.keys() == {"idle", *STEPS}:
+            break
+    else:
+        raise SystemExit("the counts are invalid: the node was too slow under valgrind to keep its leaderships")
 
-    # Each pause lets the followers apply the entries that they have collected.
-    began = time.monotonic()
-    await send(trial, creates("paid", COUNTED_ORDERS, UNPAID, url))
-    create_secs = time.monotonic() - began
-    await asyncio.sleep(1)
-    create = counter.per_order()
-
-    await send(trial, deletes("paid", COUNTED_ORDERS))
-    await asyncio.sleep(1)
-    delete = counter.per_order()
-
-    # A node prepares runs before they are due, so the count of a run starts with its create.
-    lead_secs = int(create_secs * 2 + 5)
-    due = datetime.fromtimestamp(int(time.time()) + lead_secs, UTC)
-    # A burst would cost a cluster's counted node its leaderships, so there the runs come due at the pace of their creates.
-    schedule = {"at": due.isoformat()} if len(trial.nodes) == 1 else {"after": f"{lead_secs}s"}
-    await send(trial, creates("unpaid", COUNTED_ORDERS, schedule, url, retention=f"{RETENTION_SECS}s"))
-    await asyncio.to_thread(until, lambda: len(delivered) == COUNTED_ORDERS)
-    await asyncio.sleep(6)
-    run = counter.per_order() - create
-    if time.time() > due.timestamp() + RETENTION_SECS:
-        raise SystemExit("the counts are invalid: the removals began before the runs were counted")
-
-    await asyncio.sleep(RETENTION_SECS)
-    figures = {"create": create, "delete": delete, "run": run, "removal": counter.per_order()}
-    if json.loads(call(trial.apis[0], "/v1/tasks?id_prefix=unpaid"))["tasks"]:
-        raise SystemExit("the counts are invalid: some orders were not removed in time")
-
-    if elections(trial) != elections_before:
-        raise SystemExit(f"the counts are invalid, because leaders changed:\n{trial.log.read_text()[-3_000:]}")
+    figures = {step: counter.per_order(step) for step in STEPS}
+    figures["run"] -= figures["create"]
     if min(figures.values()) <= 0:
         raise SystemExit("the counts are invalid: the nodes did more work while idle than under load")
     return figures
@@ -176,14 +206,15 @@ async def count_instructions(trial: Trial) -> Figures:
 def instructions(trial: Trial) -> Figures:
     """Counts the instructions of --nodes for a create, a delete, a signed run and a removal after retention. Needs valgrind."""
     trial.wrapper = CALLGRIND
-    trial.found(trial.arguments.nodes)
+    nodes = trial.arguments.nodes
+    trial.found(nodes, f"--groups {COUNTED_CLUSTER_GROUPS}" if nodes > 1 else "")
     return asyncio.run(count_instructions(trial))
 
 
 def order_cpu(trial: Trial) -> Figures:
     """Measures the CPU time of --nodes for a create and its delete, 64 in flight."""
     trial.found(trial.arguments.nodes)
-    steps = {"create us": creates("paid", TIMED_ORDERS, UNPAID, "http://127.0.0.1:9/release"), "delete us": deletes("paid", TIMED_ORDERS)}
+    steps = {"create us": creates("paid", TIMED_ORDERS, UNPAID, UNCALLED_URL), "delete us": deletes("paid", TIMED_ORDERS)}
 
     figures = {}
     for name, requests in steps.items():
