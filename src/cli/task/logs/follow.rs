@@ -88,9 +88,9 @@ async fn started_run(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow
             // before its request is sent.
             _ => queued.next().is_some() || task.claimed.is_some(),
         };
-        let needs_first_run =
+        let awaits_first_run =
             run.is_none() && fire_id.is_none() && task.next_due_at.is_some() && task.paused.is_none();
-        if !is_queued && !needs_first_run {
+        if !is_queued && !awaits_first_run {
             return run.ok_or_else(|| not_found(id, fire_id));
         }
 
