@@ -95,7 +95,7 @@ impl ClientKind {
                 removable_field: "period",
             },
             None if may_be_apply && is_conditional => Self::ApplyWithoutPlanMark,
-            // The same command of release 0.4.0.
+            // The command `xcron apply` of release 0.4.0 sends this user agent.
             Some(agent) if agent == "xcron-rust" && is_planned_apply => Self::PlannedApply {
                 removable_field: "overdue_after",
             },

@@ -311,13 +311,11 @@ fn lost_packets_delay_only_their_own_runs() {
 
 #[test]
 fn timeouts_take_back_what_was_learned() {
-    let (mut limiter, request_class) = (
-        Limiter {
-            load_limit: 256 * UNIT,
-            ..Limiter::new()
-        },
-        RequestClass::ORDINARY,
-    );
+    let mut limiter = Limiter {
+        load_limit: 256 * UNIT,
+        ..Limiter::new()
+    };
+    let request_class = RequestClass::ORDINARY;
     let tickets: Vec<_> = (0..256).map(|_| limiter.admit(request_class, Duration::ZERO)).collect();
     for ticket in tickets {
         limiter.finish(ticket, Outcome::Timeout, request_class.timeout);
