@@ -78,8 +78,21 @@ def test_the_retry_of_a_handler_that_committed_by_itself_is_no_success(world: Wo
     assert statuses == [500, 200]
 
 
-# SQLite has no row locks.
+# SQLite has no row locks, and cannot add a constraint to a table.
 if DATABASE != "sqlite":
+
+    def test_a_marker_outlasts_the_retries_and_the_open_failure(world: World, name: str) -> None:
+        armed(world, name)
+        ((token,),) = world.sql(f"SELECT token FROM xcron_timers WHERE id = '{name}'")
+        failure_expires_ms = int(time.time() * 1000) + (3 + 14) * 86_400_000
+
+        # No other transaction can see the marker, so the database checks it.
+        condition = f"id <> 'xcron-running-{token}' OR check_ms > {failure_expires_ms}"
+        world.sql(f"ALTER TABLE xcron_timers ADD CONSTRAINT marker_lasts CHECK ({condition})")
+        response = world.call_timers(key=name, token=token)
+        world.sql("ALTER TABLE xcron_timers DROP CONSTRAINT marker_lasts")
+
+        assert (response.status_code, world.sql.effects(name)) == (200, ["placed", "released"])
 
     def test_a_callback_gives_up_on_a_locked_key(world: World, name: str) -> None:
         with closing(connect(world.sql.url)) as migration:

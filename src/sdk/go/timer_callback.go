@@ -14,8 +14,9 @@ import (
 
 const (
 	markerPrefix = "xcron-running-"
-	// If a handler wrongly commits its marker, reconcile removes the marker after markerLifetime.
-	markerLifetime = 24 * time.Hour
+	// If a handler wrongly commits its marker, reconcile removes the marker after markerLifetime. The marker must
+	// outlast the task's retries and its open failure, because a callback that finds no marker succeeds.
+	markerLifetime = 30 * 24 * time.Hour
 )
 
 var (

@@ -7,8 +7,11 @@ import type { Fingerprints } from "./fingerprints.js";
 import type { Table } from "./table.js";
 import { blank, type TimerDefinition, type TimerRow } from "./timer-tasks.js";
 
-/** If a handler commits its marker and then fails, `reconcile` removes the marker after this time. */
-const MARKER_LIFETIME_MS = 24 * 3_600_000;
+/**
+ * If a handler commits its marker and then fails, `reconcile` removes the marker after this time. The marker must
+ * outlast the task's retries and its open failure, because a callback that finds no marker succeeds.
+ */
+const MARKER_LIFETIME_MS = 30 * 24 * 3_600_000;
 
 export interface TimerCall {
   key: string;

@@ -10,8 +10,9 @@ from ._handlers import KeyLockedError
 from ._sql import Rows
 from ._timer_tasks import TimerRow, now_ms
 
-# If a handler wrongly commits its marker, `reconcile` removes the marker after this time.
-MARKER_MS = 86_400_000
+# If a handler wrongly commits its marker, `reconcile` removes the marker after this time. The marker must outlast the
+# task's retries and its open failure, because a callback that finds no marker succeeds.
+MARKER_MS = 30 * 86_400_000
 MARKER_PREFIX = "xcron-running-"
 
 _RENAME = "UPDATE {table} SET id = ?, token = '', check_ms = ? WHERE id = "

@@ -36,10 +36,11 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
 
     /**
      * Returns the row that replaces a timer's row while its handler runs; see {@link Table#markerId}. If a handler
-     * commits the marker and then fails, the marker is removed a day later.
+     * commits the marker and then fails, the marker is removed 30 days later. The marker must outlast the task's
+     * retries and its open failure, because a callback that finds no marker succeeds.
      */
     static TimerRow marker(String token) {
-        long removalMs = System.currentTimeMillis() + Duration.ofDays(1).toMillis();
+        long removalMs = System.currentTimeMillis() + Duration.ofDays(30).toMillis();
         return new TimerRow(Table.markerId(token), "", "", 0, 0, removalMs);
     }
 
