@@ -87,7 +87,7 @@ object! {
         /// The tasks that must finish a period's dates before this task runs that period. Requires `period`.
         needs: Option<Needs> => NeedsPatch,
         /// How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is
-        /// cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+        /// cancelled. Default: `15m`, or longer for work that is making progress, such as a running job.
         #[serde(deserialize_with = "duration_text")]
         overdue_after: Option<Duration> => Duration,
         [

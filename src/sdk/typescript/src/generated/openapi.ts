@@ -2936,7 +2936,7 @@ export interface components {
             /** @description The tasks that must finish a period's dates before this task runs that period. Requires `period`. */
             needs?: components["schemas"]["Needs"] | null;
             /**
-             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job.
              * @example 90s
              * @example 1h30m
              */
@@ -2981,7 +2981,7 @@ export interface components {
             /** @description The tasks that must finish a period's dates before this task runs that period. Requires `period`. */
             needs?: components["schemas"]["NeedsPatch"] | null;
             /**
-             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job.
              * @example 90s
              * @example 1h30m
              */
@@ -3785,7 +3785,7 @@ export interface components {
             /** @description The tasks that must finish a period's dates before this task runs that period. Requires `period`. */
             needs?: components["schemas"]["Needs"] | null;
             /**
-             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job.
              * @example 90s
              * @example 1h30m
              */
@@ -5283,7 +5283,7 @@ export interface components {
             /** @description The number of the task's runs or periods that are overdue. Omitted if there are none. */
             overdue?: number;
             /**
-             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job.
              * @example 90s
              * @example 1h30m
              */

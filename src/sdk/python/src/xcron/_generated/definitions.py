@@ -397,7 +397,7 @@ class Definition(TypedDict):
     """The tasks that must finish a period's dates before this task runs that period. Requires `period`."""
     overdue_after: NotRequired[str | timedelta | None]
     """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
-    is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
+    is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
     `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
@@ -447,7 +447,7 @@ class NewTask(TypedDict):
     """The tasks that must finish a period's dates before this task runs that period. Requires `period`."""
     overdue_after: NotRequired[str | timedelta | None]
     """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
-    is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
+    is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
     `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
@@ -497,7 +497,7 @@ class DefinitionPatch(TypedDict):
     """The tasks that must finish a period's dates before this task runs that period. Requires `period`."""
     overdue_after: NotRequired[str | timedelta | None]
     """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
-    is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
+    is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
     `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""

@@ -515,7 +515,7 @@ class Task(TypedDict):
     """The number of the task's runs or periods that are overdue. Omitted if there are none."""
     overdue_after: NotRequired[str | None]
     """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
-    is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
+    is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
     `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
