@@ -118,16 +118,17 @@ named_enum! {
         /// No alert rule covers a namespace with tasks, an overdue task, or the cluster.
         NoAlertRule = "no_alert_rule",
         /// Runs that finished after their deadline, without having been reported as overdue.
-        FinishedLate = "finished_late",
+        FinishedLate = "finished_late" as 13,
         /// A task that needs a parent which is gone, or whose schedule has become coarser than its period.
         Task = "task",
         /// Creates that keep being refused.
         RefusedCreates = "refused_creates",
         /// A token that is in use, and expires soon or has expired.
         Token = "token",
+        // serde requires this variant to be last, but release 0.4.0 has fixed its discriminant.
         /// A part of the report that could not be read.
         #[serde(other)]
-        Unknown = "unknown",
+        Unknown = "unknown" as 12,
     }
 }
 

@@ -210,6 +210,8 @@ pub struct GroupSurvey {
     /// Findings for tasks that were noticed before the regular scans reached them: one summary for the current minute,
     /// and one for the previous minute.
     pub sighted: [WorkSummary; 2],
+    /// Always empty, like [`OverdueContext::backlog_growth`]. Exists for programs written against release 0.4.0.
+    pub backlog_growth: BTreeMap<Target, i64>,
 }
 
 /// The results of the background scans for overdue work, for each group that this node leads.

@@ -144,7 +144,6 @@ fn kept_fields_note(kept: &[&str]) -> String {
 ///
 /// The caller must have checked that `stored` has `period`, and that `body` omits it. Exists for programs written
 /// against release 0.4.0; new code uses [`keeping`].
-#[doc(hidden)]
 pub fn keeping_period(
     body: &[u8],
     stored: &Definition,

@@ -16,6 +16,8 @@ pub fn one_of(names: &[&str]) -> String {
 /// An enum that appears in responses may end with `_ => Unknown,`. Any name that a later release adds is deserialized
 /// as that variant, which is not in `ALL` or the schema.
 ///
+/// `Variant = "name" as 12` sets the discriminant, so that a released variant keeps its own when others are inserted.
+///
 /// After the enum, `schema = Other;` gives it the JSON schema of another enum with the same variants.
 #[macro_export]
 macro_rules! named_enum {
@@ -31,14 +33,17 @@ macro_rules! named_enum {
         $(#[doc = $doc:literal])*
         $(#[derive($($derive:path),*)])?
         $(#[non_exhaustive $($non_exhaustive:tt)?])?
-        pub enum $type:ident { $($(#[$meta:meta])* $variant:ident = $name:literal,)* $(_ => $unknown:ident,)? }
+        pub enum $type:ident {
+            $($(#[$meta:meta])* $variant:ident = $name:literal $(as $discriminant:literal)?,)*
+            $(_ => $unknown:ident,)?
+        }
         $(schema = $other:ty;)?
     ) => {
         $(#[doc = $doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize $($(, $derive)*)?)]
         $(#[non_exhaustive $($non_exhaustive)?])?
         pub enum $type {
-            $($(#[$meta])* #[serde(rename = $name)] $variant,)*
+            $($(#[$meta])* #[serde(rename = $name)] $variant $(= $discriminant)?,)*
             $(
                 /// A value that a later release has added.
                 #[serde(other, rename = "unknown")]
@@ -52,7 +57,10 @@ macro_rules! named_enum {
 
             /// Returns the variant's name in the API.
             pub fn name(self) -> &'static str {
-                Self::ALL.get(self as usize).map_or("unknown", |(name, _)| name)
+                match self {
+                    $(Self::$variant => $name,)*
+                    $(Self::$unknown => "unknown",)?
+                }
             }
         }
 

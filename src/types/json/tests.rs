@@ -197,3 +197,13 @@ fn the_schema_of_a_patch_allows_null_without_nested_unions() {
     assert_eq!(fields["retry"]["anyOf"], retry);
     assert_eq!(schema.get("required"), None);
 }
+
+#[test]
+fn a_variant_with_its_own_discriminant_keeps_its_name() {
+    use crate::health::FindingKind;
+
+    assert_eq!(FindingKind::Unknown as u8, 12);
+    for (name, kind) in FindingKind::ALL {
+        assert_eq!(kind.name(), name);
+    }
+}

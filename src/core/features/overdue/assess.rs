@@ -1,11 +1,13 @@
 //! Decides which runs and periods of a task are overdue. Instants are in milliseconds since the Unix epoch.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::directory::Directory;
 use crate::features::overdue::item::{Cause, UnfinishedWork};
 use crate::features::periods::owed::unfinished_periods;
 use crate::flow::{governing_flow_keys, parts_of};
+use crate::target::Target;
 use crate::task::{FireKey, Life, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::steps;
 use xcron_types::id::TaskId;
@@ -18,6 +20,9 @@ pub(super) const DEFAULT_OVERDUE_AFTER_MS: u64 = 15 * 60_000;
 pub struct OverdueContext {
     pub now_ms: u64,
     pub directory: Arc<Directory>,
+    /// Has no effect, because a late run is overdue even if its flow's backlog is shrinking. Exists for programs
+    /// written against release 0.4.0.
+    pub backlog_growth: BTreeMap<Target, i64>,
     /// When the cluster was restored or its runs were put on hold, or 0. As after an import, `overdue_after` counts
     /// from no earlier than this.
     restored_ms: u64,
@@ -32,6 +37,7 @@ impl OverdueContext {
         Self {
             now_ms,
             directory,
+            backlog_growth: BTreeMap::new(),
             restored_ms: restored_ms.unwrap_or(0),
         }
     }
