@@ -4,10 +4,10 @@
 //! The guard is a Linux subreaper, so no descendant escapes through a new process group, a new session or a double
 //! fork. It communicates over its standard streams:
 //!
-//! - Standard input carries one line with a [`Launch`]. When the worker closes this pipe or dies, the guard terminates
+//! - Standard input carries one line with a `Launch`. When the worker closes this pipe or dies, the guard terminates
 //!   the command.
-//! - Standard output carries the output (see `relay.rs`) and then the [`Exit`] back to the worker.
-//! - Standard error is a locked file that gets a copy of the [`Exit`], for a restarted worker to read.
+//! - Standard output carries the output (see `relay.rs`) and then the `Exit` back to the worker.
+//! - Standard error is a locked file that gets a copy of the `Exit`, for a restarted worker to read.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -115,7 +115,8 @@ impl GroupRule {
         conditions::overdue(&self.when, reported, state, look, created_ms)
     }
 
-    /// Evaluates [`conditions::without_success`] for this rule. Empty if the rule does not match the task.
+    /// Evaluates this rule's `no_success_for` without waiting for the task's next due time. Returns nothing if the rule
+    /// does not match the task.
     pub fn without_success(&self, key: TaskKey, state: &TaskState, at_ms: u64, created_ms: u64) -> Vec<(Lasting, u64)> {
         if !self.matches(key, state) {
             return Vec::new();
