@@ -63,6 +63,17 @@ async fn a_message_names_the_task_and_its_command_leads_to_the_all_clear() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_alerts_page_labels_a_message_about_an_incident() {
+    let setup = with_incidents().await;
+    add(&setup, "t", "/fail/", json!({"period": {"unit": "day"}})).await;
+    setup.advance("75m");
+    hears(&setup, "is overdue").await;
+
+    let page = setup.get("/alerts").await;
+    assert!(page.contains("Open incident<"), "{page}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_parent_is_reported() {
     let setup = with_incidents().await;
     add(&setup, "days", "/ok/", json!({"period": {"unit": "day"}})).await;
