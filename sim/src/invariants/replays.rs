@@ -12,6 +12,8 @@ pub const NAME: &str = "I30 replays";
 
 /// How long after a backfill its attempts may begin: they are made one after the other, and each may take its whole time.
 const LATE_US: u64 = 20_000_000;
+/// How long after an attempt's end the leader may still be recording its outcome.
+const RECORDING_US: u64 = 1_000_000;
 
 /// Checks every task.
 pub fn check(run: &Run<'_>) -> Vec<Violation> {
@@ -71,6 +73,17 @@ fn is_excused(run: &Run<'_>, facts: &Facts<'_>, acked_us: u64) -> bool {
     promised_us > run.history.ended_us || facts.is_deleted_by(promised_us) || facts.is_stopped_by(promised_us)
 }
 
+/// Whether the schedule ran this due time during or after a backfill's request, as it does after an outage. The backfill
+/// omits such a due time, so that the work is not done twice.
+fn is_left_to_schedule(facts: &Facts<'_>, due_ms: u64, requested_us: u64) -> bool {
+    let mut attempts = facts.attempts.iter().filter(|attempt| attempt.due_ms == due_ms);
+    attempts.any(|attempt| {
+        attempt
+            .ended_us
+            .is_none_or(|ended_us| ended_us + RECORDING_US >= requested_us)
+    })
+}
+
 /// A due time of an acknowledged backfill without an attempt. Only for targets that always answer.
 fn lost(run: &Run<'_>, facts: &Facts<'_>) -> Option<String> {
     let (_, task) = facts.acked()?;
@@ -90,7 +103,7 @@ fn lost(run: &Run<'_>, facts: &Facts<'_>) -> Option<String> {
         let lost = dues
             .into_iter()
             .filter(|due_ms| *due_ms < to_ms)
-            .find(|due_ms| !is_made(due_ms));
+            .find(|due_ms| !is_made(due_ms) && !is_left_to_schedule(facts, *due_ms, op.from_us));
         let lost = lost.filter(|_| !is_excused(run, facts, op.to_us))?;
         Some(format!(
             "{} was to be fired once more since {}",
