@@ -39,7 +39,9 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
         let queues = (spec.as_ref()).is_some_and(|spec| waits(spec.definition.overlap, spec.definition.misfire.policy));
         let mut live = state.live.iter();
         let is_open = live.any(|live| live.fire.trigger == Trigger::Schedule);
-        let is_busy = queues && (is_open || facts.all_attempts().iter().any(is_recent));
+        // A job that has timed out counts for `overlap` until it has stopped. `overdue` checks that this hold ends.
+        let is_held = state.tracking.holders().next().is_some();
+        let is_busy = queues && (is_open || is_held || facts.all_attempts().iter().any(is_recent));
         let wrong = sums(state)
             .or_else(|| life(state))
             .or_else(|| overdue(run, &loads, url, facts, is_busy))

@@ -76,12 +76,15 @@ fn is_excused(run: &Run<'_>, facts: &Facts<'_>, acked_us: u64) -> bool {
 /// Whether the schedule ran this due time during or after a backfill's request, as it does after an outage. The backfill
 /// omits such a due time, so that the work is not done twice.
 fn is_left_to_schedule(facts: &Facts<'_>, due_ms: u64, requested_us: u64) -> bool {
-    let mut attempts = facts.attempts.iter().filter(|attempt| attempt.due_ms == due_ms);
-    attempts.any(|attempt| {
-        attempt
-            .ended_us
-            .is_none_or(|ended_us| ended_us + RECORDING_US >= requested_us)
-    })
+    let Some(last_attempt) = facts.attempts.iter().rposition(|attempt| attempt.due_ms == due_ms) else {
+        return false;
+    };
+
+    // An attempt has no end if its node crashed. The end of a later attempt then shows that the schedule has moved on.
+    let ended_us = facts.attempts[last_attempt..]
+        .iter()
+        .find_map(|attempt| attempt.ended_us);
+    ended_us.is_none_or(|ended_us| ended_us + RECORDING_US >= requested_us)
 }
 
 /// A due time of an acknowledged backfill without an attempt. Only for targets that always answer.

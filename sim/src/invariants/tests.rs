@@ -19,6 +19,7 @@ use crate::history::{
 };
 use crate::position::Voters;
 
+mod backfills;
 mod ledger;
 mod outside;
 mod runs;
