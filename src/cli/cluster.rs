@@ -143,7 +143,7 @@ async fn status(api: &Api, show: Show, groups: bool) -> anyhow::Result<()> {
     }
     let is_wide = form == Form::Wide;
     print(&nodes_table(&status, &names, is_wide))?;
-    print(&tables::builds(&status))?;
+    print(&tables::format_builds(&status))?;
     if let Some(summary) = xcron_cluster::admin::zone_summary(&status) {
         print(&format!("{summary}\n"))?;
     }

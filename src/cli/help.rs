@@ -45,14 +45,15 @@ Examples:
   xcron task create --id report --cron '0 9 * * *' --tz Europe/Berlin --to URL";
 
 pub(super) fn arranged(xcron: Command) -> Command {
-    grouped(xcron, COMMANDS).mut_subcommand("task", |task| {
+    with_grouped_subcommands(xcron, COMMANDS).mut_subcommand("task", |task| {
         let globals = task.get_arguments().cloned().collect();
-        grouped(task, TASK_COMMANDS).mut_subcommand("create", |create| shortened(create, globals))
+        with_grouped_subcommands(task, TASK_COMMANDS).mut_subcommand("create", |create| shortened(create, globals))
     })
 }
 
-/// Lists the subcommands under several headings. clap supports only one, so the list is written into the help template.
-fn grouped(command: Command, groups: &Sections) -> Command {
+/// Makes the command's help list its subcommands under several headings. clap supports only one heading, so the list
+/// is written into the help template.
+fn with_grouped_subcommands(command: Command, groups: &Sections) -> Command {
     let style = *command.get_styles().get_header();
 
     let mut list = String::new();

@@ -21,11 +21,14 @@ pub(super) struct Resume {
     overdue: Option<String>,
 }
 
-/// Freezes the cluster, and repeats that request until no callback is in flight.
+/// `xcron cluster freeze`: freezes the cluster, and waits until no callback is in flight.
+///
+/// The request is safe to repeat, so it also serves to poll for that.
 pub(super) async fn freeze(api: &Api, show: Show) -> anyhow::Result<()> {
     for poll in 0..DRAIN_POLLS_MAX {
         let response = api.sdk().freeze().send().await?;
-        if response.value.draining == 0 {
+        let groups_with_callbacks_in_flight = response.value.draining;
+        if groups_with_callbacks_in_flight == 0 {
             let message = "frozen: no task runs or changes until 'xcron cluster unfreeze'";
             return show.done("cluster", &response.body, message);
         }
@@ -41,20 +44,21 @@ pub(super) async fn freeze(api: &Api, show: Show) -> anyhow::Result<()> {
     Err(CliError::new(Exit::Unavailable, message).next(advice).into())
 }
 
-/// `xcron cluster resume-runs`: ends a hold on runs, as after a restore. A dry run only lists the overdue runs.
+/// `xcron cluster resume-runs`: lets tasks run again after they were put on hold, for example by a restore.
+/// A dry run only lists the runs that have become overdue.
 pub(super) async fn resume(api: &Api, show: Show, args: &Resume) -> anyhow::Result<()> {
     if args.dry_run {
         return list_overdue(api, show).await;
     }
 
-    let fails_overdue = args.overdue.as_deref() == Some("fail");
+    let should_fail_overdue = args.overdue.as_deref() == Some("fail");
     let mut request = api.sdk().resume_firing();
-    if fails_overdue {
+    if should_fail_overdue {
         request = request.param("overdue", "fail");
     }
     let response = request.raw().await?;
 
-    let message = if fails_overdue {
+    let message = if should_fail_overdue {
         "runs resumed; those that were overdue are open failures: see 'xcron runs --failed'"
     } else {
         "runs resumed; overdue tasks follow their misfire policy"
@@ -62,8 +66,8 @@ pub(super) async fn resume(api: &Api, show: Show, args: &Resume) -> anyhow::Resu
     show.done("cluster", &response.body, message)
 }
 
-/// Prints the runs that are overdue while the cluster is on hold, page by page, because there may be millions. A task
-/// that has missed several due times gets only one line for them.
+/// Prints the runs that have become overdue while the cluster is on hold. There may be millions, so each page is
+/// printed as it arrives. The node lists all missed due times of a task as one entry.
 async fn list_overdue(api: &Api, show: Show) -> anyhow::Result<()> {
     let mut query = OverdueQuery::default();
     let mut count = 0;
@@ -74,9 +78,9 @@ async fn list_overdue(api: &Api, show: Show) -> anyhow::Result<()> {
         for run in page.runs {
             let line = match show.form() {
                 Form::Table | Form::Wide => {
-                    // A run is withheld for a person's decision if it may have been done before a restore.
-                    let fate = if run.withheld { "withheld" } else { "fires" };
-                    format!("{}  {fate:<8}  {}  {}", run.due_at, run.namespace, run.task)
+                    // A withheld run may already have been done before the restore, so a person must decide on it.
+                    let on_resume = if run.withheld { "withheld" } else { "fires" };
+                    format!("{}  {on_resume:<8}  {}  {}", run.due_at, run.namespace, run.task)
                 }
                 Form::Id => run.task,
                 Form::Yaml => format!("- {}", serde_json::to_string(&run)?),

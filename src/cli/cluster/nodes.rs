@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::time::sleep;
 
-use crate::cluster::tables::count;
+use crate::cluster::tables::count_or_unknown;
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
 use crate::output::Show;
@@ -19,11 +19,17 @@ const FAILED_POLLS_MAX: u32 = 30;
 /// The number of hexadecimal digits in a full node id.
 const ID_DIGITS: usize = 16;
 
+/// Which node to choose if a live node and a dead node have the same name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Prefer {
+    LiveNode,
+    DeadNode,
+}
+
 /// `xcron cluster drain`: moves all replicas off a live node, which then exits.
 pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
     let cluster = api.lookup().cluster_with_names().await?;
-    let prefers_alive = true;
-    let id = resolve(&cluster, name_or_id, prefers_alive)?;
+    let id = resolve_node_id(&cluster, name_or_id, Prefer::LiveNode)?;
 
     let response = api.sdk().drain_node(&id).raw().await?;
     if let Some(warning) = zone_warning_for_drain(&cluster.status, &id) {
@@ -38,12 +44,11 @@ pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -
     Ok(())
 }
 
-/// `xcron cluster remove`: gives up a dead node, so that the others take over its replicas.
+/// `xcron cluster remove`: removes a dead node, so that the other nodes take over its replicas.
 pub(super) async fn remove(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
     let cluster = api.lookup().cluster_with_names().await?;
     let is_full_id = name_or_id.len() == ID_DIGITS && name_or_id.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let prefers_alive = false;
-    let id = match resolve(&cluster, name_or_id, prefers_alive) {
+    let id = match resolve_node_id(&cluster, name_or_id, Prefer::DeadNode) {
         // Accept a full id that is not listed, because the node may have been removed already.
         Err(_) if is_full_id => name_or_id.to_owned(),
         id => id?,
@@ -63,7 +68,8 @@ pub(super) async fn remove(api: &Api, show: Show, name_or_id: &str, wait: bool) 
 }
 
 /// Resolves a node name or an id prefix to the full node id. A matching name takes precedence.
-fn resolve(named: &NamedStatus, text: &str, prefers_alive: bool) -> anyhow::Result<String> {
+fn resolve_node_id(named: &NamedStatus, text: &str, prefer: Prefer) -> anyhow::Result<String> {
+    let prefers_alive = prefer == Prefer::LiveNode;
     match named.id_of(text, prefers_alive) {
         Ok(Some(id)) => Ok(id.to_owned()),
         Ok(None) => find(&named.status, text),
@@ -105,11 +111,9 @@ async fn wait_until_left(api: &Api, id: &str) -> anyhow::Result<()> {
             return Ok(print(&format!("node {id} has left\n"))?);
         };
 
-        let replicas = count(node.replicas);
-        let line = format!(
-            "node {id} is draining: leads {} groups, holds {replicas} replicas\n",
-            node.led
-        );
+        let led_groups = node.led;
+        let replicas = count_or_unknown(node.replicas);
+        let line = format!("node {id} is draining: leads {led_groups} groups, holds {replicas} replicas\n");
         if line != printed_line {
             print(&line)?;
             printed_line = line;
@@ -123,7 +127,6 @@ async fn wait_until_replaced(api: &Api, show: Show, id: String) -> anyhow::Resul
     let mut printed_count = None;
 
     while leaderless_polls < FAILED_POLLS_MAX {
-        // The number of replicas is unknown while a group has no leader.
         let status = api.lookup().cluster().await?;
         if let Some(replicas) = status.replicas_on(&id) {
             leaderless_polls = 0;
@@ -135,6 +138,7 @@ async fn wait_until_replaced(api: &Api, show: Show, id: String) -> anyhow::Resul
                 return Ok(());
             }
         } else {
+            // The replicas cannot be counted while a Raft group has no leader.
             leaderless_polls += 1;
         }
 

@@ -24,7 +24,7 @@ const NODES: Table<NodeRow> = Table {
         Column::text("zone", |row: &NodeRow| row.node.zone.clone()).minor(),
         Column::text("version", |row: &NodeRow| row.node.version.clone()).minor(),
         Column::text("leads", |row: &NodeRow| row.node.led.to_string()),
-        Column::text("copies", |row: &NodeRow| count(row.node.replicas)),
+        Column::text("copies", |row: &NodeRow| count_or_unknown(row.node.replicas)),
         Column::text("lag", |row: &NodeRow| or_dash(row.lag)),
         // Hide the clock offset of a dead node, because it is outdated.
         Column::text("clock ms", |row: &NodeRow| {
@@ -48,7 +48,7 @@ pub(super) const GROUPS: Table<GroupStatus> = Table {
         Column::text("voters", |group: &GroupStatus| join_short_ids(&group.voters)),
         Column::text("learners", |group: &GroupStatus| join_short_ids(&group.learners)),
         Column::text("planned", |group: &GroupStatus| join_short_ids(&group.planned)).minor(),
-        Column::text("copies", |group: &GroupStatus| count(group.copies)),
+        Column::text("copies", |group: &GroupStatus| count_or_unknown(group.copies)),
         Column::text("lag", |group: &GroupStatus| group.lag.to_string()),
     ],
     id: |group| group.group.to_string(),
@@ -59,23 +59,23 @@ pub(super) const GROUPS: Table<GroupStatus> = Table {
 /// become leader.
 struct Move {
     group: u16,
-    gain: String,
-    lose: String,
-    lead: String,
+    nodes_to_add: String,
+    nodes_to_remove: String,
+    node_to_lead: String,
 }
 
 const MOVES: Table<Move> = Table {
     columns: &[
         Column::id("group", |planned: &Move| planned.group.to_string()),
-        Column::text("to gain a copy", |planned: &Move| planned.gain.clone()),
-        Column::text("to lose its copy", |planned: &Move| planned.lose.clone()),
-        Column::text("to lead", |planned: &Move| planned.lead.clone()),
+        Column::text("to gain a copy", |planned: &Move| planned.nodes_to_add.clone()),
+        Column::text("to lose its copy", |planned: &Move| planned.nodes_to_remove.clone()),
+        Column::text("to lead", |planned: &Move| planned.node_to_lead.clone()),
     ],
     id: |planned| planned.group.to_string(),
     if_empty: "no moves",
 };
 
-/// Formats the cluster status: a summary line, any problems, and the table of nodes.
+/// Formats the cluster status: a summary line, any problems, and the table of nodes. `names` maps node ids to names.
 pub(crate) fn nodes_table(status: &ClusterStatus, names: &BTreeMap<String, String>, is_wide: bool) -> String {
     let mut lines = vec![summary_line(status)];
     lines.extend(status.problems.iter().map(|problem| format!("! {problem}")));
@@ -92,7 +92,7 @@ pub(crate) fn nodes_table(status: &ClusterStatus, names: &BTreeMap<String, Strin
         }
     });
 
-    // The last column has the names.
+    // Leave out the last column, `name`, if no node has a name.
     let mut columns = NODES.columns;
     if names.is_empty() {
         columns = &columns[..columns.len() - 1];
@@ -129,7 +129,7 @@ fn health(node: &NodeStatus) -> &str {
 }
 
 /// Lists the xcron builds that the live nodes run, one line per build.
-pub(super) fn builds(status: &ClusterStatus) -> String {
+pub(super) fn format_builds(status: &ClusterStatus) -> String {
     let mut nodes_by_build: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for node in status.nodes.iter().filter(|node| node.alive) {
         let build = version::describe(&node.version, node.commit.as_deref(), node.tzdata.as_deref());
@@ -166,32 +166,31 @@ pub(super) fn moves_table(status: &ClusterStatus, is_wide: bool) -> String {
     format!("{pending} of {groups} groups have pending moves\n{table}")
 }
 
-/// Compares a group's members and leader with its planned placement. `None` if they agree.
-///
-/// The result lists the nodes that will gain a replica, lose one, or take the lead.
+/// Compares a Raft group's members and leader with its planned placement, and lists the nodes that will gain a
+/// replica, lose one, or become leader. Returns `None` if nothing will change.
 fn pending_move(status: &ClusterStatus, group: &GroupStatus) -> Option<Move> {
     let members = group.voters.iter().chain(&group.learners);
-    let gain = join_short_ids(group.planned.iter().filter(|node| !group.holds(node)));
-    let lose = join_short_ids(members.filter(|node| !group.planned.contains(node)));
+    let nodes_to_add = join_short_ids(group.planned.iter().filter(|node| !group.holds(node)));
+    let nodes_to_remove = join_short_ids(members.filter(|node| !group.planned.contains(node)));
 
-    // Show a planned leader only if it is alive, because a dead node cannot take over.
+    // The first planned node should lead. Show it only if it is alive, because a dead node cannot take over.
     let is_alive = |id: &String| status.nodes.iter().any(|node| node.id == *id && node.alive);
     let planned_leader = group.planned.first();
     let new_leader = planned_leader.filter(|node| group.leader.as_ref() != Some(node) && is_alive(node));
-    let lead = join_short_ids(new_leader);
+    let node_to_lead = join_short_ids(new_leader);
 
-    if gain.is_empty() && lose.is_empty() && lead.is_empty() {
+    if nodes_to_add.is_empty() && nodes_to_remove.is_empty() && node_to_lead.is_empty() {
         return None;
     }
     Some(Move {
         group: group.group,
-        gain,
-        lose,
-        lead,
+        nodes_to_add,
+        nodes_to_remove,
+        node_to_lead,
     })
 }
 
-pub(super) fn count(known: Option<usize>) -> String {
+pub(super) fn count_or_unknown(known: Option<usize>) -> String {
     known.map_or("unknown".to_owned(), |count| count.to_string())
 }
 

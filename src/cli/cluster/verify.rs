@@ -11,20 +11,22 @@ use xcron_types::cluster::{ReplicaResult, Verification, VerifyQuery};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of extra polls when the only unverified Raft groups are those without a leader, to give their elections time
 /// to finish.
-const POLLS_WITHOUT_WORK_MAX: u32 = 20;
+const IDLE_POLLS_MAX: u32 = 20;
 
-/// `xcron cluster verify`: has all replicas checked, and prints the result. Fails unless all are known to be intact.
+/// `xcron cluster verify`: asks the cluster to check all replicas, and prints the result. Fails if any replica is
+/// damaged or could not be checked.
 pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {
-    let (body, verification) = verify(api).await?;
+    let (body, verification) = verify_and_wait(api).await?;
     if show.is_for_people() {
-        print(&report(&verification))?;
+        print(&format_report(&verification))?;
     } else {
-        // `-o id` prints only this field, which has the id of the verification.
+        // `-o id` prints the verification's id, which the response calls `run`.
         let id_field = "run";
         show.one(&body, id_field)?;
     }
 
     let has_result = |result| verification.findings.iter().any(|finding| finding.result == result);
+    // "Disputed" means that the replicas differ, and the cluster cannot tell which one is right.
     let error = if has_result(ReplicaResult::Disputed) {
         CliError::new(
             Exit::Failed,
@@ -41,8 +43,8 @@ pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {
     Err(error.next("'xcron cluster status' shows the remaining problems").into())
 }
 
-/// Starts a verification, and polls it to its end. Returns the last response, both raw and parsed.
-async fn verify(api: &Api) -> anyhow::Result<(bytes::Bytes, Verification)> {
+/// Starts a verification, and polls until it has finished. Returns the last response, both raw and parsed.
+async fn verify_and_wait(api: &Api) -> anyhow::Result<(bytes::Bytes, Verification)> {
     let mut query = VerifyQuery::default();
     let mut idle_polls = 0;
 
@@ -56,9 +58,9 @@ async fn verify(api: &Api) -> anyhow::Result<(bytes::Bytes, Verification)> {
 
         let verification = response.value;
         if verification.pending == 0 {
-            // No check is running. Groups that are still unverified may be electing a leader, so wait a little.
+            // No check is running. An unverified group may be electing a leader, so allow it a few more polls.
             idle_polls += 1;
-            if verification.unverified.is_empty() || idle_polls > POLLS_WITHOUT_WORK_MAX {
+            if verification.unverified.is_empty() || idle_polls > IDLE_POLLS_MAX {
                 return Ok((response.body, verification));
             }
         } else {
@@ -71,8 +73,9 @@ async fn verify(api: &Api) -> anyhow::Result<(bytes::Bytes, Verification)> {
     }
 }
 
-/// Formats a summary, followed by lines with `!` for faulty replicas, and with `?` for those that were not checked.
-fn report(verification: &Verification) -> String {
+/// Formats the result of a verification: a summary line, a `!` line for each faulty replica, and `?` lines for
+/// whatever could not be checked.
+fn format_report(verification: &Verification) -> String {
     let (unknown, faults): (Vec<_>, Vec<_>) = verification
         .findings
         .iter()

@@ -36,7 +36,8 @@ pub(super) async fn run(api: &Api, args: &Args) -> anyhow::Result<()> {
     Ok(print(message)?)
 }
 
-/// Polls the cluster until [`CLEAN_CHECKS`] checks in a row find no obstacle, and returns its last status.
+/// Polls the cluster until it is safe to stop a node, and returns the last status. That takes [`CLEAN_CHECKS`] polls
+/// in a row that find no obstacle. Prints each new reason for waiting, and fails after `timeout_ms`.
 async fn wait_until_settled(api: &Api, timeout_ms: u64) -> anyhow::Result<ClusterStatus> {
     let clock = SystemClock::default();
     let deadline = clock.monotonic() + Duration::from_millis(timeout_ms);
@@ -45,15 +46,18 @@ async fn wait_until_settled(api: &Api, timeout_ms: u64) -> anyhow::Result<Cluste
 
     loop {
         let reason = match read_status(api).await {
-            Ok(status) => match obstacle(&status) {
+            Ok(status) => match find_obstacle(&status) {
                 Some(reason) => reason,
-                None if clean_checks + 1 >= CLEAN_CHECKS => return Ok(status),
                 None => {
                     clean_checks += 1;
+                    if clean_checks >= CLEAN_CHECKS {
+                        return Ok(status);
+                    }
                     sleep(POLL_INTERVAL).await;
                     continue;
                 }
             },
+            // The node that we poll may be restarting, so this is one more reason to wait.
             Err(error) if Exit::of_error(&error) == Exit::Unavailable => format!("{error:#}"),
             Err(error) => return Err(error),
         };
@@ -83,8 +87,18 @@ fn has_too_few_current_replicas(group: &GroupStatus) -> bool {
     group.copies.is_none_or(|caught_up| caught_up < group.voters.len())
 }
 
-/// Why stopping a node now could stop tasks. `None` if every member of every group is up, and has caught up.
-fn obstacle(status: &ClusterStatus) -> Option<String> {
+/// Whether a stopped or draining node may still hold replicas, and too few other nodes remain to take them over.
+fn has_irreplaceable_absent_node(status: &ClusterStatus) -> bool {
+    // A node is eligible if it is running and not draining.
+    let has_absent_node = status
+        .nodes
+        .iter()
+        .any(|node| !node.is_eligible() && node.replicas != Some(0));
+    has_absent_node && status.eligible_nodes() < status.copies_wanted
+}
+
+/// Returns the reason why it is not safe to stop a node now, or `None` if it is safe.
+fn find_obstacle(status: &ClusterStatus) -> Option<String> {
     let is_up = |id: &String| (status.nodes.iter()).any(|node| node.id == *id && node.alive && node.responds);
     let mut members = status
         .all_groups()
@@ -93,22 +107,16 @@ fn obstacle(status: &ClusterStatus) -> Option<String> {
         return Some(format!("node {id} holds replicas, but does not respond"));
     }
 
-    let lacks_leader_or_replicas = status.unsettled() > 0;
-    if lacks_leader_or_replicas || status.all_groups().any(has_too_few_current_replicas) {
+    let groups_lacking_leader_or_replicas = status.unsettled();
+    if groups_lacking_leader_or_replicas > 0 || status.all_groups().any(has_too_few_current_replicas) {
         return Some("some groups lack a leader, or a replica that has caught up".to_owned());
     }
 
-    // A node is eligible to hold replicas unless it is stopped or draining. If too few eligible nodes are left to
-    // replace an absent one, the groups stay smaller than they should be.
-    let has_absent_node = status
-        .nodes
-        .iter()
-        .any(|node| !node.is_eligible() && node.replicas != Some(0));
-    if has_absent_node && status.eligible_nodes() < status.copies_wanted {
+    if has_irreplaceable_absent_node(status) {
         return Some("a node is missing, and no other can hold its replicas".to_owned());
     }
 
-    // A node "stands down" from leading when it is running but unfit, as with a stalled disk.
+    // An impaired node is running, but cannot work properly, for example because its disk has stalled.
     if status.has_impaired_node() {
         return Some("a node has a broken link, or has stood down".to_owned());
     }
@@ -146,7 +154,7 @@ mod tests {
 
     #[test]
     fn only_missing_redundancy_is_an_obstacle() {
-        assert_eq!(obstacle(&healthy()), None);
+        assert_eq!(find_obstacle(&healthy()), None);
 
         let faults: [fn(&mut ClusterStatus); 4] = [
             |status| status.groups[0].copies = Some(2),
@@ -161,7 +169,7 @@ mod tests {
         for (number, fault) in faults.into_iter().enumerate() {
             let mut status = healthy();
             fault(&mut status);
-            assert!(obstacle(&status).is_some(), "{number}");
+            assert!(find_obstacle(&status).is_some(), "{number}");
         }
     }
 }

@@ -41,6 +41,18 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
     create_recurring_tasks(&client, &services, now_ms).await?;
     create_pipeline(&client, &services.ledger, now.date()).await?;
 
+    // Derive the order numbers from the clock, so that each start of the demo uses different ones.
+    let clock_secs = now_ms / 1_000 % 1_000_000;
+    let first_order = clock_secs * 10;
+    create_one_shots(&client, &services.shop, &now, first_order).await?;
+
+    tokio::spawn(take_orders(client, services.shop, first_order + ORDERS));
+    Ok(())
+}
+
+/// Creates the demo's initial one-shot tasks in one batch: price changes that are all due at once, and order timeouts
+/// that are due a few seconds apart. `shop` is the base URL of their receiver.
+async fn create_one_shots(client: &Client, shop: &str, now: &jiff::Zoned, first_order: u64) -> anyhow::Result<()> {
     // The prices change at the next 08:00 that is at least an hour away.
     let sale_day = if now.hour() < 7 {
         now.date()
@@ -49,20 +61,17 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
     };
     let mut timers = Vec::new();
     for number in 0..PRICES {
-        let task = price_change(&services.shop, sale_day, number);
+        let task = price_change(shop, sale_day, number);
         timers.push(BatchItem::Create(new_task(&task)?));
     }
 
-    // Derive the order numbers from the clock, so that each start of the demo uses different ones.
-    let first_order = now_ms / 1_000 % 1_000_000 * 10;
     for number in 0..ORDERS {
         let after_secs = 10 + number * 6;
-        let task = order_timeout_task(&services.shop, first_order + number, after_secs);
+        let task = order_timeout_task(shop, first_order + number, after_secs);
         timers.push(BatchItem::Create(new_task(&task)?));
     }
-    client.tasks().batch(&timers).await?;
 
-    tokio::spawn(take_orders(client, services.shop, first_order + ORDERS));
+    client.tasks().batch(&timers).await?;
     Ok(())
 }
 
@@ -108,18 +117,20 @@ async fn create_recurring_tasks(client: &Client, services: &Services, now_ms: u6
     };
     client.backfill("clearing", &past_days).await?;
 
-    // This task's receiver always fails.
+    // Run this task now, so that the dashboard shows a failure. Its receiver always responds with an error.
     client.tasks().run("stock-sync").await?;
     Ok(())
 }
 
-/// Creates four demo tasks that depend on each other: two that process a daily bank file, a daily clearing that needs
-/// both, and a monthly statement that needs the clearing. They process every day or month since the start of last
-/// month. One bank task fails for that month's last day. `ledger` is the base URL of their receiver.
-async fn create_pipeline(client: &Client, ledger: &str, today: jiff::civil::Date) -> anyhow::Result<()> {
-    let late_day = today.first_of_month().yesterday()?;
-    let daily = json!({"unit": "day", "first": late_day.first_of_month().to_string(), "catch_up": 100});
-    let monthly = json!({"unit": "month", "first": late_day.strftime("%Y-%m").to_string()});
+/// Creates four demo tasks that depend on each other: `card-statement` needs `card-clearing`, which needs `bank-a` and
+/// `bank-b`. They process every day or month since the start of last month.
+///
+/// `receiver_url` is the base URL of their callbacks.
+async fn create_pipeline(client: &Client, receiver_url: &str, today: jiff::civil::Date) -> anyhow::Result<()> {
+    let end_of_last_month = today.first_of_month().yesterday()?;
+    let start_of_last_month = end_of_last_month.first_of_month();
+    let daily = json!({"unit": "day", "first": start_of_last_month.to_string(), "catch_up": 100});
+    let monthly = json!({"unit": "month", "first": end_of_last_month.strftime("%Y-%m").to_string()});
     let banks = json!({"tasks": ["bank-a", "bank-b"]});
     let clearing = json!({"tasks": ["card-clearing"]});
 
@@ -135,7 +146,8 @@ async fn create_pipeline(client: &Client, ledger: &str, today: jiff::civil::Date
             Some(clearing),
         ),
     ] {
-        let url = format!("{ledger}/{id}?late={late_day}");
+        // `late` tells the receiver for which day `bank-b` should fail, so that the demo shows tasks that wait for it.
+        let url = format!("{receiver_url}/{id}?late={end_of_last_month}");
         let task = json!({
             "name": name,
             "labels": {"team": "cards"},
@@ -226,15 +238,15 @@ fn order_timeout_task(shop: &str, number: u64, after_secs: u64) -> Value {
     })
 }
 
-/// Simulates a shop forever. Each new order gets a task that releases it unless it is paid in time, and paying deletes
-/// that task. Errors, as when a node is killed, are ignored, because one order more or less does not matter.
+/// Simulates a shop that takes orders forever. Each order gets a timeout task, which is deleted when the order is paid.
+/// Errors are ignored, because the demo must go on when a node is killed.
 async fn take_orders(client: Client, shop: String, first: u64) {
     for number in first.. {
         if let Ok(task) = new_task(&order_timeout_task(&shop, number, PAYMENT_DEADLINE_SECS)) {
             drop(client.tasks().create(&task).await);
         }
 
-        // Every tenth order stays unpaid.
+        // The order that was taken `PAID_AFTER_ORDERS` orders ago is paid now, but every tenth one stays unpaid.
         if number >= first + PAID_AFTER_ORDERS && number % 10 != 0 {
             let paid_order = format!("order-{}", number - PAID_AFTER_ORDERS);
             drop(client.tasks().delete(&paid_order).await);

@@ -18,8 +18,9 @@ use xcron_server::node::{Replaying, Restoring};
 use xcron_storage::header_keys::HeaderKeys;
 use xcron_types::instant::rfc3339_ms;
 
-/// Writes the tasks that the continuous backup at `location` shows as deleted after the time `point`, of one namespace
-/// or of all. `header_key_file` has the keys that decrypt the tasks' secret HTTP headers.
+/// Exports the tasks that were deleted after the time `point`, by replaying the continuous backup at `location`.
+///
+/// `namespace` limits the export to one namespace. `header_key_file` has the keys that decrypt secret HTTP headers.
 pub(super) async fn write(
     location: &str,
     point: &Point,
@@ -36,16 +37,16 @@ pub(super) async fn write(
     // Restore the backup up to `point` into a temporary store.
     let scratch = TempDir::with_prefix(Restoring::SCRATCH_PREFIX)?;
     let config = store_config()?;
-    let mut source = point.open_for_export(location, scratch.path(), &config).await?;
-    let mut replaying = Replaying::begin(scratch.path(), &config)?;
-    source.read(async |part| Ok(replaying.add(part)?)).await?;
+    let mut backup = point.open_for_export(location, scratch.path(), &config).await?;
+    let mut temporary_store = Replaying::begin(scratch.path(), &config)?;
+    backup.read(async |part| Ok(temporary_store.add(part)?)).await?;
 
-    // Replay the rest, and write each task as it is deleted.
-    let from_ms = source.at_ms()?;
+    // Apply the log entries after `point` to that store, and write each task that they delete.
+    let from_ms = backup.at_ms()?;
     let mut complete_until_ms = from_ms;
     let mut exported_count = 0_u64;
-    let replay = source.read_log_after_restore_point(async |batch| {
-        // `on_delete` cannot return an error, so it keeps the first one here, and writes nothing after that.
+    let replay = backup.read_log_after_restore_point(async |batch| {
+        // `on_delete` cannot return an error. It stores its first error here, and then skips all further tasks.
         let mut write_result = Ok(());
         let mut on_delete = |view: TaskView| {
             let is_selected = namespace.is_none_or(|namespace| namespace == view.task.id.namespace());
@@ -54,11 +55,11 @@ pub(super) async fn write(
                 write_result = write_task(view, &keys, out);
             }
         };
-        replaying.replay_with(&batch, Some(&mut on_delete))?;
+        temporary_store.replay_with(&batch, Some(&mut on_delete))?;
 
-        // A batch that has caught up with every Raft group has all the deletes from before it began.
-        let covers_all_groups = batch.is_whole();
-        if covers_all_groups {
+        // If the batch reaches the end of every Raft group's log, no delete from before its start time is missing.
+        let reaches_end_of_logs = batch.is_whole();
+        if reaches_end_of_logs {
             complete_until_ms = complete_until_ms.max(batch.began_ms);
         }
         write_result

@@ -75,7 +75,7 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
         .clone()
         .map(|(_, line)| line)
         .filter(|line| variable(line).is_none());
-    let with_users = columns.recognise_users(schedule_lines);
+    let with_users = columns.detect_user_column(schedule_lines);
     if with_users.is_some() {
         found.note(
             "all lines",
@@ -95,7 +95,7 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
             continue;
         }
         let job = columns.split(line).and_then(|line| {
-            if let Some(doubt) = columns.doubt(&line) {
+            if let Some(doubt) = columns.possible_user_note(&line) {
                 found.note(&place, doubt);
             }
             if command_and_input(line.command, is_for_worker).1.is_some() {
@@ -229,7 +229,7 @@ fn worker_job(
     let environment = CRON_VARIABLES.into_iter().chain(variables.clone());
     let home = variables.get("HOME").copied().unwrap_or("~");
     let command = Command {
-        log_file: log_file::of_line(&shell, home),
+        log_file: log_file::find_error_log(&shell, home),
         shell,
         stdin,
         directory: home.to_owned(),

@@ -284,8 +284,8 @@ impl Foreign {
             ..Filter::default()
         };
         let tasks = api.lookup().tasks().list().query(&filter).items();
-        let tasks =
-            tasks.try_filter_map(|task| std::future::ready(Ok(Existing::of(task.id, task.definition, to, &shells))));
+        let tasks = tasks
+            .try_filter_map(|task| std::future::ready(Ok(Existing::recognise(task.id, task.definition, to, &shells))));
         tasks
             .try_collect()
             .await

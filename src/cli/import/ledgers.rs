@@ -44,9 +44,9 @@ pub(super) async fn import_early(client: &Client, ledgers: &[(String, Ledger, bo
     Ok(())
 }
 
-/// Imports the ledgers (tasks' records of finished periods) that have no task, or whose task was refused because its id
-/// is taken, and updates the batch's `results`. Each tuple in `ledgers` is the display name, the ledger, and whether
-/// the export has its task.
+/// Imports the ledgers that were not created along with a task. A ledger records which periods a task has processed.
+///
+/// `results` has the results of creating the tasks, by name. A ledger without a task adds its own result there.
 pub(super) async fn import(
     client: &Client,
     ledgers: Vec<(String, Ledger, bool)>,
@@ -60,6 +60,7 @@ pub(super) async fn import(
             continue;
         }
 
+        // If the task was refused because its id is taken, import its ledger anyway, and say so in the task's error.
         let task_result = results.iter_mut().find(|(task_name, _)| *task_name == name);
         if let Some((_, Err(refusal))) = task_result
             && refusal.code == Code::IdTaken

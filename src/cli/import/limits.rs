@@ -19,18 +19,13 @@ pub(super) const SPREAD: Duration = Duration::from_secs(2);
 /// The result of importing one setting. `Err` explains why the cluster still differs from the export.
 pub(super) type Outcome = Result<(), String>;
 
-/// Imports the limits and the paused state of a flow (a set of tasks that share rate limits). The pause is imported
-/// even if the flow has different limits in this cluster. A failed request aborts the whole import, because the flow's
-/// tasks would otherwise run without their limits or pause.
+/// Imports a flow's pause, rate limit and concurrency limit. Limits that the cluster already has are not overwritten.
 ///
-/// The inner `Err` says why the flow still differs from the export, and lets the import continue.
-pub(super) async fn import_flow(
-    client: &Client,
-    flow: &FlowLine,
-    owner: Option<&str>,
-) -> anyhow::Result<Result<(), String>> {
+/// Returns `Ok(Err(reason))` if the cluster has different limits, which lets the import continue. A failed request
+/// aborts the import, because the flow's tasks would otherwise run without their limits or pause.
+pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<&str>) -> anyhow::Result<Outcome> {
     let name = &flow.name;
-    // Ask the node to accept an overlong name, because release 0.1.0 stored names of any length.
+    // `imported` makes the node accept an overlong name. Release 0.1.0 stored names of any length.
     let query = FlowWriteQuery {
         imported: (name.len() > FLOW_NAME_BYTES_MAX).then_some(true),
     };
@@ -43,12 +38,13 @@ pub(super) async fn import_flow(
         send_for_flow(flow, client.pause_flow(name, &PauseFlow { note }).query(&query)).await?;
     }
 
-    let has_limits = flow.rate.is_some() || flow.concurrency.is_some();
-    let is_same = flow.rate == stored.rate && flow.concurrency == stored.concurrency;
-    if !has_limits || is_same {
+    let export_has_limits = flow.rate.is_some() || flow.concurrency.is_some();
+    let are_limits_equal = flow.rate == stored.rate && flow.concurrency == stored.concurrency;
+    if !export_has_limits || are_limits_equal {
         return Ok(Ok(()));
     }
-    if stored.rate.is_some() || stored.concurrency.is_some() {
+    let cluster_has_limits = stored.rate.is_some() || stored.concurrency.is_some();
+    if cluster_has_limits {
         return Ok(Err("it has different limits in this cluster".to_owned()));
     }
 
@@ -78,8 +74,8 @@ async fn send_for_flow(flow: &FlowLine, request: Request<Flow>) -> anyhow::Resul
 
 /// Imports the quota of a namespace, or the default quota, unless the cluster already has one.
 ///
-/// The inner `Err` says why the quota was not imported, and lets the import continue.
-pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::Result<Result<(), String>> {
+/// Returns `Ok(Err(reason))` if the cluster has a different quota or refuses this one, which lets the import continue.
+pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::Result<Outcome> {
     // The responses for a namespace and for the default quota both have `quota`, so one type decodes both.
     #[derive(Deserialize)]
     struct QuotaResponse {
@@ -101,7 +97,7 @@ pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::R
         Err(problem) => return Ok(Err(problem.detail)),
     }
 
-    // The exported quota replaces this placeholder as the request's body.
+    // The client's methods require a typed body, but `.json` below replaces it with the quota as it was exported.
     let placeholder = SetQuota::default();
     let put: Request<QuotaResponse> = if is_default {
         client.put_default_quota(&placeholder).decode_as()

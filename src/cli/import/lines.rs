@@ -16,7 +16,7 @@ type Envelope = LimitLine;
 pub(super) struct Lines<R> {
     input: R,
     /// Number of the last line that was read.
-    line: u64,
+    line_number: u64,
 }
 
 pub(super) struct Line {
@@ -48,7 +48,7 @@ pub(super) fn invalid(number: u64) -> String {
 
 impl<R: BufRead> Lines<R> {
     pub(super) fn new(input: R) -> Self {
-        Self { input, line: 0 }
+        Self { input, line_number: 0 }
     }
 
     /// Reads the export's next JSON record, skipping blank lines. `None` at the end of the input.
@@ -56,14 +56,13 @@ impl<R: BufRead> Lines<R> {
         let mut text = Vec::new();
         while text.trim_ascii().is_empty() {
             text.clear();
-            if !self.read_line(&mut text)? {
+            if !self.append_line(&mut text)? {
                 return Ok(None);
             }
         }
 
-        let number = self.line;
-        let parse_result = self.parse_multiline_record(&mut text)?;
-        let envelope = parse_result.with_context(|| invalid(number))?;
+        let number = self.line_number;
+        let envelope = self.parse_multiline_record(&mut text, number)?;
         if envelope.v != LINE_V1 {
             bail!("line {number} has version {}: this release reads {LINE_V1}", envelope.v);
         }
@@ -71,8 +70,8 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// Appends the next line to `text`. Returns `false` at the end of the input.
-    fn read_line(&mut self, text: &mut Vec<u8>) -> anyhow::Result<bool> {
-        self.line += 1;
+    fn append_line(&mut self, text: &mut Vec<u8>) -> anyhow::Result<bool> {
+        self.line_number += 1;
 
         // One byte past the limit is enough to detect an overlong line.
         let bytes_allowed = (LINE_BYTES_MAX + 1 - text.len()) as u64;
@@ -80,7 +79,7 @@ impl<R: BufRead> Lines<R> {
         if text.len() > LINE_BYTES_MAX {
             bail!(
                 "line {} is longer than {LINE_BYTES_MAX} bytes: is it an export?",
-                self.line
+                self.line_number
             );
         }
 
@@ -90,27 +89,32 @@ impl<R: BufRead> Lines<R> {
         Ok(bytes_read > 0)
     }
 
-    /// Parses `text`, appending further lines until the JSON object is complete. Release 0.1.0 exported the line breaks
-    /// in a body unchanged, so one task can span several lines.
+    /// Parses the JSON record that starts in `text`, and appends further lines to `text` until the record is complete.
+    /// Release 0.1.0 exported the line breaks in a callback body unchanged, so one task can span several lines.
     ///
-    /// The outer error means that the input cannot be read, and the inner one that the JSON is invalid.
-    fn parse_multiline_record(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<Box<Envelope>>> {
+    /// `first_line` is the line number that is reported if the JSON is invalid.
+    fn parse_multiline_record(&mut self, text: &mut Vec<u8>, first_line: u64) -> anyhow::Result<Box<Envelope>> {
         loop {
             let incomplete = match Envelope::from_json(text) {
                 Err(error) if error.is_eof() => error,
-                result => return Ok(result),
+                result => return result.with_context(|| invalid(first_line)),
             };
 
-            // Parse again only after a line that could end a task, so that a long body is not parsed once per line.
-            // Such a record has the form `{"v":1,"task":{...},"state":{...}}`.
-            loop {
-                if !self.read_line(text)? {
-                    return Ok(Err(incomplete));
-                }
-                if text.trim_ascii_end().ends_with(b"}}") {
-                    break;
-                }
+            // Do not parse again after every line, because that would be slow for a long body.
+            if !self.append_until_possible_record_end(text)? {
+                return Err(incomplete).with_context(|| invalid(first_line));
             }
         }
+    }
+
+    /// Appends lines to `text` until it ends in `}}`, as a task's record does: `{"v":1,"task":{...},"state":{...}}`.
+    /// Returns `false` if the input ends first.
+    fn append_until_possible_record_end(&mut self, text: &mut Vec<u8>) -> anyhow::Result<bool> {
+        while self.append_line(text)? {
+            if text.trim_ascii_end().ends_with(b"}}") {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }

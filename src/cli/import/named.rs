@@ -16,9 +16,9 @@ pub(super) struct Named {
     pub(super) owner: Option<String>,
 }
 
-/// Creates the resource if the cluster lacks it, and otherwise checks that the stored one is the same.
+/// Imports a calendar, channel or alert rule. If the cluster already has one of that name, only compares the two.
 ///
-/// The inner `Err` says why the resource was not imported, and lets the import continue.
+/// Returns `Ok(Err(reason))` if it differs or the node refuses it, which lets the import continue.
 pub(super) async fn import(client: &Client, named: &Named) -> anyhow::Result<Outcome> {
     let Named { kind, line, owner } = named;
     let definition = line.definition.as_str();

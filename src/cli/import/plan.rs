@@ -9,7 +9,8 @@ use xcron_types::instant::rfc3339_ms;
 use xcron_types::text::escaped;
 use xcron_types::v1::Preview;
 
-/// Formats the table of tasks to create, update or keep, followed by notes and by the jobs that cannot be imported.
+/// Formats the preview of an import: a table of the tasks to create, update or keep, then notes, and then the jobs that
+/// cannot be imported. `previews` has the node's preview of each job's schedule, in the order of `found.jobs`.
 pub(super) fn text(found: &Found, previews: &[Preview], updates: &Updates) -> String {
     let table = if found.jobs.is_empty() {
         String::new()
@@ -30,10 +31,12 @@ pub(super) fn text(found: &Found, previews: &[Preview], updates: &Updates) -> St
     }
     notes.extend_from_slice(&found.notes);
 
-    table + &list("notes", &notes) + &list("not imported", &found.left)
+    let unimportable_jobs = &found.left;
+    table + &format_list("notes", &notes) + &format_list("not imported", unimportable_jobs)
 }
 
-/// Formats one row for each job, with a warning below if xcron would run some jobs at other times than their source.
+/// Formats a table with one row for each job to import. Adds a warning if xcron would run some jobs at different times
+/// than the scheduler that they come from.
 fn jobs_table(jobs: &[Job], previews: &[Preview], updates: &Updates) -> String {
     let mut table = Table::new();
     table.load_style(UTF8_FULL_CONDENSED).set_header([
@@ -48,16 +51,11 @@ fn jobs_table(jobs: &[Job], previews: &[Preview], updates: &Updates) -> String {
 
     let mut differing = 0;
     for (job, preview) in jobs.iter().zip(previews) {
-        let (source_times, xcron_times, differs) = next_runs(job, preview);
-        differing += usize::from(differs);
+        let next_runs = compare_next_runs(job, preview);
+        if next_runs.are_different {
+            differing += 1;
+        }
 
-        // A job is in `updates` only if it already has a task. Its value is `None` if that task needs no change.
-        let action = match updates.get(&job.id) {
-            None if job.task.contains_key("paused") => "create paused",
-            None => "create",
-            Some(None) => "keep",
-            Some(Some(_)) => "update",
-        };
         let command = match &job.user {
             Some(user) => format!("(as {user}) {}", job.command),
             None => job.command.clone(),
@@ -67,9 +65,9 @@ fn jobs_table(jobs: &[Job], previews: &[Preview], updates: &Updates) -> String {
             escaped(&job.place).into_owned(),
             escaped(&job.id).into_owned(),
             escaped(&schedule(job)).into_owned(),
-            source_times,
-            xcron_times,
-            action.to_owned(),
+            next_runs.source_times,
+            next_runs.xcron_times,
+            planned_action(job, updates).to_owned(),
             escaped(&command).into_owned(),
         ]);
     }
@@ -80,7 +78,18 @@ fn jobs_table(jobs: &[Job], previews: &[Preview], updates: &Updates) -> String {
     format!("{table}\n")
 }
 
-fn list(heading: &str, entries: &[(String, String)]) -> String {
+/// Describes what the import will do with the job's task.
+fn planned_action(job: &Job, updates: &Updates) -> &'static str {
+    // A job is in `updates` only if it already has a task.
+    let Some(update) = updates.get(&job.id) else {
+        let starts_paused = job.task.contains_key("paused");
+        return if starts_paused { "create paused" } else { "create" };
+    };
+
+    if update.is_some() { "update" } else { "keep" }
+}
+
+fn format_list(heading: &str, entries: &[(String, String)]) -> String {
     if entries.is_empty() {
         return String::new();
     }
@@ -92,8 +101,17 @@ fn list(heading: &str, entries: &[(String, String)]) -> String {
     text
 }
 
-/// Returns the job's next run times in the source scheduler, its next run times in xcron, and whether they differ.
-fn next_runs(job: &Job, preview: &Preview) -> (String, String, bool) {
+/// A job's next run times as two table cells, with one time on each line.
+struct NextRuns {
+    /// The times in the scheduler that the job is imported from.
+    source_times: String,
+    xcron_times: String,
+    /// Whether the times are known to differ.
+    are_different: bool,
+}
+
+/// Formats and compares a job's next run times in its old scheduler (the source) and in xcron's `preview`.
+fn compare_next_runs(job: &Job, preview: &Preview) -> NextRuns {
     let local_times: Vec<String> = preview
         .next
         .iter()
@@ -103,17 +121,29 @@ fn next_runs(job: &Job, preview: &Preview) -> (String, String, bool) {
 
     // The source's times are unknown if they depend on when that scheduler was started.
     let Some(source_ms) = &job.dues_ms else {
-        return ("counted from its start".to_owned(), xcron_times, false);
+        return NextRuns {
+            source_times: "counted from its start".to_owned(),
+            xcron_times,
+            are_different: false,
+        };
     };
 
     // If the times match, show both columns in the task's time zone, which is easier to read than UTC.
     let xcron_ms = preview.next.iter().map(|due| due.at.as_millis());
     if source_ms.iter().copied().eq(xcron_ms) {
-        return (xcron_times.clone(), xcron_times, false);
+        return NextRuns {
+            source_times: xcron_times.clone(),
+            xcron_times,
+            are_different: false,
+        };
     }
 
     let source_times: Vec<_> = source_ms.iter().map(|due_ms| rfc3339_ms(*due_ms)).collect();
-    (source_times.join("\n"), xcron_times, true)
+    NextRuns {
+        source_times: source_times.join("\n"),
+        xcron_times,
+        are_different: true,
+    }
 }
 
 fn schedule(job: &Job) -> String {

@@ -15,7 +15,7 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(HOUR_MS);
 /// Like [`OVERDUE_AFTER`], for a line that runs several times an hour.
 const FREQUENT_OVERDUE_AFTER: Duration = Duration::from_secs(15 * 60);
 /// Laravel's scheduler starts only the work of the current minute, so it relies on overlapping runs.
-const LARAVEL: &str = "artisan schedule:run";
+const LARAVEL_SCHEDULER: &str = "artisan schedule:run";
 
 /// The policies that the user has asked for. `None` selects the default.
 #[derive(Clone, Copy, Debug)]
@@ -25,9 +25,10 @@ pub(super) struct Policies {
 }
 
 impl Policies {
-    /// Sets the policies of the jobs that have no task yet, and adds notes that state them.
+    /// Sets `overlap` and `overdue_after` for each crontab job that will become a new task, and adds notes about these
+    /// settings to the import's preview.
     ///
-    /// `updates` has an entry for each job that already has a task.
+    /// `updates` has an entry for each job that already has a task. Those jobs are left unchanged.
     pub(super) fn apply(self, found: &mut Found, updates: &Updates, now_ms: u64) {
         let overlap = self.overlap.unwrap_or(Overlap::QueueOne);
         for job in found.jobs.iter_mut().filter(|job| !updates.contains_key(&job.id)) {
@@ -39,7 +40,8 @@ impl Policies {
             job.task.insert("overlap".to_owned(), json!(overlap));
             job.task.insert("overdue_after".to_owned(), json!(overdue_after));
 
-            if job.task["name"] == LARAVEL && overlap != Overlap::Allow {
+            // Laravel's scheduler starts only the work of the current minute, so a delayed or skipped run loses work.
+            if job.task["name"] == LARAVEL_SCHEDULER && overlap != Overlap::Allow {
                 let advice = format!(
                     "Laravel misses work while a run lasts over a minute; to prevent that: xcron task update {} --overlap allow",
                     job.id

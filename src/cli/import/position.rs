@@ -26,11 +26,11 @@ pub(super) async fn raise_generations(client: &Client) {
     }
 }
 
-/// Creates one batch of tasks, and restores their next run times. Tasks whose next run still differs from the export
-/// are added to `part.losses`.
+/// Takes the tasks out of `part`, one batch of an export, and creates them. Then restores their exported next due
+/// times. A task for which that fails is added to `part.losses`, the list of what the import could not preserve.
 pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Result<Vec<Imported>> {
-    // A task's position is its exported next due time, which takes a second request to restore.
-    let with_position: BTreeMap<_, _> = part
+    // A task has a `position` if the cluster cannot derive its next due time from its definition alone.
+    let tasks_to_restore: BTreeMap<_, _> = part
         .tasks
         .iter()
         .filter(|(_, task)| task.position.is_some())
@@ -38,12 +38,12 @@ pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Re
         .collect();
     let results = requests::create_tasks(client, std::mem::take(&mut part.tasks)).await?;
 
-    let created = results
+    let created_tasks_to_restore = results
         .iter()
         .filter(|(_, result)| result.is_ok())
-        .filter_map(|(name, _)| with_position.get_key_value(name));
-    let restorations: Vec<_> = stream::iter(created)
-        .map(async |(name, task)| (name, restore_position(client, task).await))
+        .filter_map(|(name, _)| tasks_to_restore.get_key_value(name));
+    let restorations: Vec<_> = stream::iter(created_tasks_to_restore)
+        .map(async |(name, task)| (name, restore_next_due_time(client, task).await))
         .buffered(SINGLE_AT_ONCE)
         .collect()
         .await;
@@ -57,7 +57,7 @@ pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Re
 }
 
 /// Sets a task's next due time to the exported one. Returns whether the task is then known to have it.
-async fn restore_position(client: &Client, task: &PlannedTask) -> bool {
+async fn restore_next_due_time(client: &Client, task: &PlannedTask) -> bool {
     let Some(position) = &task.position else { return true };
 
     // Ignore errors: an older cluster cannot set a task's next due time, but may have computed the right one itself.

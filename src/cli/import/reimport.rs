@@ -77,7 +77,7 @@ pub(super) struct Update {
 impl Existing {
     /// Recognises a task that a crontab import created for `url_template`, and returns `None` for any other task.
     /// `worker_commands` maps the job names in the worker's configuration to their commands.
-    pub(super) fn of(
+    pub(super) fn recognise(
         id: String,
         definition: TaskSpec,
         url_template: &str,
@@ -91,11 +91,13 @@ impl Existing {
 
         let callback = &definition.callback;
         let url = url_template.replace("{id}", &id);
+        // The API may have masked secrets in the stored URL.
         if callback.url != url && callback.url != masked(&url) {
             return None;
         }
 
-        // The body has either the command itself, or the name of the worker's job.
+        // The body has either the command itself, or the name of a worker's job. The command stays empty if the
+        // worker's configuration lacks that job.
         let body: Value = serde_json::from_str(callback.body.as_ref()?.as_str()).ok()?;
         let command = match body["command"].as_str() {
             Some(command) => command.to_owned(),
@@ -129,9 +131,9 @@ impl Existing {
         job.task["schedule"]["cron"].as_str() == self.definition.schedule.cron.as_deref()
     }
 
-    /// Builds the patch that makes the task match its crontab line, or `None` if it already does. Settings that were
-    /// added after the import, such as a calendar, are kept.
-    fn update(&self, job: &Job, crontab_name: &str) -> anyhow::Result<Option<Update>> {
+    /// Builds the patch that makes this task match its crontab line `job`, and describes each change for the user.
+    /// Returns `None` if nothing changes. Settings that were added after the import, such as a calendar, are kept.
+    fn plan_update(&self, job: &Job, crontab_name: &str) -> anyhow::Result<Option<Update>> {
         let stored = &self.definition;
         let mut patch = TaskPatch::default();
         let mut changes = Vec::new();
@@ -153,6 +155,7 @@ impl Existing {
             }
         }
         if self.body != *body {
+            // The API takes a JSON merge patch, so compute one that turns the stored body into the new one.
             let body_patch = replacing(stored.callback.body.as_ref(), &body.clone().into())?;
             patch.callback = CallbackPatch::default().with_body(body_patch).into();
         }
@@ -164,7 +167,8 @@ impl Existing {
             patch.name = name.to_owned().into();
             changes.push(format!("it gets the name {name:?}"));
         }
-        if self.source.is_none() {
+        let has_crontab_label = self.source.is_some();
+        if !has_crontab_label {
             patch.labels = BTreeMap::from([(LABEL.to_owned(), Some(crontab_name.to_owned()))]).into();
             changes.push(format!("it gets the label {LABEL}={crontab_name}"));
         }
@@ -175,7 +179,8 @@ impl Existing {
         Ok(Some(Update { patch, changes }))
     }
 
-    /// The task's schedule with the job's cron expression and time zone. `None` if it already has them.
+    /// Returns the task's schedule with the cron expression and time zone of the crontab line `job`. Returns `None` if
+    /// the task already has both.
     fn changed_schedule(&self, job: &Job) -> serde_json::Result<Option<Schedule>> {
         let stored = &self.definition.schedule;
         let imported: Schedule = serde_json::from_str(&job.task["schedule"].to_string())?;
@@ -183,7 +188,7 @@ impl Existing {
             return Ok(None);
         }
 
-        // The options of another kind of schedule may not suit a cron expression.
+        // Keep the options of a cron schedule, such as its calendar. Those of another kind of schedule may not apply.
         let mut schedule = if stored.cron.is_some() {
             stored.clone()
         } else {
@@ -191,13 +196,16 @@ impl Existing {
         };
         schedule.cron = imported.cron;
         schedule.timezone = imported.timezone;
+        // A crontab line is always in the default dialect.
         schedule.dialect = None;
         Ok(Some(schedule))
     }
 }
 
-/// Gives each crontab job the id of its existing task, if any, and returns the updates to make. Adds a note for each
-/// task of this crontab that no longer has a line.
+/// Matches the jobs of a crontab with the tasks of earlier imports, and returns the updates that those tasks need.
+///
+/// Changes `crontab` in place: a matched job gets the id of its task, and a new job gets an unused id. Notes are added
+/// about tasks that match no job.
 pub(super) fn reconcile(
     crontab: &mut Found,
     mut existing: Vec<Existing>,
@@ -206,22 +214,23 @@ pub(super) fn reconcile(
 ) -> anyhow::Result<Updates> {
     let crontab_name = import.source;
     let mut taken_ids: Vec<String> = existing.iter().map(|task| task.id.clone()).collect();
-    // From here on, `existing` has only the tasks that match no job.
-    let matched_tasks = matching::pair(&crontab.jobs, &mut existing, import)?;
+    let matched_tasks = matching::take_matching_tasks(&crontab.jobs, &mut existing, import)?;
+    let unmatched_tasks = existing;
 
     let mut updates = Updates::new();
     let mut commands_by_old_id = std::mem::take(&mut crontab.commands);
     for (job, task) in crontab.jobs.iter_mut().zip(matched_tasks) {
         let id = match &task {
             Some(task) => task.id.clone(),
-            None => free_id(&job.id, &taken_ids),
+            None => unused_id(&job.id, &taken_ids),
         };
         taken_ids.push(id.clone());
 
+        // The worker's commands are stored by job id, so they must follow the change of id.
         if let Some(command) = commands_by_old_id.remove(&job.id) {
             crontab.commands.insert(id.clone(), command);
         }
-        rename(job, id, url_template);
+        change_job_id(job, id, url_template);
         job.task.insert("labels".to_owned(), json!({ LABEL: crontab_name }));
 
         if let Some(task) = task {
@@ -229,15 +238,16 @@ pub(super) fn reconcile(
             if let Some(note) = zone_note {
                 crontab.notes.push((job.place.clone(), note));
             }
-            updates.insert(task.id.clone(), task.update(job, crontab_name)?);
+            updates.insert(task.id.clone(), task.plan_update(job, crontab_name)?);
         } else {
-            for duplicate in existing.iter().filter(|task| task.has_command(job)) {
+            for duplicate in unmatched_tasks.iter().filter(|task| task.has_command(job)) {
                 crontab.notes.push((job.place.clone(), duplicate_note(duplicate)));
             }
         }
     }
 
-    for orphan in existing
+    // An orphan is a task that was imported from this crontab, but no longer has a line in it.
+    for orphan in unmatched_tasks
         .iter()
         .filter(|task| task.source.as_deref() == Some(crontab_name))
     {
@@ -270,7 +280,7 @@ fn orphan_note(task: &Existing) -> String {
 
 /// Returns `id`, with its hash suffix changed if it is taken. The task of an edited line keeps its original id, so a
 /// collision occurs when the original line is added again.
-fn free_id(id: &str, taken: &[String]) -> String {
+fn unused_id(id: &str, taken: &[String]) -> String {
     let name = id.rsplit_once('-').map_or(id, |(name, _)| name);
     let mut id = id.to_owned();
     while taken.contains(&id) {
@@ -279,9 +289,10 @@ fn free_id(id: &str, taken: &[String]) -> String {
     id
 }
 
-fn rename(job: &mut Job, id: String, to: &str) {
+/// Changes the job's id, including where it appears in the callback's URL and body.
+fn change_job_id(job: &mut Job, id: String, url_template: &str) {
     let callback = &mut job.task["callback"];
-    callback["url"] = json!(to.replace("{id}", &id));
+    callback["url"] = json!(url_template.replace("{id}", &id));
     if let Some(name) = callback["body"].get_mut("job") {
         *name = json!(id);
     }
@@ -324,7 +335,7 @@ mod tests {
         reconcile(&mut first, Vec::new(), &import, TO).expect("nothing to compare");
         let existing = first.jobs.iter().map(|job| {
             let definition = serde_json::from_str(&json!(job.task).to_string()).expect("a definition");
-            Existing::of(job.id.clone(), definition, TO, &BTreeMap::new()).expect("it is of a crontab")
+            Existing::recognise(job.id.clone(), definition, TO, &BTreeMap::new()).expect("it is of a crontab")
         });
         let updates =
             reconcile(&mut second, existing.collect(), &Reimport { source, ..import }, TO).expect("valid bodies");

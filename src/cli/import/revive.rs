@@ -68,10 +68,11 @@ impl Revive {
     ) -> anyhow::Result<ExitCode> {
         self.check_time_range(api).await?;
 
-        // Select the namespace given by the user, or else the one that the token is limited to. An export of a backup
-        // has the tasks of all namespaces, but such a token can revive only those of its own.
+        // An export may have tasks of all namespaces, but a token that is limited to one can revive only those. So
+        // select the token's namespace, unless the user has named one.
         let token_namespace = api.lookup().whoami().await?.namespace;
-        let namespace = api.told_namespace().or(token_namespace.as_deref());
+        let requested_namespace = api.told_namespace();
+        let namespace = requested_namespace.or(token_namespace.as_deref());
         if let Some(namespace) = namespace {
             complain(&format!("note: only the namespace {namespace} is selected"));
         }
@@ -160,8 +161,10 @@ impl Revive {
         Ok(query)
     }
 
-    /// Asks the node to undo one task's delete. The inner error affects only this task. The outer error would affect
-    /// the remaining tasks too, and ends the command.
+    /// Asks the node to undo the delete of one task.
+    ///
+    /// Returns `Ok(Err(problem))` if the node rejects just this task. Returns `Err` for a problem that would affect the
+    /// remaining tasks too, such as a lack of permission.
     async fn undelete(
         &self,
         api: &Api,
@@ -170,10 +173,9 @@ impl Revive {
     ) -> anyhow::Result<Result<Undeleted, Problem>> {
         let query = self.undelete_conditions(api, task).await?;
 
-        // `lookup` gives a client that can also write, but ignores `--idempotency-key` and `--curl`. Those flags suit
-        // only a single request, and each task needs its own.
+        // Use the client that ignores `--idempotency-key` and `--curl`, because this command sends many requests.
         let client = api.lookup();
-        // The exported JSON replaces the empty definition as the request's body.
+        // `undelete` requires a typed body, but `.json` replaces it with the definition as it was exported.
         let request = client
             .tasks()
             .undelete(&task.id, &TaskSpec::default(), &query)
@@ -190,7 +192,7 @@ impl Revive {
         match result {
             // An unknown task is an ordinary result of this route, so 404 means that the route itself is missing.
             Err(refused) if refused.status == 404 => bail!("--revive needs a cluster of release 0.4.0 or later"),
-            Err(refused) if refused.retry != Retry::Never || matches!(refused.status, 401 | 403) => {
+            Err(refused) if affects_all_tasks(&refused) => {
                 let exit = refused.status.try_into().map_or(Exit::Failed, Exit::of);
                 let error = CliError::new(exit, format!("stopped at task {}: {}", task.id, refused.detail));
                 Err(error.next("remove the cause, and run the command again").into())
@@ -200,21 +202,28 @@ impl Revive {
     }
 }
 
+/// Whether the node would reject the other tasks too, because the cluster is in trouble or the token lacks permission.
+fn affects_all_tasks(problem: &Problem) -> bool {
+    let is_temporary = problem.retry != Retry::Never;
+    let is_unauthorised = matches!(problem.status, 401 | 403);
+    is_temporary || is_unauthorised
+}
+
 /// Prints a row for each deleted task, and the totals.
 #[derive(Default)]
 struct Report {
     is_dry_run: bool,
-    has_header: bool,
+    has_printed_header: bool,
     /// Whether a selected task could not be revived, which fails the command.
-    has_unresolved: bool,
-    /// The number of tasks for each word in the column RESULT.
+    has_failures: bool,
+    /// The number of tasks for each label in the column RESULT.
     counts: BTreeMap<&'static str, u64>,
     revived_after_delete_by_id: u64,
     runs_in_doubt: u64,
 }
 
 impl Report {
-    fn word(&self, result: UndeleteResult) -> &'static str {
+    fn label(&self, result: UndeleteResult) -> &'static str {
         match result {
             UndeleteResult::Revived if self.is_dry_run => "to revive",
             UndeleteResult::Exists => "not deleted",
@@ -224,7 +233,8 @@ impl Report {
         }
     }
 
-    /// Counts the result for one task, and prints its row unless the task was never deleted.
+    /// Adds the result of reviving one task to the totals, and prints it. Nothing is printed for a task that is not
+    /// deleted.
     fn add(&mut self, task: &RevivableTask, result: Result<Undeleted, Problem>) -> anyhow::Result<()> {
         let name = if task.namespace == DEFAULT {
             task.id.clone()
@@ -232,7 +242,7 @@ impl Report {
             format!("{}/{}", task.namespace, task.id)
         };
         let result_label = match &result {
-            Ok(response) => self.word(response.result),
+            Ok(response) => self.label(response.result),
             Err(_) => "rejected",
         };
         *self.counts.entry(result_label).or_default() += 1;
@@ -240,24 +250,39 @@ impl Report {
         let response = match result {
             Ok(response) => response,
             Err(refused) => {
-                self.has_unresolved = true;
+                self.has_failures = true;
                 complain(&format!("not revived: {name}: {}", refused.detail));
                 return Ok(());
             }
         };
 
+        if response.result == UndeleteResult::Exists {
+            return Ok(());
+        }
+        self.note_problems(&name, task, &response);
+
+        if !self.has_printed_header {
+            self.has_printed_header = true;
+            print_row(["DELETED AT", "BY", "RESULT", "NEXT RUN", "IN DOUBT", "TASK"])?;
+        }
+        print_task(&name, result_label, &response)
+    }
+
+    /// Records anything in the node's `response` that the summary must warn of, or that fails the command. Warns at
+    /// once if the task `name` was revived without its unfinished runs.
+    fn note_problems(&mut self, name: &str, task: &RevivableTask, response: &Undeleted) {
+        let has_record_of_delete = response.deleted_at.is_some();
         match response.result {
-            UndeleteResult::Exists => return Ok(()),
-            // Not revived: the task was edited after the export, or the cluster no longer has a record of it.
-            UndeleteResult::Changed | UndeleteResult::Forgotten | UndeleteResult::Unknown => self.has_unresolved = true,
-            // Without a record of the delete, the node has only the exported definition.
-            UndeleteResult::Revived if response.deleted_at.is_none() && task.has_open_work => {
+            // The task was not revived, for example because it was edited after the export.
+            UndeleteResult::Changed | UndeleteResult::Forgotten | UndeleteResult::Unknown => self.has_failures = true,
+            // Without a record of the delete, the node can restore only the exported definition.
+            UndeleteResult::Revived if !has_record_of_delete && task.has_open_work => {
                 complain(&format!(
                     "warning: {name} had open runs or failures in the export, which are not restored"
                 ));
             }
-            // Unlike a bulk delete, a delete by id was probably intended, so the summary warns of undoing it.
-            UndeleteResult::Revived if response.deleted_at.is_some() && !response.bulk => {
+            // Unlike a bulk delete, a delete by id was probably intended, so undoing it may be a mistake.
+            UndeleteResult::Revived if has_record_of_delete && !response.bulk => {
                 self.revived_after_delete_by_id += 1;
             }
             _ => {}
@@ -265,12 +290,6 @@ impl Report {
 
         // A run is in doubt if xcron cannot tell whether it did its work.
         self.runs_in_doubt += response.in_doubt;
-
-        if !self.has_header {
-            self.has_header = true;
-            print_row(["DELETED AT", "BY", "RESULT", "NEXT RUN", "IN DOUBT", "TASK"])?;
-        }
-        print_task(&name, result_label, &response)
     }
 
     /// Prints the totals and the warnings, and returns the exit code.
@@ -284,26 +303,26 @@ impl Report {
         let totals: Vec<_> = self
             .counts
             .iter()
-            .map(|(word, count)| format!("{count} {word}"))
+            .map(|(label, count)| format!("{count} {label}"))
             .collect();
         print(&format!("tasks: {}\n", totals.join(", ")))?;
         self.print_warnings();
 
-        if self.has_unresolved {
+        if self.has_failures {
             return Ok(ExitCode::FAILURE);
         }
         Ok(ExitCode::SUCCESS)
     }
 
-    fn count(&self, result: UndeleteResult) -> u64 {
-        self.counts.get(self.word(result)).copied().unwrap_or(0)
+    fn count_of(&self, result: UndeleteResult) -> u64 {
+        self.counts.get(self.label(result)).copied().unwrap_or(0)
     }
 
     /// Prints a count and advice for each kind of result that needs the user's attention.
     fn print_warnings(&self) {
         let warnings = [
-            // A delete by id is usually intended, so undoing it may be a mistake. The message's example is a payment,
-            // upon which a shop deletes the order's timeout task.
+            // A delete by id is usually intended, so undoing it may be a mistake. For example, a shop deletes an
+            // order's timeout task when the order is paid.
             (
                 self.revived_after_delete_by_id,
                 "selected tasks that were deleted by their id, as a payment does",
@@ -315,13 +334,13 @@ impl Report {
                 "they are not sent again; 'xcron runs --failed' lists them to retry or resolve",
             ),
             (
-                self.count(UndeleteResult::Changed),
+                self.count_of(UndeleteResult::Changed),
                 "tasks that were changed after the export",
                 "'xcron export --backup' has their last definition",
             ),
             // The cluster's record of these tasks has expired, so it cannot tell whether they ran or were deleted.
             (
-                self.count(UndeleteResult::Forgotten),
+                self.count_of(UndeleteResult::Forgotten),
                 "tasks that finished or were deleted too long ago to tell",
                 "--include-forgotten revives them",
             ),
@@ -343,12 +362,12 @@ fn print_row([deleted_at, by, result, next, in_doubt, task]: [&str; 6]) -> anyho
     ))?)
 }
 
-/// Prints the node's `response` to undoing the delete of the task `name`, as one row of the report. `result_label` is a
-/// word such as "revived".
+/// Prints the report's row for the task `name`, from the node's `response` to the request to revive it.
+/// `result_label` is a word such as "revived".
 fn print_task(name: &str, result_label: &str, response: &Undeleted) -> anyhow::Result<()> {
     let time_or_dash = |at: Option<Timestamp>| at.map_or_else(|| "-".to_owned(), |at| at.to_string());
     let deleted_at = time_or_dash(response.deleted_at);
-    let deleted_by = match response.deleted_at {
+    let delete_method = match response.deleted_at {
         // The cluster has no record of a delete, for example because that record has expired.
         None => "-",
         Some(_) if response.bulk => "bulk",
@@ -363,7 +382,7 @@ fn print_task(name: &str, result_label: &str, response: &Undeleted) -> anyhow::R
 
     print_row([
         &deleted_at,
-        deleted_by,
+        delete_method,
         result_label,
         &next_run,
         &possibly_sent_run_count,

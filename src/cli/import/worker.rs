@@ -45,12 +45,41 @@ struct Settings<'a> {
     jobs: BTreeMap<&'a str, &'a Command>,
 }
 
-/// The URL at which the nodes reach the worker.
-///
-/// This is `--to` if it is given. The default works only for a node on this machine.
+impl<'a> Settings<'a> {
+    /// Builds the worker's settings for the jobs of `crontab`. The signing secret is a placeholder, so that the
+    /// settings can be validated even if the real secret is unavailable.
+    fn with_placeholder_secret(worker_url: &str, crontab: &'a Found, api: &Api) -> anyhow::Result<Self> {
+        let commands_by_job_id = crontab
+            .jobs
+            .iter()
+            .filter_map(|job| Some((job.id.as_str(), crontab.commands.get(&job.id)?)));
+        let simultaneous_runs_max = crontab.jobs.len() + overlapping_runs(crontab);
+
+        Ok(Self {
+            listen: listen_address(worker_url)?,
+            origins: [Url::parse(api.url())?.origin().ascii_serialization()],
+            ca_file: api.ca_file().map(std::path::absolute).transpose()?,
+            secret: Some("whsec_AAAA".to_owned()),
+            secret_file: None,
+            user: crontab.user.as_deref(),
+            concurrency: simultaneous_runs_max.clamp(DEFAULT_CONCURRENCY, WORKER_RUNS_MAX),
+            jobs: commands_by_job_id.collect(),
+        })
+    }
+
+    /// Checks that the worker would accept these settings as its file at `path`, with no environment variables set.
+    fn validate(&self, path: &Path) -> anyhow::Result<()> {
+        WorkerConfig::parse(path, &toml::to_string(self)?, &|_| None, crate::tls::config)
+            .context("the worker could not run these jobs")?;
+        Ok(())
+    }
+}
+
+/// Returns the URL at which the nodes reach the worker: `to`, the value of `--to`, or else a loopback URL. Fails if
+/// `--to` is missing and the node is on another machine, because it could not reach that URL.
 pub(super) fn url(to: Option<&str>, api: &Api) -> anyhow::Result<String> {
     if let Some(to) = to {
-        // Check the URL now, before the import does any work.
+        // This call only validates the URL, so that a bad one is rejected before the import does any work.
         listen_address(to)?;
         return Ok(to.to_owned());
     }
@@ -88,14 +117,15 @@ fn listen_address(to: &str) -> anyhow::Result<SocketAddr> {
 /// Reads the worker file of an earlier import. Returns `None` if there is no file, and fails if no import wrote it.
 fn read_previous(path: &Path) -> anyhow::Result<Option<String>> {
     let name = path.display();
-    // The text keeps its comments. Naming their syntax only lets the reader tolerate invalid UTF-8 within them.
+    // `Comments::Trailing` tolerates invalid UTF-8 within comments. It does not remove them.
     let text = match text_file::read(path, Comments::Trailing) {
         Ok(text) => text,
         Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(None),
         Err(cause) => return Err(cause).context(format!("cannot read {name}")),
     };
 
-    if !text.starts_with(HEADING) {
+    let was_written_by_import = text.starts_with(HEADING);
+    if !was_written_by_import {
         let message = format!(
             "{name} exists with other content: it lacks the first line of an imported file; nothing was changed"
         );
@@ -114,11 +144,12 @@ pub(super) fn shells(path: &Path) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Refuses to add jobs to an existing worker configuration (`previous`) whose jobs may belong to another Unix user,
-/// because all jobs of a file run as one user. A crontab without a user column does not reveal its owner, so a known
-/// and an unknown user are accepted together only if the old and new jobs share an id.
-fn check_user(previous: &str, settings: &Settings<'_>) -> anyhow::Result<()> {
-    // `with_jobs` reports a file that cannot be parsed.
+/// Checks that the new jobs in `settings` belong to the same Unix user as those in the existing worker file `previous`.
+/// A worker runs all its jobs as one user.
+///
+/// A user is `None` if the crontab had no user column.
+fn check_same_user(previous: &str, settings: &Settings<'_>) -> anyhow::Result<()> {
+    // Ignore a syntax error here, because merging the jobs reports it afterwards.
     let Ok(old_file) = previous.parse::<toml::Table>() else {
         return Ok(());
     };
@@ -130,6 +161,7 @@ fn check_user(previous: &str, settings: &Settings<'_>) -> anyhow::Result<()> {
     let reason = match (old_user, settings.user) {
         (Some(old), Some(new)) if old == new => return Ok(()),
         (Some(old), Some(new)) => format!("they run as {new}, but its jobs as {old}"),
+        // At least one user is unknown. A shared job id shows that the same crontab is being imported again.
         _ if is_same_crontab => return Ok(()),
         (None, Some(new)) => format!("they run as {new}, but it has no `user`: set that if it is the same"),
         (Some(old), None) => format!("they name no user, and would run as {old}: add a user column if that is meant"),
@@ -145,7 +177,7 @@ fn check_user(previous: &str, settings: &Settings<'_>) -> anyhow::Result<()> {
 }
 
 /// Returns the worker file `text` with these jobs added or updated. All other settings and jobs are kept.
-fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<String> {
+fn merge_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<String> {
     // Use only the error's message: its full text quotes the line, which may hold the secret.
     let old: toml::Table = text
         .parse()
@@ -155,18 +187,7 @@ fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<
     for (id, command) in commands {
         let jobs = subtable(&mut new, "jobs")?;
         let job = subtable(jobs, id)?;
-        let mut fields = toml::Table::try_from(command)?;
-
-        // The directory `~` is just the default for a crontab that sets no `HOME`, so it must not overwrite a
-        // `directory` that the job already has in the file.
-        if command.directory == "~" && job.contains_key("directory") {
-            fields.remove("directory");
-        }
-        // An existing job gains no `log_file`, because its owner may want to keep that log out of xcron.
-        if !job.is_empty() && !job.contains_key("log_file") {
-            fields.remove("log_file");
-        }
-        job.extend(fields);
+        update_job(job, command)?;
     }
 
     // Serialising loses the user's comments, so avoid it if nothing has changed.
@@ -174,6 +195,24 @@ fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<
         return Ok(text.to_owned());
     }
     Ok(format!("{HEADING}{}", toml::to_string(&new)?))
+}
+
+/// Writes the settings of an imported `command` into `job`, its table in the worker file. `job` is empty if it is new.
+fn update_job(job: &mut toml::Table, command: &Command) -> anyhow::Result<()> {
+    let mut fields = toml::Table::try_from(command)?;
+
+    // `~` is only the default for a crontab that sets no `HOME`, so it must not overwrite the job's own directory.
+    if command.directory == "~" && job.contains_key("directory") {
+        fields.remove("directory");
+    }
+    // Do not add `log_file` to an existing job, because its owner may want to keep that log out of xcron.
+    let is_existing_job = !job.is_empty();
+    if is_existing_job && !job.contains_key("log_file") {
+        fields.remove("log_file");
+    }
+
+    job.extend(fields);
+    Ok(())
 }
 
 /// The table `name` within `parent`, which is created if it is missing.
@@ -230,35 +269,18 @@ fn concurrency_warning(text: &str, crontab: &Found) -> Option<String> {
 }
 
 impl WorkerFile {
-    /// Builds the configuration with which `xcron worker` runs the commands of a parsed crontab, without writing it.
-    /// Fails if the worker would refuse the result, or if `path` is an existing file that no import wrote.
+    /// Builds the configuration file with which `xcron worker` runs the jobs of `crontab`, but does not write it yet.
+    /// If an earlier import has written `path`, the jobs are merged into that file.
     ///
-    /// `crontab` has the jobs that were found in the crontab, and their commands. If an earlier import has written
-    /// `path`, these jobs are merged into that file, whose other settings are kept.
+    /// Fails if the worker would reject the settings, or if `path` is an existing file that no import wrote.
     pub(super) async fn prepare(path: &Path, worker_url: &str, crontab: &Found, api: &Api) -> anyhow::Result<Self> {
         let secret = read_signing_secret(api).await?;
 
-        let commands = crontab
-            .jobs
-            .iter()
-            .filter_map(|job| Some((job.id.as_str(), crontab.commands.get(&job.id)?)));
-        let mut settings = Settings {
-            listen: listen_address(worker_url)?,
-            origins: [Url::parse(api.url())?.origin().ascii_serialization()],
-            ca_file: api.ca_file().map(std::path::absolute).transpose()?,
-            // Use a placeholder secret for now, so that the other settings can be validated even if the real one is
-            // unavailable.
-            secret: Some("whsec_AAAA".to_owned()),
-            secret_file: None,
-            user: crontab.user.as_deref(),
-            concurrency: (crontab.jobs.len() + overlapping_runs(crontab)).clamp(DEFAULT_CONCURRENCY, WORKER_RUNS_MAX),
-            jobs: commands.collect(),
-        };
-        // Validate the settings as the worker would, with no environment variables set.
-        WorkerConfig::parse(path, &toml::to_string(&settings)?, &|_| None, crate::tls::config)
-            .context("the worker could not run these jobs")?;
+        let mut settings = Settings::with_placeholder_secret(worker_url, crontab, api)?;
+        settings.validate(path)?;
 
-        // If this token may not read the secret, refer to a file that an admin writes later.
+        // Replace the placeholder. If the API token may not read the secret, refer to a file instead, which an admin
+        // writes later with `secret_command`.
         let mut secret_command = None;
         if secret.is_none() {
             let secret_file = path.with_extension("secret");
@@ -269,8 +291,9 @@ impl WorkerFile {
 
         let previous = read_previous(path)?;
         let text = if let Some(previous) = &previous {
-            check_user(previous, &settings).with_context(|| format!("cannot add these lines to {}", path.display()))?;
-            with_jobs(previous, &settings.jobs).with_context(|| format!("cannot update {}", path.display()))?
+            check_same_user(previous, &settings)
+                .with_context(|| format!("cannot add these lines to {}", path.display()))?;
+            merge_jobs(previous, &settings.jobs).with_context(|| format!("cannot update {}", path.display()))?
         } else {
             format!("{HEADING}{}", toml::to_string(&settings)?)
         };
@@ -294,7 +317,8 @@ impl WorkerFile {
             if *previous == self.text {
                 return Ok(());
             }
-            self.write_atomically(&self.backup(), previous).with_context(failure)?;
+            self.write_atomically(&self.backup_path(), previous)
+                .with_context(failure)?;
         }
 
         self.write_atomically(&self.path, &self.text).with_context(failure)
@@ -304,21 +328,21 @@ impl WorkerFile {
     /// Both get the owner and the mode of the current worker file.
     fn write_atomically(&self, destination: &Path, text: &str) -> anyhow::Result<()> {
         let directory = self.path.parent().unwrap_or(Path::new("."));
-        let mut draft = tempfile::NamedTempFile::new_in(directory)?;
-        draft.write_all(text.as_bytes())?;
-        draft.as_file().sync_all()?;
+        let mut temporary = tempfile::NamedTempFile::new_in(directory)?;
+        temporary.write_all(text.as_bytes())?;
+        temporary.as_file().sync_all()?;
 
         // Keep the old file's owner and mode, because it may have been handed over to the worker's user.
         if let Ok(old) = fs::metadata(&self.path) {
-            std::os::unix::fs::fchown(draft.as_file(), Some(old.uid()), Some(old.gid()))?;
-            draft.as_file().set_permissions(old.permissions())?;
+            std::os::unix::fs::fchown(temporary.as_file(), Some(old.uid()), Some(old.gid()))?;
+            temporary.as_file().set_permissions(old.permissions())?;
         }
 
-        draft.persist(destination)?;
+        temporary.persist(destination)?;
         Ok(())
     }
 
-    fn backup(&self) -> PathBuf {
+    fn backup_path(&self) -> PathBuf {
         self.path.with_added_extension("bak")
     }
 
@@ -330,7 +354,7 @@ impl WorkerFile {
             return format!(
                 "updated {path}; {} has its last version, with any comments. Next: send SIGHUP to the worker, \
                  and remove any imported lines that cron still runs\n",
-                self.backup().display()
+                self.backup_path().display()
             );
         }
 
@@ -383,7 +407,7 @@ mod tests {
                 concurrency: 1,
                 jobs: BTreeMap::new(),
             };
-            check_user(previous, &new).is_ok()
+            check_same_user(previous, &new).is_ok()
         };
         assert_eq!(
             [Some("root"), Some("www-data"), None].map(|user| joins("user = 'root'", user)),

@@ -30,6 +30,8 @@ const BATCH_TIME: Duration = Duration::from_secs(5);
 const RUN_TIME_MIN: Duration = Duration::from_millis(300);
 /// The number of the backfilled run that fails, counting from 1.
 const FAILING_DAY: u32 = 6;
+/// The made-up number of payments that a run of the `clearing` task reports.
+const USUAL_PAYMENT_COUNT: u32 = 18_204;
 
 /// The base URLs of the demo's three receivers.
 pub(super) struct Services {
@@ -85,8 +87,7 @@ impl Receive for Endpoint {
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
         let trigger = header(TRIGGER).unwrap_or_default();
 
-        // The URL of `/bank-b` names a day whose file is late, as in `?late=2027-03-02`. Only that day's scheduled run
-        // fails, so that a manual retry succeeds.
+        // A query such as `?late=2027-03-02` names the day for which the bank's file is missing.
         let late_period = head.uri.query().and_then(|query| query.strip_prefix("late="));
 
         let (status, body) = match (head.uri.path(), JobHeaders::parse(&head.headers)) {
@@ -94,6 +95,7 @@ impl Receive for Endpoint {
                 tokio::spawn(self.service.clone().simulate_payment_clearing(job, trigger.to_owned()));
                 (202, r#"{"accepted": true}"#)
             }
+            // Only the scheduled run for that day fails, so that a manual retry succeeds.
             ("/bank-b", _) if trigger == "schedule" && header(PERIOD) == late_period => {
                 (404, r#"{"error": "the bank has not uploaded this file yet"}"#)
             }
@@ -108,46 +110,46 @@ impl Receive for Endpoint {
     }
 }
 
+/// How the simulated work of a clearing job has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BatchesEnd {
+    Completed,
+    Cancelled,
+}
+
 impl Service {
-    /// Simulates the demo's nightly job that clears a day's payments, and reports its outcome. A run for a past day
-    /// finishes quickly, so that the demo soon has a history.
+    /// Simulates the demo's nightly job that clears a day's payments, and reports its outcome to xcron. Backfills and
+    /// manual retries skip the slow part, so that their results appear quickly.
     async fn simulate_payment_clearing(self: Arc<Self>, job: JobHeaders, trigger: String) {
         let is_backfill = trigger == "backfill";
         let is_manual_retry = trigger == "redrive";
         if !is_backfill && !is_manual_retry {
-            let was_cancelled = !self.simulate_batches_with_heartbeats(&job).await;
-            if was_cancelled {
+            let end = self.simulate_batches_with_heartbeats(&job).await;
+            if end == BatchesEnd::Cancelled {
                 return;
             }
         }
         sleep(RUN_TIME_MIN).await;
 
-        // Backfilled days count from 1, and one of them fails for show. Any other run gets 0, and succeeds.
-        let day = if is_backfill {
-            self.backfilled_days.fetch_add(1, Ordering::Relaxed) + 1
+        let (status, message) = if is_backfill {
+            let day_number = self.backfilled_days.fetch_add(1, Ordering::Relaxed) + 1;
+            backfill_outcome(day_number)
         } else {
-            0
+            success_outcome(USUAL_PAYMENT_COUNT)
         };
-        let (status, message) = if day == FAILING_DAY {
-            (ReportStatus::Failed, "ledger is locked by job J-771".to_owned())
-        } else {
-            let invented_count = 18_204 + day * 731 % 2_000;
-            (ReportStatus::Succeeded, format!("cleared {invented_count} payments"))
-        };
-
         let report = ReportRequest {
             output: Some(format!("opening the ledger\nreading the day's payments\n{message}\n")),
             ..ReportRequest::new(status)
         };
         drop(self.reporter.send(&job.report_path, &report).await);
 
-        // Keep one job running for the dashboard to show. Of all the backfilled runs, only one may start it.
+        // Keep one job running, so that the dashboard always has one to show.
         self.start_next_job_if_idle(is_backfill).await;
     }
 
-    /// Pretends to work through batches of payments, with a heartbeat for each. Returns `false` if xcron has cancelled
-    /// the job.
-    async fn simulate_batches_with_heartbeats(&self, job: &JobHeaders) -> bool {
+    /// Pretends to work through batches of payments, and sends a heartbeat for each. Stops early if xcron responds
+    /// that the job is cancelled.
+    async fn simulate_batches_with_heartbeats(&self, job: &JobHeaders) -> BatchesEnd {
         // Start a third of the way through, so that the demo's dashboard shows some progress at once.
         let first_batch = BATCHES / 3;
         for batch in first_batch..BATCHES {
@@ -159,11 +161,11 @@ impl Service {
 
             let response = self.reporter.send(&job.report_path, &heartbeat).await;
             if response.is_ok_and(|response| response.cancel) {
-                return false;
+                return BatchesEnd::Cancelled;
             }
             sleep(BATCH_TIME).await;
         }
-        true
+        BatchesEnd::Completed
     }
 
     /// Starts a clearing job once the backfill is done, and another after each, so that the demo always has a running job.
@@ -181,4 +183,20 @@ impl Service {
             drop(self.client.tasks().run("clearing").await);
         }
     }
+}
+
+/// Makes up the status and message of a backfilled clearing run. `day_number` counts those runs from 1. One of them
+/// fails, so that the demo's history shows a failure.
+fn backfill_outcome(day_number: u32) -> (ReportStatus, String) {
+    if day_number == FAILING_DAY {
+        return (ReportStatus::Failed, "ledger is locked by job J-771".to_owned());
+    }
+
+    // These numbers are arbitrary. They only make the days look different.
+    let extra_payments = day_number * 731 % 2_000;
+    success_outcome(USUAL_PAYMENT_COUNT + extra_payments)
+}
+
+fn success_outcome(payment_count: u32) -> (ReportStatus, String) {
+    (ReportStatus::Succeeded, format!("cleared {payment_count} payments"))
 }

@@ -20,32 +20,35 @@ pub(super) struct Line<'a> {
 }
 
 impl Columns {
-    fn is_user(self, word: &str) -> bool {
-        is_name(word) && (self.is_account)(word) && !(self.is_program)(word)
+    /// Whether `word` names an account on this machine, and cannot be mistaken for a program.
+    fn is_known_user(self, word: &str) -> bool {
+        is_valid_user_name(word) && (self.is_account)(word) && !(self.is_program)(word)
     }
 
-    /// Detects whether a crontab has a user column, as `/etc/crontab` does, and returns this layout with `has_users`
-    /// set. Every line must be able to hold a user name, and one must name an account that is not also a program.
-    /// Returns `None` otherwise, or if a flag has already set `has_users`.
-    pub(super) fn recognise_users<'a>(self, lines: impl Iterator<Item = &'a str>) -> Option<Self> {
+    /// Detects whether a crontab has a user column between schedule and command, as `/etc/crontab` does. If so,
+    /// returns a copy of `self` with `has_users` set.
+    ///
+    /// Returns `None` if no such column is found, or if `--users` or `--no-users` has already decided.
+    pub(super) fn detect_user_column<'a>(self, lines: impl Iterator<Item = &'a str>) -> Option<Self> {
         if self.has_users.is_some() {
             return None;
         }
 
-        let mut names_account = false;
+        let mut has_known_user = false;
         for line in lines {
-            let (_, after_schedule) = time_fields(line);
+            let (_, after_schedule) = split_time_fields(line);
             let (word, command) = first_word(after_schedule);
             if word.is_empty() {
                 continue;
             }
-            if !is_name(word) || command.is_empty() {
+            // One line that cannot have a user rules the column out, and one known user is needed to confirm it.
+            if !is_valid_user_name(word) || command.is_empty() {
                 return None;
             }
-            names_account = names_account || self.is_user(word);
+            has_known_user = has_known_user || self.is_known_user(word);
         }
 
-        names_account.then_some(Self {
+        has_known_user.then_some(Self {
             has_users: Some(true),
             ..self
         })
@@ -55,7 +58,7 @@ impl Columns {
     pub(super) fn split(self, line: &str) -> Result<Line<'_>, String> {
         let refuse = |reason: &str| Err(reason.to_owned());
 
-        let (fields, rest) = time_fields(line);
+        let (fields, rest) = split_time_fields(line);
         if fields == ["@reboot"] {
             return refuse("@reboot: it runs when a machine starts, but xcron schedules only by time");
         }
@@ -94,25 +97,28 @@ impl Columns {
     fn split_user(self, text: &str) -> Result<(Option<&str>, &str), String> {
         let (word, rest) = first_word(text);
         match self.has_users {
-            Some(true) if word.is_empty() || is_name(word) => Ok((Some(word), rest)),
+            Some(true) if word.is_empty() || is_valid_user_name(word) => Ok((Some(word), rest)),
             Some(true) => Err(format!(
                 "{word:?} is not a user's name: if the crontab has no user column, pass --no-users"
             )),
-            None if self.is_user(word) => Err(format!(
+            None if self.is_known_user(word) => Err(format!(
                 "{word:?} looks like a user, but other lines have none: pass --users or --no-users"
             )),
             _ => Ok((None, text)),
         }
     }
 
-    /// Returns a note for the operator if the first word of the command might really be a user name.
-    pub(super) fn doubt(self, line: &Line<'_>) -> Option<String> {
+    /// Returns a note for the operator if the first word of the command might really be a user name, as `deploy` in
+    /// `deploy /opt/backup.sh`. No note is needed if it is already known whether the crontab has a user column.
+    pub(super) fn possible_user_note(self, line: &Line<'_>) -> Option<String> {
         let (word, rest) = first_word(line.command);
-        if self.has_users.is_some() || !is_name(word) {
+        if self.has_users.is_some() || !is_valid_user_name(word) {
             return None;
         }
 
-        let precedes_command = rest.starts_with(['/', '[']) || (self.is_program)(first_word(rest).0);
+        // A user name would be followed by a whole command: a path, a `[ ... ]` test, or a known program.
+        let (second_word, _) = first_word(rest);
+        let precedes_command = rest.starts_with(['/', '[']) || (self.is_program)(second_word);
         let may_be_user = || !(self.is_program)(word) || (self.is_account)(word);
         if precedes_command && may_be_user() {
             return Some(format!(
@@ -125,7 +131,7 @@ impl Columns {
 
 /// Splits a line into its schedule fields and the rest. The schedule is a macro such as `@daily`, or five fields plus
 /// any further words that look like time fields.
-fn time_fields(line: &str) -> (Vec<&str>, &str) {
+fn split_time_fields(line: &str) -> (Vec<&str>, &str) {
     if line.starts_with('@') {
         let (name, rest) = first_word(line);
         return (vec![name], rest);
@@ -159,7 +165,7 @@ fn is_time_field(word: &str) -> bool {
     })
 }
 
-fn is_name(word: &str) -> bool {
+fn is_valid_user_name(word: &str) -> bool {
     word.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && word.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }

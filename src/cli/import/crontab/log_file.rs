@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use crate::import::crontab::words;
 
-/// The file to which the last command in `command_line` redirects its errors, as in `backup.sh >> backup.log 2>&1`.
-/// `home` is the initial working directory.
+/// Finds the file to which the last command in `command_line` redirects standard error, as in
+/// `backup.sh >> backup.log 2>&1`. `home` is the initial working directory.
 ///
 /// Returns `None` unless the name is certain. A file that gets only standard output is never returned, because it may
 /// hold data, such as a database dump.
-pub(super) fn of_line(command_line: &str, home: &str) -> Option<PathBuf> {
+pub(super) fn find_error_log(command_line: &str, home: &str) -> Option<PathBuf> {
     let mut rest = command_line.trim_end();
     let mut errors_follow_stdout = false;
     while let Some(start) = rest.strip_suffix("2>&1") {
@@ -17,22 +17,25 @@ pub(super) fn of_line(command_line: &str, home: &str) -> Option<PathBuf> {
         errors_follow_stdout = true;
     }
 
+    // Split at the last remaining `>` or `>>`.
     let (command, file) = rest.rsplit_once('>')?;
     let command = command.trim_end_matches('>');
-    // The last redirection gets the errors in `> file 2>&1`, `2> file` and `&> file`.
+    // The file receives standard error in three forms: `> file 2>&1`, `2> file` and `&> file`.
     let gets_errors = errors_follow_stdout || command.ends_with(" 2") || command.ends_with('&');
     if !gets_errors {
         return None;
     }
 
     let file = file.trim().trim_matches(['"', '\'']);
-    let path = resolve(file, home, directory_after(command, home))?;
+    let path = resolve_path(file, home, directory_after(command, home))?;
     let is_device = path.starts_with("/dev") || path.starts_with("/proc");
     if is_device { None } else { Some(path) }
 }
 
-/// The working directory after the `cd` commands in `command_line`. `None` if it is not certain.
+/// Returns the working directory after the `cd` commands in `command_line`, starting from `home`. Returns `None` if
+/// it cannot be determined.
 fn directory_after(command_line: &str, home: &str) -> Option<PathBuf> {
+    // Brackets may start a subshell or a group, and the effect of a `cd` within those is not tracked.
     if command_line.contains(['(', '{']) {
         return None;
     }
@@ -40,7 +43,8 @@ fn directory_after(command_line: &str, home: &str) -> Option<PathBuf> {
     let mut directory = Some(PathBuf::from(home));
     for command in words::split(command_line) {
         match command.words.as_slice() {
-            [program, target] if program == "cd" => directory = resolve(target, home, directory),
+            [program, target] if program == "cd" => directory = resolve_path(target, home, directory),
+            // Other ways to change the directory are not understood.
             [program, ..] if program == "cd" || program == "pushd" => directory = None,
             _ => {}
         }
@@ -48,8 +52,9 @@ fn directory_after(command_line: &str, home: &str) -> Option<PathBuf> {
     directory
 }
 
-/// The path that the shell makes of `word`. `None` if it depends on a variable, a command or an unknown directory.
-fn resolve(word: &str, home: &str, directory: Option<PathBuf>) -> Option<PathBuf> {
+/// Resolves `word` to a path as the shell would, relative to the working `directory`. Only `~/` and `$HOME/` are
+/// expanded. Returns `None` if `word` has other shell syntax, or if it is relative and `directory` is unknown.
+fn resolve_path(word: &str, home: &str, directory: Option<PathBuf>) -> Option<PathBuf> {
     let below_home = word.strip_prefix("~/").or(word.strip_prefix("$HOME/"));
     let literal = below_home.unwrap_or(word);
     let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+@:,".contains(letter);
@@ -78,7 +83,7 @@ mod tests {
             ("cd $APP && pay &>> \"$HOME/pay.log\"", "~/pay.log"),
             ("pg_dump shop > shop.sql 2> errors", "~/errors"),
         ] {
-            assert_eq!(of_line(command_line, "~"), Some(file.into()), "{command_line}");
+            assert_eq!(find_error_log(command_line, "~"), Some(file.into()), "{command_line}");
         }
     }
 
@@ -93,7 +98,7 @@ mod tests {
             "(cd /srv; pay) >> pay.log 2>&1",
             "pay 2>&1",
         ] {
-            assert_eq!(of_line(command_line, "~"), None, "{command_line}");
+            assert_eq!(find_error_log(command_line, "~"), None, "{command_line}");
         }
     }
 }

@@ -60,13 +60,24 @@ struct LineContext<'a> {
     commands_left: &'a Cell<usize>,
 }
 
+impl LineContext<'_> {
+    /// Counts one more command against the line's limit. Returns `false` if the limit was already reached.
+    fn try_count_command(self) -> bool {
+        let Some(commands_left) = self.commands_left.get().checked_sub(1) else {
+            return false;
+        };
+        self.commands_left.set(commands_left);
+        true
+    }
+}
+
 /// The display name for a line of shell.
 pub(in crate::import) fn of(line: &str) -> String {
     let context = LineContext {
         working_directory: "",
         commands_left: &Cell::new(COMMANDS_MAX),
     };
-    match of_line(line, context) {
+    match name_line(line, context) {
         Some(candidate) => candidate.name.chars().take(NAME_CHARS_MAX).collect(),
         None => UNNAMED.to_owned(),
     }
@@ -85,9 +96,11 @@ pub(super) fn id_prefix(name: &str) -> String {
     prefix
 }
 
-/// Names a line of shell after the command that is most likely its purpose: the first of the most relevant ones. For
-/// `cd /srv && ./payout.sh`, that is `payout.sh`. `None` if no command is recognised.
-fn of_line(line: &str, context: LineContext<'_>) -> Option<NameCandidate> {
+/// Proposes a task name for a line of shell, such as `payout.sh` for `cd /srv && ./payout.sh`.
+///
+/// The command with the highest [`Relevance`] provides the name, and the earlier one wins a tie. Returns `None` if no
+/// command is recognised.
+fn name_line(line: &str, context: LineContext<'_>) -> Option<NameCandidate> {
     let commands = split(line);
     let mut working_directory = context.working_directory;
     let mut best: Option<NameCandidate> = None;
@@ -109,7 +122,7 @@ fn of_line(line: &str, context: LineContext<'_>) -> Option<NameCandidate> {
             working_directory,
             ..context
         };
-        if let Some(candidate) = of_command(&command.words, command_context)
+        if let Some(candidate) = name_command(&command.words, command_context)
             && best_relevance.is_none_or(|relevance| candidate.relevance > relevance)
         {
             best = Some(candidate);
@@ -118,15 +131,15 @@ fn of_line(line: &str, context: LineContext<'_>) -> Option<NameCandidate> {
     best
 }
 
-/// Proposes a task name for one simple command of a crontab line, and rates how likely that command is the line's
-/// purpose. `None` if it has no recognisable program, or if the line has too many commands.
+/// Proposes a task name for one command of a crontab line, such as `report.py` for `nice python3 report.py`.
 ///
-/// A launcher (a program that starts another) is skipped, so `nice python3 report.py` is named `report.py`.
-fn of_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
-    let commands_left = context.commands_left.get().checked_sub(1)?;
-    context.commands_left.set(commands_left);
+/// Returns `None` if the command has no recognisable program, or if the line has too many commands.
+fn name_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+    if !context.try_count_command() {
+        return None;
+    }
 
-    // Words with `=` before the program set variables.
+    // Skip variable assignments before the program, such as `LANG=C`.
     let start = words.iter().position(|word| !word.contains('='))?;
     let (path, arguments) = words[start..].split_first()?;
     if path.starts_with('-') {
@@ -134,52 +147,49 @@ fn of_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidat
     }
 
     let program = file_name(path);
-    if let Some(launched) = of_launcher(program, arguments, context) {
+    if let Some(launched) = name_launched_command(program, arguments, context) {
         return Some(launched);
     }
-    // A request often only tells a monitor that the real work is done, so it ranks below a script in the same line.
+    // An HTTP request often just pings a monitor after the real work, so it ranks below a script in the same line.
     if ["curl", "wget", "lynx"].contains(&program) {
         return Some(NameCandidate {
-            name: joined(program, request_target(arguments)),
+            name: with_detail(program, describe_url_argument(arguments)),
             relevance: Relevance::Supporting,
         });
     }
     if program.starts_with(['$', '`']) {
-        return of_variable(program, arguments, context);
+        return name_variable_command(program, arguments, context);
     }
     if !is_simple_word(program) {
         return None;
     }
 
-    // Recognise a home-made `flock`, as in `with-lock /run/payout.lock /opt/payout`.
+    // Look past a custom locking wrapper, as in `with-lock /run/payout.lock /opt/payout`.
     if program.contains("lock")
-        && let Some(locked) = after_lock_file(arguments, context)
+        && let Some(locked) = name_command_after_lock_file(arguments, context)
     {
         return Some(locked);
     }
-    Some(of_program(path, arguments, context))
+    Some(name_program(path, arguments, context))
 }
 
-/// Proposes a task name from a command's program, and from a script among its arguments if it has one.
-///
-/// The most relevant command of a crontab line names its task. Relevance rises from `Setup` (`cd`) through `Utility`
-/// (`echo`) and `Supporting` (`git`) to `Main`.
-fn of_program(path: &str, arguments: &[String], context: LineContext<'_>) -> NameCandidate {
+/// Proposes a task name for the program at `path`, and rates how likely it is to be the main work of its crontab line.
+/// A script among the arguments can extend or replace the name.
+fn name_program(path: &str, arguments: &[String], context: LineContext<'_>) -> NameCandidate {
     let program = file_name(path);
     let mut name = distinctive_file_name(path, context);
     let mut relevance = relevance_of(path);
 
-    match script_among(arguments, context) {
-        // A sourced script ranks low, because it usually only sets variables. But it may be the line's only work, so it
-        // ranks above `cd`.
+    match name_script_argument(arguments, context) {
+        // A script as in `source env.sh` usually only sets variables, so it gets a low rank.
         Some(script) if [".", "source"].contains(&program) => {
             name = script.name;
             relevance = Relevance::Utility;
         }
-        // The program may be a wrapper of the user's own.
-        Some(script) if relevance == Relevance::Main => name = joined(&name, Some(script.name)),
-        // A launcher is a program that runs other code, such as `perl`. Without a script, it yields to other programs,
-        // as in `perl -e 'sleep rand 60' && certbot renew`.
+        // An unknown program may be a custom wrapper around the script, so name both.
+        Some(script) if relevance == Relevance::Main => name = with_detail(&name, Some(script.name)),
+        // An interpreter or wrapper without a script is rarely the main work, like `perl` in
+        // `perl -e 'sleep rand 60' && certbot renew`.
         None if Launcher::find(program).is_some() => relevance = relevance.min(Relevance::Utility),
         _ => {}
     }
@@ -187,54 +197,54 @@ fn of_program(path: &str, arguments: &[String], context: LineContext<'_>) -> Nam
     NameCandidate { name, relevance }
 }
 
-/// Proposes a task name from the command that `program` launches. `None` if it is no launcher, or if its arguments are
-/// not understood.
+/// Proposes a task name if `program` is a launcher: a program whose arguments name the real work. For example,
+/// `timeout 60 backup.sh` is named `backup.sh`.
 ///
-/// A launcher is a program whose arguments name the real work, as in `timeout 60 backup.sh`, `sh -c LINE`, `ssh HOST
-/// LINE` or `rake db:backup`.
-fn of_launcher(program: &str, arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+/// Returns `None` if `program` is not a known launcher, or if its arguments are not understood.
+fn name_launched_command(program: &str, arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+    // An unknown program is not rejected yet, because it may start a longer launcher name, such as `bundle exec`.
     let launcher = Launcher::find(program);
     let operands = launcher.map_or(arguments, |launcher| launcher.skip_options(arguments));
     let (first, rest) = operands.split_first()?;
 
-    // Some launchers have a name of several words, such as `bundle exec`.
     let with_subcommand = format!("{program} {first}");
     if Launcher::find(&with_subcommand).is_some() {
-        return of_launcher(&with_subcommand, rest, context);
+        return name_launched_command(&with_subcommand, rest, context);
     }
 
     let launcher = launcher?;
     match launcher.operands {
         // `sh -c LINE`
-        Operands::Shell(_) if is_dash_c_option(first) => of_line(rest.first()?, context),
-        // The word after an unknown option might be a password.
+        Operands::Shell(_) if is_dash_c_option(first) => name_line(rest.first()?, context),
+        // Give up at an unknown option. The next word might be a password, which must not appear in a name.
         _ if first.starts_with('-') => None,
-        // Skip the launcher's own operands, such as the 60 in `timeout 60 backup.sh`. A launcher that accepts `-c` can
-        // have them too, as in `flock FILE -c LINE` or `flock FILE backup.sh`.
+        // `timeout 60 COMMAND` or `flock FILE -c LINE`. The `60` and `FILE` are the launcher's own operands.
         Operands::Command(own_operand_count) | Operands::Shell(own_operand_count) => {
             match launcher.skip_options(&operands[own_operand_count..]) {
-                [option, line, ..] if is_dash_c_option(option) => of_line(line, context),
-                command => of_command(command, context),
+                [option, line, ..] if is_dash_c_option(option) => name_line(line, context),
+                command => name_command(command, context),
             }
         }
-        Operands::Remote => of_line(&launcher.skip_options(rest).join(" "), context),
+        // `ssh HOST LINE`
+        Operands::Remote => name_line(&launcher.skip_options(rest).join(" "), context),
+        // `rake db:backup`
         Operands::Subcommand(words_max) => {
-            // In `docker run IMAGE job.py`, the script says more than the image.
+            // In `docker run IMAGE job.py`, the script makes a better name than the image.
             if program.ends_with(" run")
-                && let Some(script) = script_among(rest, context)
+                && let Some(script) = name_script_argument(rest, context)
             {
                 return Some(script);
             }
-            Some(of_subcommand(program, operands, words_max))
+            Some(name_subcommand(program, operands, words_max))
         }
     }
 }
 
-/// Names a command after its program and up to `count` operands, as in `rake db:backup`.
-fn of_subcommand(program: &str, operands: &[String], count: usize) -> NameCandidate {
+/// Names a command after its program and up to `operands_max` operands, as in `rake db:backup`.
+fn name_subcommand(program: &str, operands: &[String], operands_max: usize) -> NameCandidate {
     let mut words = vec![program];
-    for operand in operands.iter().take(count) {
-        // Rake takes a task's arguments in brackets.
+    for operand in operands.iter().take(operands_max) {
+        // Drop the arguments of a Rake task, as in `db:backup[full]`.
         let without_arguments = operand.split('[').next().unwrap_or_default();
         let word = file_name(without_arguments);
         if !is_simple_word(word) {
@@ -250,8 +260,8 @@ fn of_subcommand(program: &str, operands: &[String], count: usize) -> NameCandid
 }
 
 /// Names a command such as `$PHP cron.php` after its script, or else after the variable.
-fn of_variable(program: &str, arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
-    if let Some(script) = script_among(arguments, context) {
+fn name_variable_command(program: &str, arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+    if let Some(script) = name_script_argument(arguments, context) {
         return Some(script);
     }
 
@@ -264,41 +274,44 @@ fn of_variable(program: &str, arguments: &[String], context: LineContext<'_>) ->
 }
 
 /// Names the command of a home-made `flock`, as in `with-lock -n /run/payout.lock /opt/payout`.
-fn after_lock_file(arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+fn name_command_after_lock_file(arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
     let lock_file = arguments.iter().position(|word| extension(word) == "lock")?;
     match &arguments[lock_file + 1..] {
-        [line] if line.contains('/') => of_line(line, context),
-        command if command.first()?.contains('/') => of_command(command, context),
+        [line] if line.contains('/') => name_line(line, context),
+        command if command.first()?.contains('/') => name_command(command, context),
         _ => None,
     }
 }
 
 /// Names the first argument that is evidently a script.
-fn script_among(arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+fn name_script_argument(arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
     let start = arguments.iter().position(|word| is_script(file_name(word)))?;
-    of_command(&arguments[start..], context)
+    name_command(&arguments[start..], context)
 }
 
 /// Describes the URL among the arguments of `curl` or a similar program, for use in a task's name.
 ///
 /// The result is the host, as in `example.com`. The last part of the path is added, as in `cron.php example.com`, only
 /// if it is unlikely to be a secret.
-fn request_target(arguments: &[String]) -> Option<String> {
+fn describe_url_argument(arguments: &[String]) -> Option<String> {
     let text = arguments
         .iter()
         .rfind(|word| word.starts_with("http://") || word.starts_with("https://"))?;
     let url = Url::parse(text).ok()?;
-    // An unescaped `/` or `#` in a password makes the parser take the user's name for the host.
+    // An `@` after the host suggests a misparsed `user:pass/word@host`. Its parts must not appear in a name.
     if url[url::Position::BeforePath..].contains('@') {
         return None;
     }
 
     let host = url.host_str().filter(|host| is_simple_word(host))?;
     let endpoint = file_name(url.path());
-    // The path of a webhook or a monitor's ping is its secret. A request with a secret header needs no such path.
-    let has_secret_header = arguments.iter().any(|word| is_secret_header(word));
 
-    if is_lowercase_name(endpoint) && (has_secret_header || is_script(endpoint)) {
+    // The path of a webhook URL is often its secret. That is unlikely if the path ends in a script, or if the request
+    // authenticates with a header.
+    let has_secret_header = arguments.iter().any(|word| is_secret_header(word));
+    let is_safe_to_show = is_lowercase_name(endpoint) && (has_secret_header || is_script(endpoint));
+
+    if is_safe_to_show {
         Some(format!("{endpoint} {host}"))
     } else {
         Some(host.to_owned())
@@ -337,14 +350,15 @@ fn distinctive_file_name(path: &str, context: LineContext<'_>) -> String {
         return file.to_owned();
     }
 
-    // In `cd /srv/billing && ./main.py`, the project is in the working directory. An absolute path ignores that.
-    let base = if path.starts_with(['/', '~', '$']) {
-        ""
-    } else {
-        context.working_directory
-    };
-    let mut parents = path.rsplit('/').skip(1).chain(base.trim_end_matches('/').rsplit('/'));
-    match parents.find(|parent| !is_listed(GENERIC_DIRECTORIES, parent)) {
+    // A relative path starts in the working directory, as in `cd /srv/billing && ./main.py`.
+    let is_absolute = path.starts_with(['/', '~', '$']);
+    let base = if is_absolute { "" } else { context.working_directory };
+
+    // The project is the innermost directory that does not have a generic name such as `bin`.
+    let path_directories = path.rsplit('/').skip(1);
+    let base_directories = base.trim_end_matches('/').rsplit('/');
+    let mut innermost_first = path_directories.chain(base_directories);
+    match innermost_first.find(|directory| !is_listed(GENERIC_DIRECTORIES, directory)) {
         Some(project) if is_simple_word(project) => format!("{project}/{file}"),
         _ => file.to_owned(),
     }
@@ -381,7 +395,7 @@ fn is_listed(list: &str, word: &str) -> bool {
     list.split_whitespace().any(|listed| listed == word)
 }
 
-fn joined(program: &str, detail: Option<String>) -> String {
+fn with_detail(program: &str, detail: Option<String>) -> String {
     match detail {
         Some(detail) => format!("{program} {detail}"),
         None => program.to_owned(),

@@ -37,12 +37,16 @@ pub(in crate::import) fn split(line: &str) -> Vec<SimpleCommand> {
             }
             ';' | '&' | '|' | '(' | ')' => {
                 letters.next();
+                // `&>` redirects output, and does not end the command.
                 let is_redirection = letter == '&' && letters.peek() == Some(&'>');
                 if !is_redirection && !command.words.is_empty() {
                     commands.push(take(&mut command));
                 }
-                // `command` is now the one after the operator. After `||`, it runs only on a failure.
-                command.is_fallback |= letter == '|' && letters.peek() == Some(&'|');
+
+                // The command that follows `||` runs only after a failure.
+                if letter == '|' && letters.peek() == Some(&'|') {
+                    command.is_fallback = true;
+                }
             }
             _ => {
                 let word = read_word(&mut letters);
@@ -98,14 +102,14 @@ fn read_double_quoted(letters: &mut Letters<'_>, word: &mut String) {
     }
 }
 
-/// Copies `opening` and the text up to the matching bracket or backtick.
+/// Appends a shell substitution such as `$(date +%F)` to `word` unchanged, up to its closing bracket or backtick.
 ///
-/// Brackets that are quoted or escaped do not count.
+/// The caller has already consumed `opening` from `letters`. Brackets that are quoted or escaped are ordinary text.
 fn copy_substitution(opening: char, letters: &mut Letters<'_>, word: &mut String) {
     let closing = match opening {
         '(' => ')',
         '{' => '}',
-        other => other,
+        backtick => backtick,
     };
     let mut depth = 1_usize;
     let mut open_quote = None;
@@ -116,9 +120,12 @@ fn copy_substitution(opening: char, letters: &mut Letters<'_>, word: &mut String
     {
         word.push(letter);
         match letter {
+            // A backslash escapes the next character, except within single quotes.
             '\\' if open_quote != Some('\'') => word.extend(letters.next()),
+            // Within quotes, only the closing quote matters.
             _ if open_quote == Some(letter) => open_quote = None,
             _ if open_quote.is_some() => {}
+            // Outside quotes, track quotes and nested brackets.
             '\'' | '"' => open_quote = Some(letter),
             _ if letter == closing => depth -= 1,
             _ if letter == opening => depth += 1,

@@ -43,10 +43,9 @@ impl MatchRule {
         Self::ConfirmedCommandEdit,
     ];
 
-    /// Whether this rule finds that an earlier import created `task` for the crontab line `job`.
+    /// Whether, by this rule, `task` is the task that an earlier import created for the crontab line `job`.
     ///
-    /// A task's id ends in a digest of its original line and time zone. That identifies the line even if the task's
-    /// command is no longer known.
+    /// The digest is the end of a task's id: a hash of the line and the time zone with which it was first imported.
     fn matches(self, job: &Job, task: &Existing, import: &Reimport<'_>) -> bool {
         let is_unchanged = || task.has_command(job) && task.has_schedule(job);
         // A task keeps the time zone of its first import, unless the user names a new one.
@@ -69,11 +68,11 @@ impl MatchRule {
     }
 }
 
-/// Removes each job's task from `existing`, and returns those tasks in the order of the jobs. A job is a line of the
-/// crontab, and gets `None` if it is new.
+/// Finds the task of each crontab job, and removes it from `existing`. Returns one entry for each job, in order, which
+/// is `None` if the job is new.
 ///
-/// Fails if a line could be either an edit or another job, because a wrong guess would lose a job or run it twice.
-pub(super) fn pair(
+/// Fails if it is unclear whether a job is new or edited, because a wrong guess would lose a job or run it twice.
+pub(super) fn take_matching_tasks(
     jobs: &[Job],
     existing: &mut Vec<Existing>,
     import: &Reimport<'_>,
@@ -87,6 +86,7 @@ pub(super) fn pair(
         }
     }
 
+    // An unmatched job that resembles an unmatched task could be either an edit of that task, or a new job.
     for (job, _) in jobs.iter().zip(&tasks).filter(|(_, task)| task.is_none()) {
         if let Some(task) = existing.iter().find(|task| may_be_command_edit(job, task, import)) {
             return Err(ambiguous_edit_error(job, task).into());
@@ -131,39 +131,40 @@ fn may_be_from_this_crontab(task: &Existing, import: &Reimport<'_>) -> bool {
 
 /// Whether two commands differ only in one-letter switches, or in that one has further switches or redirections.
 fn is_minor_edit(old: &str, new: &str) -> bool {
-    let old = CommandWords::of(old);
-    let new = CommandWords::of(new);
-    old.words == new.words && (old.extras.is_subset(&new.extras) || new.extras.is_subset(&old.extras))
+    let old = CommandWords::classify(old);
+    let new = CommandWords::classify(new);
+    old.essential == new.essential && (old.extras.is_subset(&new.extras) || new.extras.is_subset(&old.extras))
 }
 
 #[derive(Default)]
 struct CommandWords {
     /// The programs, directories and values of a line.
-    words: Vec<String>,
+    essential: Vec<String>,
     /// Long switches and redirections. Exchanging one can make another job: `report --sales` and `report --stock`.
     extras: BTreeSet<String>,
 }
 
 impl CommandWords {
-    /// Sorts the words of a shell line, so that a small edit can be told from a different job.
+    /// Divides a line of shell into the words that identify its work, and extras that a minor edit may add or remove.
     ///
-    /// Programs and values identify the work, and so does an option with a value, such as `--db=shop`. Redirections and
-    /// plain switches such as `--quiet` are extras, which a small edit may add or remove. One-letter switches such as
-    /// `-v` are dropped.
-    fn of(line: &str) -> Self {
-        let mut sorted = Self::default();
+    /// The extras are redirections and long switches without a value, such as `--quiet`. One-letter switches such as
+    /// `-v` are ignored.
+    fn classify(line: &str) -> Self {
+        let mut classified = Self::default();
         for command in words::split(line) {
             let files = command.redirections.into_iter().filter(|file| file != "/dev/null");
-            sorted.extras.extend(files);
+            classified.extras.extend(files);
 
             for word in command.words {
-                if word.starts_with("--") && !word.contains('=') {
-                    sorted.extras.insert(word);
-                } else if !matches!(word.as_bytes(), [b'-', letter] if letter.is_ascii_alphabetic()) {
-                    sorted.words.push(word);
+                let is_long_switch = word.starts_with("--") && !word.contains('=');
+                let is_short_switch = matches!(word.as_bytes(), [b'-', letter] if letter.is_ascii_alphabetic());
+                if is_long_switch {
+                    classified.extras.insert(word);
+                } else if !is_short_switch {
+                    classified.essential.push(word);
                 }
             }
         }
-        sorted
+        classified
     }
 }

@@ -81,34 +81,45 @@ impl Launcher {
 
     /// Skips the leading options, but stops at an unknown one: the word after it might be its value, and a password.
     pub(super) fn skip_options(self, mut words: &[String]) -> &[String] {
-        while let Some(length) = words.first().and_then(|word| self.option_length(word)) {
+        while let Some(length) = words.first().and_then(|word| self.option_word_count(word)) {
             words = words.get(length..).unwrap_or_default();
         }
         words
     }
 
-    /// How many words an option and its value take up. `None` if `word` is no known option.
-    fn option_length(self, word: &str) -> Option<usize> {
+    /// Returns how many words the option `word` takes up: 2 if its value is the next word, and otherwise 1. Returns
+    /// `None` if `word` is not a known option.
+    fn option_word_count(self, word: &str) -> Option<usize> {
         let letters = word.strip_prefix('-')?;
         if let Some(takes_value) = self.takes_value(word) {
-            return Some(1 + usize::from(takes_value));
+            return Some(if takes_value { 2 } else { 1 });
         }
 
-        let has_own_value = word.starts_with("--") && word.contains('=');
+        let has_inline_value = word.starts_with("--") && word.contains('=');
         // A number can be an option, as in `nice -10`.
         let is_number = letters.parse::<i8>().is_ok();
-        if word == "--" || has_own_value || is_number {
+        if word == "--" || has_inline_value || is_number {
             return Some(1);
         }
 
-        // Short options can be joined with each other and with a value, as in `-xw10`.
+        self.combined_options_word_count(letters)
+    }
+
+    /// Returns how many words a group of short options takes up: 1 for `-xw10`, and 2 for `-xw 10`. `letters` is the
+    /// word without its dash. Returns `None` if one of the options is unknown.
+    fn combined_options_word_count(self, letters: &str) -> Option<usize> {
         let mut letters = letters.chars().peekable();
         loop {
-            let takes_value = self.takes_value(&format!("-{}", letters.next()?))?;
+            let letter = letters.next()?;
+            let takes_value = self.takes_value(&format!("-{letter}"))?;
             let is_last = letters.peek().is_none();
-            if takes_value || is_last {
-                let value_is_next_word = takes_value && is_last;
-                return Some(1 + usize::from(value_is_next_word));
+
+            if is_last {
+                return Some(if takes_value { 2 } else { 1 });
+            }
+            if takes_value {
+                // The rest of this word is the value.
+                return Some(1);
             }
         }
     }
