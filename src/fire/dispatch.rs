@@ -191,9 +191,9 @@ struct Inner {
     queues: Mutex<Queues<Target, QueuedRun>>,
     outbox: Mutex<Outbox<PendingOutcome>>,
     /// Notified when held outcomes have been recorded.
-    written: Notify,
+    write_finished: Notify,
     batch_bytes: Mutex<BatchBytes>,
-    speeds: Mutex<Speeds>,
+    flow_statistics: Mutex<Speeds>,
     /// The limited flows: how many connections each can use at once, and when its next fires are due, by the monotonic clock.
     flow_connections: Mutex<BTreeMap<Target, usize>>,
     expected: Mutex<BTreeMap<Target, Vec<(Duration, usize)>>>,
@@ -207,7 +207,7 @@ struct Inner {
     late_runs: late::LateRuns,
     live_outputs: LiveOutputs,
     /// Limits the log lines about failed fires, by target, and about attempts that this node could not make.
-    failed: Throttle<Target>,
+    failure_log_limit: Throttle<Target>,
     not_tried: Throttle<LocalLimit>,
     /// Notified when a limited target has got a fire, or has finished one, and when a namespace has to wait for its rate.
     wanted: Notify,
@@ -251,9 +251,9 @@ impl Dispatcher {
             busy_responses,
             prepared_bytes_max: parts.bursts.prepared_bytes / parts.windows.count().max(1),
             outbox: Mutex::new(Outbox::new(parts.bursts.unrecorded_max)),
-            written: Notify::new(),
+            write_finished: Notify::new(),
             batch_bytes: Mutex::default(),
-            speeds: Mutex::default(),
+            flow_statistics: Mutex::default(),
             flow_connections: Mutex::default(),
             expected: Mutex::default(),
             sending_nodes: AtomicUsize::new(1),
@@ -268,7 +268,7 @@ impl Dispatcher {
             queues,
             connecting: Mutex::default(),
             recorder: Mutex::default(),
-            failed: Throttle::default(),
+            failure_log_limit: Throttle::default(),
             not_tried: Throttle::default(),
             wanted: Notify::new(),
             next_turn: Mutex::default(),
@@ -426,12 +426,14 @@ impl Dispatcher {
         let prepared = groups.with_tasks().map(|group| group.store().prepared_bytes());
         metrics.prepared_bytes.set(prepared.sum::<usize>());
         metrics.unrecorded.set(self.0.outbox.lock().unrecorded());
-        metrics.unreachable.set(self.0.speeds.lock().count_unreachable(now_ms));
+        metrics
+            .unreachable
+            .set(self.0.flow_statistics.lock().count_unreachable(now_ms));
     }
 
     fn unreachable(&self, flow: Target) -> Option<(u64, Reason)> {
         let now_ms = self.0.parts.trusted_clock.best_ms();
-        self.0.speeds.lock().unreachable(flow, now_ms)
+        self.0.flow_statistics.lock().unreachable(flow, now_ms)
     }
 
     /// Number of queued fires, and of fires in flight. A fire that waits for its target's adaptive limit counts as
@@ -489,7 +491,7 @@ impl Dispatcher {
     /// What this node has learned of the targets of a namespace, by the keys of their flows.
     pub fn learned(&self, namespace: &str) -> BTreeMap<String, LearnedLimits> {
         let flows = self.0.recorder.lock().flows(self.0.parts.trusted_clock.best_ms());
-        let (now, speeds) = (self.0.parts.clock.monotonic(), self.0.speeds.lock());
+        let (now, speeds) = (self.0.parts.clock.monotonic(), self.0.flow_statistics.lock());
         let own = flows.into_iter().filter(|(_, (key, _))| parts_of(key).0 == namespace);
         own.filter_map(|(target, (key, _))| Some((key, speeds.learned(target, now)?)))
             .collect()
@@ -525,7 +527,7 @@ impl Dispatcher {
     }
 
     /// A fire in flight has its connection, or needs none. `true` if that frees a permit.
-    fn note_connected(&self, fire: Queued) -> bool {
+    fn release_connect_permit(&self, fire: Queued) -> bool {
         let had_two = self.0.parts.lacks_files && self.0.connecting.lock().remove(&fire.id());
         if had_two {
             self.0.queues.lock().connected(fire.target);
@@ -534,8 +536,8 @@ impl Dispatcher {
     }
 
     /// The request of this fire has ended, or it needed none. Returns how busy its flow is.
-    fn finish(&self, fire: Queued) -> Pressure {
-        self.note_connected(fire);
+    fn release_permit(&self, fire: Queued) -> Pressure {
+        self.release_connect_permit(fire);
         let target = fire.target;
         let mut queues = self.0.queues.lock();
         // A follower needs no permit once it is idle, but its host has then got a free slot.

@@ -20,6 +20,10 @@ use xcron_types::limits::{KEPT_CONNECTION_IDLE_MS, WATCHED_FLOWS_MAX};
 const SCAN_OVERLAP_MS: u64 = 1_100;
 /// Maximum number of due times per host for which one scan opens connections.
 const DUE_TIMES_MAX: usize = 8;
+/// Time between two requests after which an idle connection is no longer relied on to be open, in milliseconds.
+const REUSE_GAP_MS: u64 = KEPT_CONNECTION_IDLE_MS / 2;
+/// Number of flows whose sample task is read before yielding to the runtime.
+const FLOWS_PER_YIELD: usize = 64;
 
 /// A flow's number of upcoming runs at each due time, and one sample task from which its URL is read.
 struct FlowForecast {
@@ -54,8 +58,7 @@ impl Dispatcher {
                 // The clock is not trusted at the moment.
                 continue;
             };
-            let may_start_runs = self.may_begin();
-            if !may_start_runs {
+            if !self.may_start_runs() {
                 continue;
             }
             let now = parts.clock.monotonic();
@@ -72,27 +75,41 @@ impl Dispatcher {
                 Ok(hosts) => hosts,
                 Err(fault) => return parts.failure.report(fault.to_string()),
             };
+            self.open_missing_connections(&hosts, &mut requested, &mut connecting, to_monotonic);
+        }
+    }
 
-            // One namespace may open connections for at most half of the node's in-flight limit.
-            let mut budgets = BTreeMap::<&str, usize>::new();
-            for (host_key, host) in &hosts {
-                let namespace = host.sample_task_id.namespace();
-                let budget = budgets
-                    .entry(namespace)
-                    .or_insert(parts.limits.in_flight_max.div_ceil(2));
-                let per_host_max = self.0.queues.lock().in_flight_max(namespace);
-                let connections_max = per_host_max.min(*budget);
-                let peak_requests = host.connections_by_due_ms.values().copied().max().unwrap_or(0);
-                *budget -= peak_requests.min(connections_max);
+    /// Spawns tasks on `connecting` that open the connections that each host will need.
+    ///
+    /// `requested` counts the connections already requested for each due time and host, so that overlapping scans do
+    /// not request them twice. `to_monotonic` converts a due time to monotonic time.
+    fn open_missing_connections(
+        &self,
+        hosts: &BTreeMap<Target, HostForecast>,
+        requested: &mut BTreeMap<(u64, Target), usize>,
+        connecting: &mut JoinSet<()>,
+        to_monotonic: impl Fn(u64) -> Duration,
+    ) {
+        // One namespace may open connections for at most half of the node's in-flight limit.
+        let budget_per_namespace = self.0.parts.limits.in_flight_max.div_ceil(2);
+        let mut remaining_budgets = BTreeMap::<&str, usize>::new();
 
-                // Connections are reused, so open more only for a due time that needs more than those before it.
-                for (at_ms, requests) in due_times_with_rising_demand(&host.connections_by_due_ms) {
-                    let connections = requests.min(connections_max);
-                    let already_requested = requested.entry((at_ms, *host_key)).or_default();
-                    if connections > *already_requested {
-                        *already_requested = connections;
-                        connecting.spawn(self.connect(host, connections, to_monotonic(at_ms)));
-                    }
+        for (host_key, host) in hosts {
+            let namespace = host.sample_task_id.namespace();
+            let budget = remaining_budgets.entry(namespace).or_insert(budget_per_namespace);
+            let per_host_max = self.0.queues.lock().in_flight_max(namespace);
+            let connections_max = per_host_max.min(*budget);
+
+            // All due times of a host reuse the same connections, so only the busiest is charged to the budget.
+            let peak_demand = host.connections_by_due_ms.values().copied().max().unwrap_or(0);
+            *budget -= peak_demand.min(connections_max);
+
+            for (at_ms, demand) in due_times_with_rising_demand(&host.connections_by_due_ms) {
+                let connections = demand.min(connections_max);
+                let already_requested = requested.entry((at_ms, *host_key)).or_default();
+                if connections > *already_requested {
+                    *already_requested = connections;
+                    connecting.spawn(self.connect(host, connections, to_monotonic(at_ms)));
                 }
             }
         }
@@ -115,6 +132,7 @@ impl Dispatcher {
             for runs in upcoming {
                 let flow_key = runs.lane;
                 let task_key = runs.key;
+                // To bound the cost of a scan, further flows get no forecast.
                 if forecasts.len() >= WATCHED_FLOWS_MAX && !forecasts.contains_key(&flow_key) {
                     continue;
                 }
@@ -174,13 +192,14 @@ impl Dispatcher {
 
         for (index, (flow_key, flow)) in flows.into_iter().enumerate() {
             // Reading tasks blocks this thread, which also sends callbacks.
-            if index % 64 == 63 {
+            if (index + 1).is_multiple_of(FLOWS_PER_YIELD) {
                 tokio::task::yield_now().await;
             }
 
             let connections_max = self.connections_allowed_by_limits(flow_key);
             let is_paused = connections_max == 0;
-            if parts.bursts.preconnect_ms == 0 || is_paused {
+            let is_preconnect_disabled = parts.bursts.preconnect_ms == 0;
+            if is_preconnect_disabled || is_paused {
                 continue;
             }
 
@@ -196,7 +215,7 @@ impl Dispatcher {
             let callback = task.definition.callback;
             let runs_per_request = usize::from(callback.batch_max().unwrap_or(1).max(1));
             let namespace = task.id.namespace();
-            let host_key = target_in((namespace != DEFAULT).then_some(namespace), &callback.url);
+            let host_key = hash_namespace_and_host(namespace, &callback.url);
 
             let host = hosts.entry(host_key).or_insert(HostForecast {
                 sample_task_id: task.id,
@@ -214,8 +233,8 @@ impl Dispatcher {
         Ok(hosts)
     }
 
-    /// Opens connections to the host before the monotonic time `due_at`. Records whether the host was reachable in the
-    /// statistics of each flow (set of tasks with a common queue) that calls it.
+    /// Returns a future that opens connections to the host before the monotonic time `due_at`. It then records, for
+    /// every flow that calls the host, whether the host was reachable.
     fn connect(&self, host: &HostForecast, connections: usize, due_at: Duration) -> impl Future<Output = ()> + use<> {
         let lead_time_max = Duration::from_millis(self.0.parts.bursts.preconnect_ms);
         let upcoming_requests = Expected {
@@ -225,7 +244,7 @@ impl Dispatcher {
             due_in: due_at.saturating_sub(self.0.parts.clock.monotonic()),
             ahead_max: lead_time_max,
         };
-        let connecting = self.0.parts.deliver.connect_ahead(upcoming_requests);
+        let connect_failure = self.0.parts.deliver.connect_ahead(upcoming_requests);
 
         let dispatcher = self.clone();
         let flows = host.flows.clone();
@@ -233,19 +252,25 @@ impl Dispatcher {
         async move {
             let parts = &dispatcher.0.parts;
             let mut failed_at_and_reason = None;
-            if let Some(error) = connecting.await {
+            if let Some(error) = connect_failure.await {
                 let reason = error.reason();
                 parts.metrics.preconnect_failures.inc(reason.label());
                 failed_at_and_reason = Some((parts.trusted_clock.best_ms(), reason));
             }
 
             let now = parts.clock.monotonic();
-            let mut flow_statistics = dispatcher.0.speeds.lock();
+            let mut flow_statistics = dispatcher.0.flow_statistics.lock();
             for flow in flows {
                 flow_statistics.note_reachability(flow, task_id.namespace(), failed_at_and_reason, now);
             }
         }
     }
+}
+
+/// Hashes a namespace together with the URL's scheme, host and port. The default namespace is left out of the hash.
+fn hash_namespace_and_host(namespace: &str, url: &str) -> Target {
+    let scope = if namespace == DEFAULT { None } else { Some(namespace) };
+    target_in(scope, url)
 }
 
 /// Selects the due times that need more connections than earlier requests will leave open, each with its number of
@@ -256,7 +281,7 @@ fn due_times_with_rising_demand(counts_by_due_ms: &BTreeMap<u64, usize>) -> impl
 
     let needs_more = move |&(at_ms, requests): &(u64, usize)| {
         // After a long gap, the idle connections may have been closed.
-        if at_ms - previous_ms >= KEPT_CONNECTION_IDLE_MS / 2 {
+        if at_ms - previous_ms >= REUSE_GAP_MS {
             open_connections = 0;
         }
         previous_ms = at_ms;

@@ -40,11 +40,11 @@ impl Dispatcher {
         for _ in 0..=LIVE_FIRES_MAX {
             let Some(task) = first
                 .take()
-                .map_or_else(|| self.read(group, fire), |task| Ok(Some(task)))?
+                .map_or_else(|| self.load_task(group, fire), |task| Ok(Some(task)))?
             else {
                 return Ok(AttemptReport::default());
             };
-            let (attempt, is_last) = match self.step(group, fire, &task).await {
+            let (attempt, is_last) = match self.decide_step(group, fire, &task).await {
                 Step::Due {
                     attempt,
                     is_only_due_attempt,
@@ -60,10 +60,10 @@ impl Dispatcher {
                 None
             };
             let settle = match attempt.skip {
-                Some(reason) => self.skip(fire, &task, attempt, reason).into(),
+                Some(reason) => self.skip_record(fire, &task, attempt, reason).into(),
                 None => match self.attempt(group, fire, &task, attempt).await {
                     Ok(settle) => settle,
-                    Err(next_step) => return Ok(AttemptReport::nothing(next_step)),
+                    Err(next_step) => return Ok(AttemptReport::without_outcome(next_step)),
                 },
             };
             // The target may have ended the task. Then nothing else is due.
@@ -74,10 +74,10 @@ impl Dispatcher {
                     return is_recorded.then(AttemptReport::default).ok_or(Requeue);
                 }
                 return Ok(AttemptReport {
-                    may_wait: task.may_wait(&settle),
-                    settle: Some(settle),
+                    may_delay_write: task.may_delay_write(&settle),
+                    outcome: Some(settle),
                     next_step: NextStep::Nothing,
-                    claim,
+                    at_most_once_guard: claim,
                 });
             }
             if !self.report(group, fire, Some(&settle)).await {
@@ -88,7 +88,7 @@ impl Dispatcher {
             }
         }
         // Other tasks wait for their turn too. This one goes to the end of the queue, without a pause.
-        Ok(AttemptReport::nothing(NextStep::Defer(0)))
+        Ok(AttemptReport::without_outcome(NextStep::Defer(0)))
     }
 
     /// Whether the attempt may start: returns the current time, or what happens to the task instead. Claims an at-most-once fire.
@@ -157,7 +157,7 @@ impl Dispatcher {
     fn may_send(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> MaySend {
         let (dispatcher, group, at_most_once) = (self.clone(), group.clone(), task.at_most_once);
         Box::new(move || {
-            if dispatcher.note_connected(fire) {
+            if dispatcher.release_connect_permit(fire) {
                 dispatcher.start_allowed();
             }
             // A claimed fire is attempted even while the node stops or transfers leadership: no other leadership may do it.
@@ -192,7 +192,7 @@ impl Dispatcher {
             let began = self.0.parts.clock.monotonic();
             let may_send = self.may_send(group, fire, task, attempt);
             let extras = Extras {
-                report_to: self.report_to(fire, task, attempt, now_ms),
+                report_to: self.job_report_headers(fire, task, attempt, now_ms),
                 ..self.extras(task)
             };
             let request = self.with_restore_header(task.request(fire, attempt, now_ms), [(task, attempt)]);
@@ -203,7 +203,7 @@ impl Dispatcher {
                     return Err(NextStep::Busy);
                 }
                 Delivered::Ended { answer, is_sent } => {
-                    let ended = self.count_request(
+                    let ended = self.measure_request(
                         fire.target,
                         (task, attempt),
                         (answer, is_sent, learned),
@@ -211,7 +211,7 @@ impl Dispatcher {
                         1,
                     );
                     self.count_run(fire.target, (task, attempt), ended);
-                    let settled = self.settle(group, fire, task, attempt, ended);
+                    let settled = self.decide_outcome(group, fire, task, attempt, ended);
                     let job = task.job.filter(|_| is_acceptance(&answer));
                     return Ok(Settled {
                         captured,

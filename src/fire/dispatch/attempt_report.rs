@@ -14,17 +14,17 @@ pub(super) struct Requeue;
 #[derive(Default)]
 pub(super) struct AttemptReport {
     /// The outcome of the task's last attempt, which has yet to be written to the Raft log.
-    pub(super) settle: Option<Settled>,
+    pub(super) outcome: Option<Settled>,
     pub(super) next_step: NextStep,
     /// A guard that counts an at-most-once run as in progress after its claim (the log entry written before sending).
     /// The guard is held until the outcome is recorded, so that a stopping node waits for the outcome.
-    pub(super) claim: Option<FireGuard>,
+    pub(super) at_most_once_guard: Option<FireGuard>,
     /// Whether recording the outcome may wait for the end of a burst.
-    pub(super) may_wait: bool,
+    pub(super) may_delay_write: bool,
 }
 
 impl AttemptReport {
-    pub(super) fn nothing(next_step: NextStep) -> Self {
+    pub(super) fn without_outcome(next_step: NextStep) -> Self {
         Self {
             next_step,
             ..Self::default()

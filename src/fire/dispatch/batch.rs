@@ -21,9 +21,10 @@ use self::send::Member;
 
 mod send;
 
-/// Maximum number of tasks read to fill one batch. The reader yields to the runtime after every `READ_AT_ONCE` tasks.
-const READ_MAX: usize = 4_096;
-const READ_AT_ONCE: usize = 64;
+/// Once this many candidates have been tried for one batch, no further ones are fetched.
+const CANDIDATES_TRIED_MAX: usize = 4_096;
+/// Number of candidates that are tried before yielding to the runtime.
+const CANDIDATES_PER_YIELD: usize = 64;
 /// A batch with at least this many runs counts as a burst, so recording its outcomes may be delayed.
 const RUNS_OF_A_BURST: usize = 64;
 
@@ -158,9 +159,7 @@ impl Dispatcher {
     /// Takes enough due runs to fill a batch that already has `member_count` runs. The batch began with `first_run`, a
     /// run of `first_task`.
     ///
-    /// Candidates must be of the same flow: a set of tasks that share a queue, whose key is a run's `target`. They come
-    /// from that queue, and then from each Raft group's window (its in-memory timers), which hands out a ticket for
-    /// each due run that is not queued yet.
+    /// The runs come from the queue of `first_run`. If that has too few, adds due runs that are not queued yet.
     pub(super) fn take_batch_candidates(
         &self,
         first_run: Queued,
@@ -182,32 +181,45 @@ impl Dispatcher {
             return candidates;
         }
 
+        self.add_unqueued_candidates(&mut candidates, room, first_run, first_task, now_ms);
+        candidates
+    }
+
+    /// Fills `candidates` up to `wanted` runs with due runs that are not queued yet, but belong in the same queue as
+    /// `first_run`. Takes them straight from each Raft group's window (its in-memory timers).
+    fn add_unqueued_candidates(
+        &self,
+        candidates: &mut Vec<QueuedRun>,
+        wanted: usize,
+        first_run: Queued,
+        first_task: &Fired,
+        now_ms: u64,
+    ) {
+        let flow = first_run.target;
         let per_group_max = self.per_group_max(flow);
         let namespace = Arc::from(first_task.id.namespace());
 
         // Start with the first run's group, so that no group is always served last.
-        for (group, shared_window) in parts.windows.all_from(first_run.group) {
+        for (group, shared_window) in self.0.parts.windows.all_from(first_run.group) {
             let take_due = |window: &mut Window| {
-                let tickets = window.take_due_of(flow, now_ms, room - candidates.len(), per_group_max);
-                // To bound memory, the window counts each namespace's flows that have runs under way. Being over that
-                // bound only forbids runs to wait, and these are about to be sent, so the result is ignored.
+                let tickets = window.take_due_of(flow, now_ms, wanted - candidates.len(), per_group_max);
+                // Count the flow towards its namespace's limit on flows in memory. The limit only applies to runs that
+                // wait. These runs are about to be sent, so a refusal is ignored.
                 window.admit(flow, &namespace);
                 tickets
             };
             let tickets = shared_window.with(take_due).unwrap_or_default();
             if !tickets.is_empty() {
-                // Wake the group's loop, which may need to load more of this flow's timers from the due index.
+                // Wake the group's loop, which may need to load more of this flow's timers from disk.
                 shared_window.wake();
             }
 
             let runs = tickets.into_iter().map(|ticket| Queued::new(group, ticket));
             candidates.extend(runs.map(|run| QueuedRun::new(run, now_ms)));
-            if candidates.len() >= room {
+            if candidates.len() >= wanted {
                 break;
             }
         }
-
-        candidates
     }
 
     /// Sends the run `first` in one request with those `candidates` that fit, and records each run's outcome. The other
@@ -216,18 +228,20 @@ impl Dispatcher {
     /// `task` is the loaded task of `first`, whose concurrency permit covers the whole request.
     pub(super) async fn gather_and_send_batch(&self, first: ActiveRun, task: Box<Fired>, candidates: Vec<QueuedRun>) {
         let first_run = first.run;
-        let queue_key = first_run.target;
+        let flow = first_run.target;
         let namespace = Arc::<str>::from(task.id.namespace());
 
-        let mut batch = OpenBatch::new(&task, candidates.len(), self.batch_bytes_max(queue_key));
+        let mut batch = OpenBatch::new(&task, candidates.len(), self.batch_bytes_max(flow));
         let first_task = task.clone();
-        batch.members.extend(self.prepare_member(first, task).await);
+        // The first run may turn out to have nothing to send. The batch then goes ahead without it.
+        let first_member = self.prepare_member(first, task).await;
+        batch.members.extend(first_member);
 
         // Each run that joins reserves its size in the namespace's memory budget, until the request has ended.
         let left_over = self
             .fill_batch(&mut batch, first_run, &first_task, &namespace, candidates)
             .await;
-        self.return_to_queue(queue_key, left_over);
+        self.return_to_queue(flow, left_over);
 
         let reports = self.send_batch(first_run, batch.members).await;
         self.0.batch_bytes.lock().release(&namespace, batch.reserved_bytes);
@@ -238,7 +252,7 @@ impl Dispatcher {
     /// The size limit for the flow's batches, which is lower for a while after the receiver has responded 413.
     fn batch_bytes_max(&self, flow: Target) -> usize {
         let now = self.0.parts.clock.monotonic();
-        let lowered_limit = self.0.speeds.lock().batch_bytes(flow, now);
+        let lowered_limit = self.0.flow_statistics.lock().batch_bytes(flow, now);
         lowered_limit.unwrap_or(BATCHED_BYTES_MAX)
     }
 
@@ -255,7 +269,7 @@ impl Dispatcher {
     fn finish_batch(&self, first_run: Queued, reports: Vec<(ActiveRun, AttemptReport)>) {
         // While the queue is busy, writing outcomes may be delayed in favour of sending. A large batch is a burst in
         // itself, so it counts as a backlog.
-        let mut queue_pressure = self.finish(first_run);
+        let mut queue_pressure = self.release_permit(first_run);
         if reports.len() >= RUNS_OF_A_BURST {
             queue_pressure = Pressure::Backlog;
         }
@@ -276,7 +290,7 @@ impl Dispatcher {
         mut candidates: Vec<QueuedRun>,
     ) -> Vec<QueuedRun> {
         let mut rejected = Vec::new();
-        let mut tasks_read = 0;
+        let mut tried_count = 0;
 
         while !candidates.is_empty() {
             let rejected_before = rejected.len();
@@ -285,14 +299,16 @@ impl Dispatcher {
                     rejected.push(run);
                 }
 
-                tasks_read += 1;
-                if tasks_read % READ_AT_ONCE == 0 && !batch.is_full {
+                // Trying a candidate reads its task, which blocks this thread. A full batch reads no more tasks.
+                tried_count += 1;
+                if tried_count % CANDIDATES_PER_YIELD == 0 && !batch.is_full {
                     tokio::task::yield_now().await;
                 }
             }
 
             // Look for more candidates only to replace those that were just rejected.
-            if rejected.len() == rejected_before || batch.is_full || tasks_read >= READ_MAX {
+            let has_rejected_any = rejected.len() > rejected_before;
+            if !has_rejected_any || batch.is_full || tried_count >= CANDIDATES_TRIED_MAX {
                 break;
             }
             candidates = self.take_batch_candidates(first_run, first_task, batch.members.len());
@@ -302,7 +318,7 @@ impl Dispatcher {
     }
 
     /// Reads the task of a queued run, and adds the run to the batch if it fits and has the same request settings as
-    /// `first_task`, the task with which the batch began.
+    /// `first_task`, the task with which the batch began. Marks the batch as full once no more runs fit.
     async fn try_join(
         &self,
         batch: &mut OpenBatch,
@@ -317,7 +333,7 @@ impl Dispatcher {
         // An unreadable task is left to the unbatched path, which handles deleted tasks and read errors.
         let run = candidate.run;
         let group = self.0.parts.groups.get(run.group);
-        let Some(task) = group.and_then(|group| self.read(&group, run).ok().flatten()) else {
+        let Some(task) = group.and_then(|group| self.load_task(&group, run).ok().flatten()) else {
             candidate.batch_kind = BatchKind::Unbatchable;
             return JoinResult::Rejected(candidate);
         };
@@ -325,7 +341,7 @@ impl Dispatcher {
         // The lowest `batch.max` of any member applies. A task that allows no batches never fits.
         let runs_max = batch.runs_max.min(task.batch_max.unwrap_or(0).into());
         if batch.members.len() >= runs_max || task.request_settings() != first_task.request_settings() {
-            // Remember which batches suit this task, so that the others need not read it again.
+            // Tag the run with the kind of batch that it can join, so that other kinds need not read its task.
             candidate.batch_kind = task.batch_kind();
             return JoinResult::Rejected(candidate);
         }
@@ -342,18 +358,19 @@ impl Dispatcher {
         // Mark the run as started, which fails if its task has changed or leadership was lost. Its bytes stay reserved
         // until the batch ends either way.
         if let Some(active) = self.activate(run) {
-            batch.members.extend(self.prepare_member(active, task).await);
+            let member_if_due = self.prepare_member(active, task).await;
+            batch.members.extend(member_if_due);
             batch.is_full = batch.members.len() >= runs_max;
         }
         JoinResult::Consumed
     }
 
-    /// Turns the next due attempt of the run's `task` into a batch member. If there is nothing to send now, hands the
-    /// task back to the scheduler and returns `None`.
+    /// Turns the next due attempt of the run's `task` into a batch member. If there is nothing to send now, records
+    /// any outcome, hands the task back to the scheduler and returns `None`.
     async fn prepare_member(&self, active: ActiveRun, task: Box<Fired>) -> Option<Member> {
         let revisit_at_once = NextStep::Defer(AT_ONCE);
 
-        let report = match self.step(&active.group, active.run, &task).await {
+        let report = match self.decide_step(&active.group, active.run, &task).await {
             Step::Due {
                 attempt,
                 is_only_due_attempt,
@@ -368,15 +385,15 @@ impl Dispatcher {
                     return Some(Member::new(active, task, attempt, next_step));
                 };
 
-                let skipped_outcome = self.skip(active.run, &task, attempt, skip_reason);
+                let skipped_outcome = self.skip_record(active.run, &task, attempt, skip_reason);
                 AttemptReport::with_outcome(skipped_outcome, next_step)
             }
-            Step::ReloadTask => AttemptReport::nothing(revisit_at_once),
+            Step::ReloadTask => AttemptReport::without_outcome(revisit_at_once),
             Step::SendNothing(report) => report,
         };
 
-        let without_delay = Pressure::Calm;
-        self.record_and_release(active, Ok(report), without_delay);
+        // `Calm` has the outcome written at once. Writes are only delayed while a queue is under pressure.
+        self.record_and_release(active, Ok(report), Pressure::Calm);
         None
     }
 }

@@ -14,7 +14,7 @@ use xcron_core::directory::Directory;
 use xcron_core::flow::{Pace, governing_flow_keys, parts_of, target_of_flow};
 use xcron_core::forecast::share_below;
 use xcron_core::target::Target;
-use xcron_storage::store::StoreError;
+use xcron_storage::store::{Due, StoreError};
 use xcron_types::forecast::Burst;
 use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
@@ -44,20 +44,20 @@ enum Goal {
 struct Sample {
     seconds: BTreeMap<u64, f64>,
     /// The first and last task found, used to estimate the batch size.
-    tasks: Option<[(Group, TaskKey); 2]>,
+    first_and_last_task: Option<[(Group, TaskKey); 2]>,
     groups_read: u32,
     rows: usize,
     is_truncated: bool,
 }
 
 impl Dispatcher {
-    /// Forecasts a burst (runs that come due faster than they can be sent) of one flow within the wall-clock range
-    /// `span_ms`. Tasks are spread evenly over the Raft groups, so this samples one group after another, up to about
-    /// `rows_max` stored timers, and extrapolates to the cluster.
+    /// Forecasts a burst of one flow within the wall-clock range `span_ms`. A burst consists of runs that come due
+    /// faster than they can be sent.
     ///
-    /// Normally returns the largest burst. `warns_of_delay` asks instead whether the range's runs will be delayed: the
-    /// result is then the last burst, including the earlier runs queued ahead of it. That search may miss a burst that
-    /// is sent in less than a second.
+    /// Normally returns the largest burst. If `warns_of_delay` is set, returns the last burst instead, including the
+    /// earlier runs that are queued ahead of it. That search may miss a burst that is sent in less than a second.
+    ///
+    /// Reads about `rows_max` stored timers from some of the Raft groups, and extrapolates to the whole cluster.
     pub async fn burst(
         &self,
         (directory, flow_key): (&Directory, &str),
@@ -100,19 +100,18 @@ impl Dispatcher {
         Ok(pick(WhichBurst::Last, flow_key, &run_counts, &capacity, language))
     }
 
-    /// Chooses the Raft groups in which to count the flow's runs, starting with those that this node leads.
-    ///
-    /// The count reveals bursts: runs that come due faster than they can be sent. The `goal` is either a forecast of
-    /// the largest burst, or a quick warning to a client whose new task would be delayed.
+    /// Plans a search for a burst of the flow's runs. Chooses the Raft groups to sample, starting with those that this
+    /// node leads.
     fn plan_burst_search(&self, flow_key: &str, span_ms: Range<u64>, rows_max: usize, goal: Goal) -> BurstSearch {
         let parts = &self.0.parts;
         let flow = target_of_flow(flow_key);
 
         let mut groups: Vec<Group> = parts.groups.with_tasks().collect();
+        // `false` sorts first, so this moves the groups that this node leads to the front.
         groups.sort_by_cached_key(|group| group.leads().is_none());
+        let led_group_count = groups.partition_point(|group| group.leads().is_some());
         // A node has an entry in `windows` for every group of the cluster, even those that it does not store.
         let cluster_group_count = parts.windows.count();
-        let led_group_count = groups.partition_point(|group| group.leads().is_some());
 
         groups.truncate(match goal {
             Goal::LargestBurst => cluster_group_count,
@@ -139,7 +138,7 @@ impl Dispatcher {
         Capacity {
             pace: common_pace(directory, &[flow_key.to_owned()]),
             quota: directory.fire_quota(namespace),
-            speed: self.0.speeds.lock().speed(search.flow),
+            speed: self.0.flow_statistics.lock().speed(search.flow),
             nodes: search.estimated_node_count(),
             in_flight_per_node: self.0.parts.limits.in_flight_per_target_max as u64,
             batch_max: 1,
@@ -203,13 +202,15 @@ impl BurstSearch {
         let mut sample = Sample::default();
 
         for group in &self.groups {
-            let is_ruled_out = sample.tasks.is_none() && u64::from(sample.groups_read) >= empty_groups_max.max(1);
-            if self.has_enough_rows(&sample) || is_ruled_out {
+            let has_no_runs = sample.first_and_last_task.is_none();
+            let gives_up = has_no_runs && u64::from(sample.groups_read) >= empty_groups_max.max(1);
+            if self.has_enough_rows(&sample) || gives_up {
                 break;
             }
 
+            // A leader's store is always consistent. A follower must first apply its pending log entries.
             if group.leads().is_some() || group.is_readable().await {
-                sample.add(group, self.flow, &self.span_ms, self.rows_max).await?;
+                sample.add_group(group, self.flow, &self.span_ms, self.rows_max).await?;
             }
         }
 
@@ -228,7 +229,9 @@ impl BurstSearch {
 
             let no_timer_before_ms = group.store().low_water_ms();
             let from_ms = to_ms.saturating_sub(EARLIER_MS).max(no_timer_before_ms);
-            sample.add(group, self.flow, &(from_ms..to_ms), self.rows_max).await?;
+            sample
+                .add_group(group, self.flow, &(from_ms..to_ms), self.rows_max)
+                .await?;
         }
 
         Ok(sample)
@@ -259,7 +262,7 @@ impl Sample {
 
     /// The flows whose limits apply to the first sampled task.
     fn governing_flow_keys(&self) -> Result<Option<Vec<String>>, StoreError> {
-        let Some([(group, key), _]) = &self.tasks else {
+        let Some([(group, key), _]) = &self.first_and_last_task else {
             return Ok(None);
         };
         let Some(task) = group.store().task(*key)? else {
@@ -273,9 +276,12 @@ impl Sample {
     /// Estimates the number of runs per request, assuming that the first and last sampled tasks are typical. Returns 1
     /// unless both allow batches and could share a request.
     fn batch_max(&self) -> Result<u16, StoreError> {
-        let Some(tasks) = &self.tasks else { return Ok(1) };
+        let Some(tasks) = &self.first_and_last_task else {
+            return Ok(1);
+        };
         let [first, last] = tasks.each_ref().map(|(group, key)| group.store().task(*key));
-        let Some((first, last)) = first?.zip(last?) else {
+        let (Some(first), Some(last)) = (first?, last?) else {
+            // One of the tasks has been deleted since it was sampled.
             return Ok(1);
         };
 
@@ -286,13 +292,15 @@ impl Sample {
             return Ok(1);
         }
 
-        Ok(first.batch_max().min(last.batch_max()).unwrap_or(1))
+        match (first.batch_max(), last.batch_max()) {
+            (Some(first_max), Some(last_max)) => Ok(first_max.min(last_max)),
+            _ => Ok(1),
+        }
     }
 
-    /// Counts one Raft group's runs of `flow` that are due within `span_ms`, by second. The cluster's total is later
-    /// extrapolated from the groups in this sample. Reads about `rows_max` timers at most, each of which names its flow
-    /// in `target`.
-    async fn add(
+    /// Adds one Raft group's runs of `flow` that are due within `span_ms` to the counts per second. Stops after
+    /// reading about `rows_max` timers.
+    async fn add_group(
         &mut self,
         group: &Group,
         flow: Target,
@@ -307,13 +315,8 @@ impl Sample {
         loop {
             // Read one extra row, which is not counted here but gives the position at which the next scan starts.
             let page = group.store().dues_bounded(from, span_ms.end, SCAN_ROWS + 1)?;
-            for (at_ms, key, entry) in page.found.iter().take(SCAN_ROWS) {
-                if entry.kind == TimerKind::Fire && entry.target == flow {
-                    *runs_by_time.entry(*at_ms).or_default() += 1.0;
-                    // The settings of these two tasks will stand for all, to estimate how fast runs can be sent.
-                    self.remember_first_and_last_task(group, *key);
-                }
-            }
+            let counted_rows = &page.found[..page.found.len().min(SCAN_ROWS)];
+            self.count_runs(group, flow, counted_rows, &mut runs_by_time);
 
             let extra_row = page.found.get(SCAN_ROWS).map(|(at_ms, key, _)| (*at_ms, *key));
             let Some((next_ms, next_key)) = extra_row.or(page.stopped_at) else {
@@ -327,7 +330,8 @@ impl Sample {
                 // The scan stops partway through one due time, so extrapolate that time's run count. Its task keys are
                 // hashes in sorted order, so the key reached shows what fraction has been read.
                 if let Some(runs) = runs_by_time.get_mut(&next_ms) {
-                    *runs /= share_below(next_key);
+                    let fraction_read = share_below(next_key);
+                    *runs /= fraction_read;
                 }
                 self.is_truncated = true;
                 break;
@@ -338,18 +342,31 @@ impl Sample {
         self.groups_read += 1;
         self.rows += rows_read;
         for (at_ms, runs) in runs_by_time {
-            *self.seconds.entry(at_ms / 1_000 * 1_000).or_default() += runs;
+            let second_start_ms = at_ms / 1_000 * 1_000;
+            *self.seconds.entry(second_start_ms).or_default() += runs;
         }
 
+        // Many small groups in a row would otherwise never yield to the runtime.
         tokio::task::consume_budget().await;
         Ok(())
     }
 
+    /// Counts the `timers` that start a run of `flow` into `runs_by_time`. Also remembers the first and last of their
+    /// tasks, whose settings are later used to estimate how fast the runs can be sent.
+    fn count_runs(&mut self, group: &Group, flow: Target, timers: &[Due], runs_by_time: &mut BTreeMap<u64, f64>) {
+        for (at_ms, key, entry) in timers {
+            if entry.kind == TimerKind::Fire && entry.target == flow {
+                *runs_by_time.entry(*at_ms).or_default() += 1.0;
+                self.remember_first_and_last_task(group, *key);
+            }
+        }
+    }
+
     fn remember_first_and_last_task(&mut self, group: &Group, key: TaskKey) {
         let task = (group.clone(), key);
-        match &mut self.tasks {
+        match &mut self.first_and_last_task {
             Some([_, last]) => *last = task,
-            None => self.tasks = Some([task.clone(), task]),
+            None => self.first_and_last_task = Some([task.clone(), task]),
         }
     }
 

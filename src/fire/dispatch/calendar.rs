@@ -19,9 +19,11 @@ enum Freshness {
     Uncertain,
 }
 
-/// Compares a `loaded` calendar with the group's own. `generation` identifies this node's term as the group's leader.
+/// Checks whether the calendar that was `loaded` with a task is still the one that its Raft group stores.
+/// `generation` identifies this node's term as the group's leader.
 fn freshness_of(loaded: SeenCalendar, group: &Group, generation: u64, now_ms: u64) -> Freshness {
-    // A change counts as proposed until it is stored, so looking at proposals first cannot miss one.
+    // A change is first proposed to the Raft log, and then stored. Check in that order, so that a change that is stored
+    // between the two checks is not missed.
     let proposed_version = group.proposed_calendar(loaded.id, generation, now_ms);
     let Ok(Some(CalendarCopy { calendar: stored, .. })) = CalendarCopy::read(group.store().as_ref(), loaded.id) else {
         return Freshness::Uncertain;
@@ -68,8 +70,8 @@ impl Dispatcher {
 
         let rescheduled = self.recompute_due_time(run.key, task, now_ms).await?;
 
-        // Most calendar changes leave the due time as it is, so spare the attempt the wait for a write to the Raft log.
-        // A paused task always gets the write, so that it is up to date when it resumes.
+        // Most calendar changes do not move the due time. Skip the write to the Raft log then, because it would delay
+        // the attempt. A paused task is always written, so that it is up to date when it resumes.
         let is_unchanged =
             rescheduled.next_due_ms == task.state.next_due_ms && rescheduled.moved_from_ms == task.state.moved_from_ms;
         if is_unchanged && task.state.pause.is_none() {

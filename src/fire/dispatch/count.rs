@@ -16,7 +16,7 @@ use xcron_outbound::deliver::Learned;
 
 impl Dispatcher {
     /// Counts a request with so many `runs`, of which this is one. It began at this time of the monotonic clock and of the wall clock.
-    pub(super) fn count_request(
+    pub(super) fn measure_request(
         &self,
         target: Target,
         (task, attempt): (&Fired, DueAttempt),
@@ -56,7 +56,7 @@ impl Dispatcher {
                 connect_limit: learned.connect_limit,
             };
             self.0
-                .speeds
+                .flow_statistics
                 .lock()
                 .note_response(target, task.id.namespace(), response);
         }

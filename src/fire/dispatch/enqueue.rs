@@ -61,14 +61,41 @@ impl Dispatcher {
     /// time at which it became due. Its `target` is the key of its flow: a set of tasks that share a queue and limits.
     pub(crate) fn queue_due(&self, group: &Group, runs: impl Iterator<Item = (Queued, u64)>) -> Result<(), StoreError> {
         let mut runs: Vec<_> = runs.map(|(run, due_ms)| QueuedRun::new(run, due_ms)).collect();
-        // The window holds the group's next timers in memory, and counts each run as taken until it is released.
         let window = self.0.parts.windows.of(group.id());
         let now_ms = self.0.parts.trusted_clock.best_ms();
 
-        // Find each flow's namespace and host. That may need a task to be read, which may turn out to be deleted.
+        let flows = self.describe_flows_and_drop_deleted(group, window, &mut runs, now_ms)?;
+        let flows_over_limit = count_flows_and_list_excess(window, &flows);
+        self.push_to_queues(&runs, &flows);
+        self.start_allowed();
+
+        // A namespace may keep only a limited number of flows waiting in memory. The flows over that limit have just
+        // had their chance to start runs. Their remaining runs are dropped, and reloaded from disk later.
+        for (flow, namespace) in flows_over_limit {
+            let is_of_group = |queued: &QueuedRun| queued.run.group == group.id();
+            let unstarted = self.0.queues.lock().withdraw(flow, is_of_group);
+            for QueuedRun { run, .. } in unstarted {
+                drop_until_reloaded(window, &run, namespace, now_ms);
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Looks up the namespace, host and parent of each flow that occurs in `runs`.
+    ///
+    /// For a flow without a queue, this reads a run's task. If that task has been deleted, the run is removed from
+    /// `runs` and handed back to `window`, the group's in-memory schedule.
+    fn describe_flows_and_drop_deleted(
+        &self,
+        group: &Group,
+        window: &GroupWindow,
+        runs: &mut Vec<QueuedRun>,
+        now_ms: u64,
+    ) -> Result<BTreeMap<Target, FlowFacts>, StoreError> {
         let mut flows = BTreeMap::new();
         let mut deleted = Vec::new();
-        for QueuedRun { run, .. } in &runs {
+        for QueuedRun { run, .. } in &*runs {
             let flow = run.target;
             let Entry::Vacant(entry) = flows.entry(flow) else {
                 continue;
@@ -84,29 +111,14 @@ impl Dispatcher {
             release_unstarted(window, run, now_ms);
         }
         runs.retain(|queued| !deleted.contains(&queued.run));
-
-        let flows_over_limit = count_flows_and_list_excess(window, &flows);
-        self.push(&runs, &flows);
-        self.start_allowed();
-
-        // A namespace may keep only so many flows waiting in memory. Its other flows may start runs, but those that
-        // could not start are dropped, and reloaded from disk later.
-        for (flow, namespace) in flows_over_limit {
-            let is_of_group = |queued: &QueuedRun| queued.run.group == group.id();
-            let unstarted = self.0.queues.lock().withdraw(flow, is_of_group);
-            for QueuedRun { run, .. } in unstarted {
-                drop_until_reloaded(window, &run, namespace, now_ms);
-            }
-        }
-
-        Ok(())
+        Ok(flows)
     }
 
     /// Takes the facts from the flow's queue if it has one, and otherwise from the run's task.
     fn flow_facts(&self, group: &Group, run: &Queued) -> Result<Option<FlowFacts>, StoreError> {
         match self.known_facts(run.target) {
             Some(facts) => Ok(Some(facts)),
-            None => read_facts(group, run),
+            None => read_flow_facts(group, run),
         }
     }
 
@@ -120,7 +132,7 @@ impl Dispatcher {
 
     /// Appends each run to the queue of its flow (a set of tasks that share limits), whose key is the run's `target`.
     /// `flows` must have an entry for each of those flows.
-    fn push(&self, runs: &[QueuedRun], flows: &BTreeMap<Target, FlowFacts>) {
+    fn push_to_queues(&self, runs: &[QueuedRun], flows: &BTreeMap<Target, FlowFacts>) {
         let mut queues = self.0.queues.lock();
         let mut throttled = 0;
 
@@ -129,10 +141,11 @@ impl Dispatcher {
             let facts = &flows[&flow];
             queues.push_for(flow, &facts.owner, queued);
 
-            // Each handler of an application's timers has its own flow, under a parent whose limits they all share.
+            // A flow with a parent must obey the parent's limits too.
             if let Some(parent_flow) = facts.parent_flow {
                 queues.inherit_limits(flow, parent_flow);
             }
+            // The runs of a flow with limits wait until the limiter, a background loop, lets them start.
             let waits_for_limiter = queues.needs_permit(flow);
             if waits_for_limiter {
                 throttled += 1;
@@ -179,18 +192,15 @@ fn drop_until_reloaded(window: &GroupWindow, run: &Queued, namespace: &Arc<str>,
     release_unstarted(window, run, now_ms);
 }
 
-/// Reads the run's task to describe its flow: the tasks that share the queue with the key `run.target`. Returns `None`
-/// if the task was deleted.
-///
-/// The flow's namespace and host are needed because the node divides its concurrent requests fairly among those. A flow
-/// named `timers-HASH:HANDLER` also obeys the limits of its parent, `timers-HASH`.
-fn read_facts(group: &Group, run: &Queued) -> Result<Option<FlowFacts>, StoreError> {
+/// Reads the run's task to find the namespace, host and parent of its flow (the set of tasks that share its queue).
+/// Returns `None` if the task was deleted.
+fn read_flow_facts(group: &Group, run: &Queued) -> Result<Option<FlowFacts>, StoreError> {
     let Some(task) = group.store().task(run.key)? else {
         return Ok(None);
     };
     let namespace = task.id.namespace();
 
-    // A result notification goes to its own URL, and is not part of the task's named flow.
+    // A notification of a run's result goes to the task's `on_result` URL, so the task's `flow` setting does not apply.
     let flow_name = if run.is_result {
         None
     } else {

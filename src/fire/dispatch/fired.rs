@@ -37,7 +37,7 @@ pub(super) struct Fired {
     pub(super) body: Bytes,
     pub(super) timeout_ms: u64,
     pub(super) success: Success,
-    pub(super) reading: Reading,
+    pub(super) response_rules: Reading,
     /// Set if a 202 starts a long job.
     pub(super) job: Option<JobTerms>,
     /// The most runs in one request, if they are sent in batches.
@@ -49,7 +49,7 @@ pub(super) struct Fired {
     /// Where outcomes are told.
     pub(super) on_result: Option<Arc<str>>,
     /// The whole task, if it has placeholders or `period`.
-    pub(super) template: Option<Box<Task>>,
+    pub(super) whole_task: Option<Box<Task>>,
     pub(super) state: TaskState,
 }
 
@@ -57,7 +57,7 @@ impl Fired {
     /// The task with the request of this fire: that of its callback, or that which tells `on_result` of an outcome.
     pub(super) async fn requesting(mut self: Box<Self>, fire: FireKey, searches: &Searches) -> Box<Self> {
         if fire.trigger != Trigger::Result {
-            if let Some(task) = self.template.as_ref().filter(|_| self.state.extract.is_template) {
+            if let Some(task) = self.whole_task.as_ref().filter(|_| self.state.extract.is_template) {
                 let render = move |task: &Task, state: &TaskState| template::render(task, state, fire);
                 let callback = searches
                     .patiently(self.id.namespace(), (&**task, &self.state), render)
@@ -79,8 +79,8 @@ impl Fired {
             headers: [json].into(),
             body: body.unwrap_or_default().into(),
             success: Success::default(),
-            reading: Reading {
-                capture: self.reading.capture,
+            response_rules: Reading {
+                capture: self.response_rules.capture,
                 ..Reading::default()
             },
             retry: RetryPolicy::QUICK,
@@ -113,7 +113,7 @@ impl Fired {
 
     /// Whether the outcome of an attempt may wait for the end of a burst: it is that of a plain one-shot that was delivered. Nothing but
     /// a reader waits for it, and a crash only repeats the request.
-    pub(super) fn may_wait(&self, settled: &Settled) -> bool {
+    pub(super) fn may_delay_write(&self, settled: &Settled) -> bool {
         let is_plain = self.rules.timetable.is_none() && self.on_result.is_none() && !self.at_most_once;
         is_plain && settled.job.is_none() && settled.settle.result == AttemptResult::Delivered
     }

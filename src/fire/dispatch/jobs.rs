@@ -23,7 +23,7 @@ use xcron_types::limits::REPORT_LATE_MS_MAX;
 impl Dispatcher {
     /// Builds the headers that tell a receiver where to report the progress and result of a long job, which starts with
     /// this `attempt` at `now_ms`. Returns `None` if the run's `task` is not a long job.
-    pub(super) fn report_to(
+    pub(super) fn job_report_headers(
         &self,
         run: Queued,
         task: &Fired,
@@ -33,7 +33,7 @@ impl Dispatcher {
         let time_limits = task.job?;
         let task_key = run.key;
         let run_within_task = attempt.fire;
-        // A run's id is derived from a revision of its task, and can survive later edits.
+        // A run keeps its id when its task is edited. So the id may be derived from an older revision than the present.
         let edits_since_run_id = task.state.revision - task.state.id_revision(run_within_task);
 
         // The ticket is signed into the report URL, so that a report identifies its attempt.
@@ -65,8 +65,8 @@ impl Dispatcher {
         group.is_some_and(|group| group.store().has_started_tracking() || parts.nodes.must_start_tracking(&group))
     }
 
-    /// Times out the task's overdue jobs, or extends their deadlines. Returns the task's remaining job timer in the due
-    /// index, if any. `watch` has the present time, and the time since which this leader could receive reports.
+    /// Enforces the deadlines of the task's long jobs. Returns the due time and entry of the timer for the next such
+    /// check, if one is needed.
     pub(crate) async fn end_overdue(
         &self,
         group: &Group,
@@ -82,28 +82,29 @@ impl Dispatcher {
             && has_lease
         {
             let view = TaskView { task, state };
-            // The worker of an ended job may still block other runs. Let them start once it has been silent too long.
-            if let Some(op) = decide_release(&view, watch) {
-                // A failed proposal can be ignored: the job's timer stays in the due index and triggers another try.
-                let _ = group.propose_waiting(&Op::Tracking(Box::new(op))).await;
-            }
-
-            for op in decide_overdue(&view, watch, self.defaults(group)) {
-                if let JobOp::TimeOut { job, .. } = &op {
-                    self.save_output(group, &view, job.fire).await;
-                }
-
-                let reply = group.propose_waiting(&Op::Job(Box::new(op.clone()))).await;
-                if let Ok(Reply::Done) = reply {
-                    // The operation is committed, so update the metrics and publish the run's events.
-                    self.recorded(group, &op);
-                }
-            }
+            release_silent_workers(group, &view, watch).await;
+            self.time_out_or_extend_jobs(group, &view, watch).await;
         }
 
         // Read the state again, because those operations have moved or removed the timer.
         let timers = store.state(key)?.as_ref().map(timers_of).unwrap_or_default();
         Ok(timers.into_iter().find(|(_, entry)| entry.kind == TimerKind::Job))
+    }
+
+    /// Times out each of the task's jobs that is past its deadline. Extends the deadline instead if the job's reports
+    /// may have been unable to reach a leader.
+    async fn time_out_or_extend_jobs(&self, group: &Group, view: &TaskView, watch: JobWatch) {
+        for op in decide_overdue(view, watch, self.defaults(group)) {
+            if let JobOp::TimeOut { job, .. } = &op {
+                self.save_output(group, view, job.fire).await;
+            }
+
+            let reply = group.propose_waiting(&Op::Job(Box::new(op.clone()))).await;
+            if let Ok(Reply::Done) = reply {
+                // The operation is committed, so update the metrics and publish the run's events.
+                self.recorded(group, &op);
+            }
+        }
     }
 
     /// Stores the live output of a job that is about to be timed out, so that its alert can quote the last line.
@@ -119,7 +120,7 @@ impl Dispatcher {
     }
 
     /// Counts a failed job in the metrics. Unless the job will be rerun, also logs it, rate-limited per target.
-    fn note_failed(&self, group: &Group, key: TaskKey, fire: FireKey, reason: Reason, will_rerun: bool) {
+    fn count_and_log_failure(&self, group: &Group, key: TaskKey, fire: FireKey, reason: Reason, will_rerun: bool) {
         let parts = &self.0.parts;
         parts.metrics.job_failures.inc(reason.label());
         if will_rerun {
@@ -127,6 +128,7 @@ impl Dispatcher {
             return;
         }
 
+        // The task is needed only for the log line, so a deleted or unreadable task is simply not logged.
         let Ok(Some(task)) = group.store().task(key) else {
             return;
         };
@@ -134,7 +136,7 @@ impl Dispatcher {
             return;
         };
 
-        if let Some(left_out) = self.0.failed.admit(state.target, parts.clock.monotonic_ms()) {
+        if let Some(left_out) = self.0.failure_log_limit.admit(state.target, parts.clock.monotonic_ms()) {
             tracing::warn!(
                 task = task.id.as_str(),
                 due = rfc3339_ms(fire.due_ms),
@@ -206,8 +208,8 @@ impl JobHost for Dispatcher {
     /// Follows up on a committed job operation: frees live output, counts failures, and publishes the run's events.
     fn recorded(&self, group: &Group, op: &JobOp) {
         match op {
-            // A heartbeat can overtake the receiver's 202 response. The heartbeat then records the job's start, which
-            // skips the missed due times that the run replaces.
+            // A heartbeat can arrive before the receiver's 202 response. It then records the job's start, and with it
+            // any missed due times that were skipped in favour of this run. Publish those skips.
             JobOp::Heartbeat { ticket, report } if skips_due_times(ticket) => {
                 self.publish_skips_and_outcome(group, ticket, report.at_ms, None);
             }
@@ -217,7 +219,7 @@ impl JobHost for Dispatcher {
                 let reason = reason_of(report);
                 if reason == Some(Reason::JobFailed) {
                     let will_rerun = ending.retry_ms.is_some();
-                    self.note_failed(group, ticket.key, ticket.fire, Reason::JobFailed, will_rerun);
+                    self.count_and_log_failure(group, ticket.key, ticket.fire, Reason::JobFailed, will_rerun);
                 }
                 self.publish_skips_and_outcome(group, ticket, report.at_ms, reason);
             }
@@ -230,7 +232,7 @@ impl JobHost for Dispatcher {
                 self.0.live_outputs.forget(job.key, job.fire);
 
                 let will_rerun = ending.retry_ms.is_some();
-                self.note_failed(group, job.key, job.fire, *reason, will_rerun);
+                self.count_and_log_failure(group, job.key, job.fire, *reason, will_rerun);
                 self.publish_outcome(group, job.key, job.fire, *at_ms, Some(*reason));
             }
             JobOp::Cancel { key, fires, stamp, .. } => {
@@ -247,6 +249,15 @@ impl JobHost for Dispatcher {
             // These end no run. The events of `Accept`, the 202 response, are published where attempts are recorded.
             JobOp::Accept { .. } | JobOp::Heartbeat { .. } | JobOp::Extend { .. } => {}
         }
+    }
+}
+
+/// Stops waiting for the task's workers that have been silent for too long. A worker may still be running after its
+/// job has ended, so until then it blocks other runs.
+async fn release_silent_workers(group: &Group, view: &TaskView, watch: JobWatch) {
+    if let Some(op) = decide_release(view, watch) {
+        // A failed proposal can be ignored: the job's timer stays in the due index and triggers another try.
+        let _ = group.propose_waiting(&Op::Tracking(Box::new(op))).await;
     }
 }
 

@@ -35,7 +35,7 @@ impl Dispatcher {
         let mut run = FinishedRun::new(&task.id, &task.state, fire, finished_ms);
         run.created_ms = task.created_ms;
         run.overdue_after_ms = task.overdue_after_ms;
-        run.task = task.template.as_deref();
+        run.task = task.whole_task.as_deref();
         let Some(delay_ms) = run.unreported_delay_ms() else {
             return;
         };

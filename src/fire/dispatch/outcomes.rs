@@ -28,8 +28,8 @@ impl AttemptReport {
     /// A report whose `outcome` must be written to the log before the task takes its `next_step`.
     pub(super) fn with_outcome(outcome: impl Into<Settled>, next_step: NextStep) -> Self {
         Self {
-            settle: Some(outcome.into()),
-            ..Self::nothing(next_step)
+            outcome: Some(outcome.into()),
+            ..Self::without_outcome(next_step)
         }
     }
 }
@@ -80,10 +80,10 @@ impl Dispatcher {
         None
     }
 
-    /// Queues the record of the run's last attempt for the Raft log. Once it is written, the task is released: handed
-    /// back to its group's scheduler. If the report has no record, releases the task at once.
+    /// Has the outcome in `report` written to the Raft log in the background, after which the task is handed back to
+    /// the scheduler. If there is no outcome, hands the task back at once.
     ///
-    /// `pressure` says how busy the run's flow is, which decides whether the write may be delayed.
+    /// `pressure` says how busy the run's queue is, which decides whether the write may be delayed.
     pub(super) fn record_and_release(
         &self,
         active: ActiveRun,
@@ -91,9 +91,9 @@ impl Dispatcher {
         pressure: Pressure,
     ) {
         let parts = &self.0.parts;
-        let report = report.unwrap_or(AttemptReport::nothing(NextStep::Requeue));
-        let Some(record) = report.settle else {
-            self.release(active, report.next_step, parts.trusted_clock.best_ms());
+        let report = report.unwrap_or(AttemptReport::without_outcome(NextStep::Requeue));
+        let Some(record) = report.outcome else {
+            self.release_task(active, report.next_step, parts.trusted_clock.best_ms());
             return;
         };
 
@@ -103,12 +103,13 @@ impl Dispatcher {
             record,
             next_step: report.next_step,
             // An at-most-once run cannot be repeated, so this guard makes a stopping node wait for the write.
-            _at_most_once_guard: report.claim,
+            _at_most_once_guard: report.at_most_once_guard,
         };
 
-        // During a burst, hold the outcome back, so that log writes do not compete with the remaining callbacks.
+        // The outbox buffers unwritten outcomes. During a burst it holds them back, so that log writes do not compete
+        // with the remaining callbacks.
         let mut outbox = self.0.outbox.lock();
-        if report.may_wait && pressure > Pressure::Calm && outbox.has_room() {
+        if report.may_delay_write && pressure > Pressure::Calm && outbox.has_room() {
             let has_backlog = pressure == Pressure::Backlog;
             self.make_room_for_next_run(&outcome, has_backlog);
 
@@ -140,12 +141,12 @@ impl Dispatcher {
         let dispatcher = self.clone();
         tokio::spawn(async move {
             let ready = dispatcher.0.outbox.lock().take_ready(group);
-            dispatcher.write(ready).await;
+            dispatcher.write_outcomes(ready).await;
         });
     }
 
-    /// Writes the run outcomes that were held back during a burst to the Raft log, as the outbox (their buffer)
-    /// releases them. Returns when none are left.
+    /// Writes the run outcomes that were held back during a burst to the Raft log. The outbox, which buffers them,
+    /// decides when each write is due. Returns once the outbox is empty.
     async fn write_delayed(self) {
         let mut tick = pin!(tokio::time::sleep(TICK));
         loop {
@@ -157,25 +158,31 @@ impl Dispatcher {
                     // A client, a leadership transfer or shutdown may be waiting for some of the outcomes.
                     self.expedite_awaited_outcomes();
                 }
-                () = self.0.written.notified() => {}
+                () = self.0.write_finished.notified() => {}
             }
 
             let now = self.0.parts.clock.monotonic();
             let mut outbox = self.0.outbox.lock();
             while let Some(outcomes) = outbox.take_due_write(now) {
-                let dispatcher = self.clone();
-                let count = outcomes.len();
-                tokio::spawn(async move {
-                    dispatcher.write(outcomes).await;
-                    dispatcher.0.outbox.lock().written(count);
-                    dispatcher.0.written.notify_one();
-                });
+                self.spawn_delayed_write(outcomes);
             }
 
             if outbox.stop_ticking_if_empty() {
                 return;
             }
         }
+    }
+
+    /// Writes `outcomes` in the background. Then frees their room in the outbox, and wakes [`Self::write_delayed`] so
+    /// that it can start the next write.
+    fn spawn_delayed_write(&self, outcomes: Vec<PendingOutcome>) {
+        let dispatcher = self.clone();
+        let count = outcomes.len();
+        tokio::spawn(async move {
+            dispatcher.write_outcomes(outcomes).await;
+            dispatcher.0.outbox.lock().written(count);
+            dispatcher.0.write_finished.notify_one();
+        });
     }
 
     /// Tells the outbox (the buffer of unwritten run outcomes) which Raft groups' outcomes to write now, because a
@@ -206,26 +213,16 @@ impl Dispatcher {
 
     /// Writes run outcomes of one Raft group to its log, publishes them to event subscribers, and hands their tasks
     /// back to the scheduler. A task is requeued if its outcome may not have reached the log.
-    async fn write(&self, mut outcomes: Vec<PendingOutcome>) {
+    async fn write_outcomes(&self, mut outcomes: Vec<PendingOutcome>) {
         while let Some(first) = outcomes.first() {
             let group = first.active.group.clone();
             let first_run = first.active.run;
             // Responses are left out while some node's release cannot read them.
             let may_store_responses = self.0.parts.nodes.may_record(&group);
+            let (ops, outcomes_in_entry) = encode_log_entry(&outcomes, first_run.generation, may_store_responses);
 
-            // Fill one log entry with outcomes from the same term of leadership. The first always fits.
-            let mut ops = EncodedOps::default();
-            let mut outcomes_in_entry = 0;
-            for outcome in &outcomes {
-                let is_same_leadership = outcome.active.run.generation == first_run.generation;
-                if !is_same_leadership || !push_attempt(&mut ops, &outcome.record, may_store_responses) {
-                    break;
-                }
-                outcomes_in_entry += 1;
-            }
-
-            // The write is retried for as long as the leadership under which `first_run` started lasts.
-            let replies = self.record_all(&group, first_run, &ops).await;
+            // There is one reply per operation. `None` means that the entry may not have reached the log.
+            let replies = self.propose_with_retries(&group, first_run, &ops).await;
 
             let now_ms = self.0.parts.trusted_clock.best_ms();
             let mut reply_index = 0;
@@ -239,7 +236,7 @@ impl Dispatcher {
                 };
 
                 reply_index += operation_count;
-                self.release(outcome.active, next_step, now_ms);
+                self.release_task(outcome.active, next_step, now_ms);
             }
         }
     }
@@ -250,13 +247,13 @@ impl Dispatcher {
         self.tell_settled(group, &outcome.record);
     }
 
-    /// Returns the task to its Raft group's window (its in-memory timers). Translates the dispatcher's `next_step` into
-    /// the timer, if any, that the window must set for the task.
-    fn release(&self, active: ActiveRun, next_step: NextStep, now_ms: u64) {
+    /// Ends a run's activity, and hands its task back to the window: the in-memory timers of its Raft group.
+    /// `next_step` decides which timer, if any, is set for the task.
+    fn release_task(&self, active: ActiveRun, next_step: NextStep, now_ms: u64) {
         let run = active.run;
         let target = run.target;
         let is_result_notification = run.is_result;
-        // The timer only makes the dispatcher read the task again, so `Retry` serves for first attempts too.
+        // A postponed first attempt also gets a `Retry` timer, which only makes the dispatcher read the task again.
         let kind = if is_result_notification {
             TimerKind::Result
         } else {
@@ -267,7 +264,7 @@ impl Dispatcher {
             NextStep::Nothing => Next::Nothing,
             // Nothing was due yet, so the task waits for its own timers again.
             NextStep::PutBack(stored_timers) => Next::PutBack(stored_timers),
-            // The task must be due at once, because only a due task wakes its group's loop.
+            // Use exactly `now_ms`: the window wakes its group's loop only for a task that is already due.
             NextStep::Defer(AT_ONCE) => Next::Defer(now_ms, DueEntry { kind, target }),
             // Wait at least a millisecond, so that a time in the past cannot cause a busy loop.
             NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
@@ -287,4 +284,26 @@ impl Dispatcher {
             self.0.became_idle.notify_waiters();
         }
     }
+}
+
+/// Encodes a prefix of `outcomes` as the operations of one log entry. Stops when the entry is full, or at a run
+/// that started under another term of leadership than `generation`. Also returns the number of outcomes encoded.
+///
+/// An empty entry has room for any one outcome.
+fn encode_log_entry(outcomes: &[PendingOutcome], generation: u64, may_store_responses: bool) -> (EncodedOps, usize) {
+    let mut ops = EncodedOps::default();
+    let mut encoded_count = 0;
+
+    for outcome in outcomes {
+        if outcome.active.run.generation != generation {
+            break;
+        }
+        let has_fit = push_attempt(&mut ops, &outcome.record, may_store_responses);
+        if !has_fit {
+            break;
+        }
+        encoded_count += 1;
+    }
+
+    (ops, encoded_count)
 }

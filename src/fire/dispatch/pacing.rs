@@ -40,10 +40,12 @@ impl Dispatcher {
 
         let queues = self.0.queues.lock();
         let precedence = if queues.has_own_concurrency_limit(flow_key) {
+            // A `concurrency` that the user has set replaces the adaptive limit.
             Precedence::Exempt
         } else {
-            let (_, in_flight) = queues.counts(flow_key);
-            if in_flight <= QUIET_FLOW_MAX && !queues.is_silent(flow_key) {
+            let (_waiting, in_flight) = queues.counts(flow_key);
+            let is_receiver_responding = || !queues.is_silent(flow_key);
+            if in_flight <= QUIET_FLOW_MAX && is_receiver_responding() {
                 Precedence::Priority
             } else {
                 Precedence::Normal

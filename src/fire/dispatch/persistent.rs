@@ -11,15 +11,15 @@ use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::task::parked::{ParkedRun, is_unavailable, position_of};
 use xcron_storage::store::StoreError;
 
-/// Delay before the extra attempt of a run that has failed while others were recovering.
-const SECOND_CHANCE_MS: u64 = 10_000;
+/// Delay before the early retry of a run that has failed while others were recovering.
+const EARLY_RETRY_MS: u64 = 10_000;
 
 impl Dispatcher {
-    /// Reports an attempt with persistent retries to the recovery logic. Returns the run if it is to be parked: listed
-    /// in an index, so that it can be retried early once its receiver works again.
+    /// Tells the recovery logic how an attempt has ended, if its task has persistent retries. That logic retries failed
+    /// runs early once their receiver works again, and may bring forward the retry in the attempt's log `record`.
     ///
-    /// A run that fails while others are recovering may get a second chance, which brings forward the retry in
-    /// `record`, the attempt's pending log record.
+    /// If the retry is still far away, returns the index entry by which the recovery logic can find the run later. Such
+    /// a run is called parked.
     pub(super) fn note_attempt_and_park(
         &self,
         task: &Fired,
@@ -30,30 +30,25 @@ impl Dispatcher {
             return None;
         }
 
-        let reception = match record.result {
-            // `DeliveredLast` is a success with which the receiver also ends the task.
-            AttemptResult::Delivered | AttemptResult::DeliveredLast => Reception::Success,
-            _ if is_unavailable(record.reason) => Reception::Unavailable,
-            _ => Reception::ErrorResponse,
-        };
-        // A route groups the runs that probably recover together, and the position orders them by due time.
+        // A route groups the runs that probably recover together, because they call the same part of a receiver.
         let route = route_of(task.id.namespace(), &task.state, &task.url);
-        let attempted_run = &record.of;
-        let task_key = attempted_run.key;
-        let run_key = attempted_run.fire;
-        let position = position_of(task_key, run_key);
+        let run_key = record.of.fire;
+        let position_in_route = position_of(record.of.key, run_key);
         let was_parked = task.state.tracking.parked.iter().any(|run| run.fire == run_key);
-        let has_second_chance = self.0.recovery.note_attempt(route, position, reception, was_parked);
+        let response = classify_response(record);
+        let should_retry_early = self
+            .0
+            .recovery
+            .note_attempt(route, position_in_route, response, was_parked);
 
         // Even an early retry respects `Retry-After`, and gives a receiver that has timed out a pause.
         let retry_delay_ms_min = attempt.answer.persistent_rest_ms(attempt.elapsed_ms);
         let not_before_ms = attempt.at_ms + retry_delay_ms_min;
-        if has_second_chance && let AttemptResult::Retry { at_ms } = &mut record.result {
-            let second_chance_ms = not_before_ms.max(attempt.at_ms + SECOND_CHANCE_MS);
-            *at_ms = second_chance_ms.min(*at_ms);
+        if should_retry_early && let AttemptResult::Retry { at_ms: retry_ms } = &mut record.result {
+            let early_retry_ms = not_before_ms.max(attempt.at_ms + EARLY_RETRY_MS);
+            *retry_ms = early_retry_ms.min(*retry_ms);
         }
 
-        // Only a run whose retry is far away gets parked.
         park(record, &task.state, &task.retry, route, not_before_ms).map(Box::new)
     }
 
@@ -65,11 +60,10 @@ impl Dispatcher {
         }
     }
 
-    /// Brings forward distant retries once their receiver works again, until the store fails. Used unless the node runs
-    /// on the test clock.
+    /// Retries failed runs ahead of their backoff once their receiver works again. Runs until the store fails.
     ///
-    /// Each periodic round probes the failing receivers with single runs. Between rounds, receivers that work again get
-    /// their remaining runs in waves.
+    /// At a fixed interval, a round of probes retries single runs to test the failing receivers. A receiver that works
+    /// again then gets its remaining runs, a portion (wave) at a time.
     async fn recover_in_real_time(&self) -> Result<Infallible, StoreError> {
         let interval = Duration::from_millis(ROUND_INTERVAL_MS);
         let mut next_round = std::pin::pin!(tokio::time::sleep(interval));
@@ -84,24 +78,25 @@ impl Dispatcher {
                 }
                 () = self.0.recovery.wave_is_due() => {
                     if let Some(now_ms) = self.now_ms_if_runs_may_start() {
-                        self.wake_waves(now_ms).await?;
+                        self.retry_for_recovered_receivers(now_ms).await?;
                     }
                 }
             }
         }
     }
 
-    /// Takes one step towards retrying parked runs (failed runs whose next retry is far away) early, during an advance
-    /// of the test clock that began at `advance_began_ms`. A step either wakes a wave of runs whose receiver works
-    /// again, or starts a round that probes the failing receivers.
+    /// Takes one step of [`Self::recover`] on the test clock, during an advance that began at `advance_began_ms`.
     ///
-    /// Returns the time of the next step, which is the present time if runs may have been woken. `None` means that no
-    /// step is needed: no run is parked, or this node may not start attempts.
+    /// If a failing receiver works again, retries some of the runs that wait for it. Otherwise probes the failing
+    /// receivers, if the next round of probes is due.
+    ///
+    /// Returns when to call this again, which is the present time if runs may have become due. `None` means that no run
+    /// is waiting for a receiver, or that this node may not start runs.
     pub(crate) async fn recover_now(&self, advance_began_ms: u64) -> Result<Option<u64>, StoreError> {
         let Some(now_ms) = self.now_ms_if_runs_may_start() else {
             return Ok(None);
         };
-        if self.wake_waves(now_ms).await? {
+        if self.retry_for_recovered_receivers(now_ms).await? {
             return Ok(Some(now_ms));
         }
         let Some(last_round_ms) = self.0.recovery.last_round_ms_if_any_parked().await? else {
@@ -111,15 +106,20 @@ impl Dispatcher {
         // A user's test suite usually repairs its receiver between two advances, so a receiver that fails early in an
         // advance will probably fail throughout. The interval therefore grows to a quarter of the time advanced so far,
         // and a day of failures takes dozens of steps instead of thousands.
-        let interval_ms = ROUND_INTERVAL_MS.max(last_round_ms.saturating_sub(advance_began_ms) / 4);
-        if now_ms < last_round_ms + interval_ms {
-            return Ok(Some(last_round_ms + interval_ms));
+        let advanced_ms = last_round_ms.saturating_sub(advance_began_ms);
+        let interval_ms = ROUND_INTERVAL_MS.max(advanced_ms / 4);
+        let next_round_ms = last_round_ms + interval_ms;
+        if now_ms < next_round_ms {
+            return Ok(Some(next_round_ms));
         }
+
         self.0.recovery.round(now_ms).await?;
         Ok(Some(now_ms))
     }
 
-    async fn wake_waves(&self, now_ms: u64) -> Result<bool, StoreError> {
+    /// Makes the next portion of failed runs due for each receiver that works again. Returns whether any receiver was
+    /// ready for more runs.
+    async fn retry_for_recovered_receivers(&self, now_ms: u64) -> Result<bool, StoreError> {
         let held = self.0.parts.deliver.held_attempts();
         let queued = |flow| {
             let (waiting, _) = self.0.queues.lock().counts(flow);
@@ -130,10 +130,20 @@ impl Dispatcher {
 
     /// The wall time, or `None` while this node may not start attempts.
     fn now_ms_if_runs_may_start(&self) -> Option<u64> {
-        if self.may_begin() {
+        if self.may_start_runs() {
             self.0.parts.trusted_clock.wall_ms()
         } else {
             None
         }
+    }
+}
+
+/// Classifies an attempt by what it says about the health of its receiver.
+fn classify_response(record: &Settle) -> Reception {
+    match record.result {
+        // `DeliveredLast` is a success with which the receiver also ends the task.
+        AttemptResult::Delivered | AttemptResult::DeliveredLast => Reception::Success,
+        _ if is_unavailable(record.reason) => Reception::Unavailable,
+        _ => Reception::ErrorResponse,
     }
 }

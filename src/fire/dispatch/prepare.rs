@@ -21,7 +21,7 @@ const SCAN_ROWS: usize = 4_096;
 const KEPT_MS: u64 = 60_000;
 /// How long after its due time a task that did not fit in the cache may still be prefetched, in milliseconds.
 const RESUMABLE_MS: u64 = KEPT_MS / 2;
-const EXPIRE_EVERY: Duration = Duration::from_secs(10);
+const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval between prefetch rounds while some tasks do not fit in the cache.
 const RESUME_INTERVAL: Duration = Duration::from_millis(250);
 const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
@@ -54,7 +54,7 @@ impl Dispatcher {
         let parts = &self.0.parts;
         // The groups whose tasks did not all fit in the cache. They are tried again sooner, as sent runs free up space.
         let mut resume_points = BTreeMap::<GroupId, ResumePoint>::new();
-        let mut expired_at = parts.clock.monotonic();
+        let mut last_eviction = parts.clock.monotonic();
 
         loop {
             let next_second = until_next_second(parts.clock.as_ref());
@@ -65,8 +65,9 @@ impl Dispatcher {
             };
             tokio::time::sleep(pause).await;
 
-            if parts.clock.monotonic() >= expired_at + EXPIRE_EVERY {
-                expired_at = parts.clock.monotonic();
+            // Evict the cached tasks whose runs have still not started long after their due time.
+            if parts.clock.monotonic() >= last_eviction + EVICTION_INTERVAL {
+                last_eviction = parts.clock.monotonic();
                 for group in parts.groups.with_tasks() {
                     group.store().expire_prepared(parts.trusted_clock.best_ms());
                 }
@@ -99,11 +100,13 @@ impl Dispatcher {
 
         let mut prefetches = Vec::new();
         for group in parts.groups.with_tasks() {
-            // Only a group's leader holds its timers in memory. They yield the part of the range that is still to be
-            // prefetched, or `None` if nothing is due in it.
+            // `begin_prepare` returns the part of the range that earlier prefetches have not covered, and marks it as
+            // covered. It returns `None` if nothing is due in the range.
             let timers = parts.windows.of(group.id());
-            let if_leader = timers.with(|timers| timers.begin_prepare(now_ms, to_ms));
-            let Some(new_timers) = if_leader else { continue };
+            let Some(new_timers) = timers.with(|timers| timers.begin_prepare(now_ms, to_ms)) else {
+                // This node does not lead the group.
+                continue;
+            };
 
             let resume_point = resume_points
                 .remove(&group.id())
@@ -134,31 +137,47 @@ fn run_prefetches(prefetches: Vec<GroupPrefetch>) -> Result<BTreeMap<GroupId, Re
 }
 
 impl GroupPrefetch {
-    /// Loads the group's upcoming tasks into the cache, with blocking disk reads. Returns where to resume if some tasks
-    /// did not fit, which the `prefetch_` methods note in `self.resume_point`.
+    /// Loads the group's upcoming tasks into the cache, with blocking disk reads. If some tasks did not fit, returns
+    /// the group's id and where to resume.
     fn run(mut self) -> Result<Option<(GroupId, ResumePoint)>, StoreError> {
-        // Resume an interrupted prefetch only when half of the namespace's cache space is free. Reading many tasks at
-        // once is cheaper, because their rows share storage blocks.
-        if let Some(point) = self.resume_point.take() {
-            if self.is_cache_share_half_free(&point.namespace) {
-                self.prefetch_from(point.from, Some(&point.namespace))?;
-            } else {
-                self.resume_point = Some(point);
-            }
-        }
-
-        // Each prefetch looks a little further ahead, and the previous ones have covered the due times up to `from_ms`.
-        // Load the timers that have since been `added` before that time, and then all from that time on.
-        if let Some(ToPrepare { from_ms, mut added }) = self.new_timers.take() {
-            added.retain(|(at_ms, ..)| *at_ms > self.now_ms);
-            added.sort_unstable_by_key(|(at_ms, key, _)| (*at_ms, *key));
-
-            let any_namespace = None;
-            self.prefetch_entries(&added, any_namespace)?;
-            self.prefetch_from((from_ms, LOWEST_KEY), any_namespace)?;
-        }
+        self.resume_if_room()?;
+        self.prefetch_new_timers()?;
 
         Ok(self.resume_point.map(|point| (self.group.id(), point)))
+    }
+
+    /// Continues an earlier prefetch that stopped because a namespace's share of the cache was full.
+    ///
+    /// Does nothing until half of that share is free. Reading many tasks at once is cheaper, because their rows share
+    /// storage blocks.
+    fn resume_if_room(&mut self) -> Result<(), StoreError> {
+        let Some(point) = self.resume_point.take() else {
+            return Ok(());
+        };
+
+        if self.is_cache_share_half_free(&point.namespace) {
+            self.prefetch_from(point.from, Some(&point.namespace))
+        } else {
+            self.resume_point = Some(point);
+            Ok(())
+        }
+    }
+
+    /// Loads the tasks of the timers that no earlier prefetch has seen.
+    ///
+    /// Earlier prefetches have covered the due times before `from_ms`, except for the timers `added` since.
+    fn prefetch_new_timers(&mut self) -> Result<(), StoreError> {
+        let Some(ToPrepare { from_ms, mut added }) = self.new_timers.take() else {
+            return Ok(());
+        };
+
+        // It is too late to prefetch a task that is already due.
+        added.retain(|(at_ms, ..)| *at_ms > self.now_ms);
+        added.sort_unstable_by_key(|(at_ms, key, _)| (*at_ms, *key));
+
+        let any_namespace = None;
+        self.prefetch_entries(&added, any_namespace)?;
+        self.prefetch_from((from_ms, LOWEST_KEY), any_namespace)
     }
 
     /// Describes the cache space for a namespace's tasks that are due by `at_ms`.
@@ -194,13 +213,16 @@ impl GroupPrefetch {
             let (entries, extra) = page.found.split_at(page.found.len().min(SCAN_ROWS));
             let has_loaded = self.prefetch_entries(entries, only_namespace)?;
 
-            from = match (extra.first(), page.stopped_at) {
-                // Nothing on this page was prefetched. Skip the other entries of this due time, whose namespaces have
-                // probably filled their share of the cache too.
-                (Some((at_ms, ..)), _) if !has_loaded => (at_ms + 1, LOWEST_KEY),
-                (Some((at_ms, key, _)), _) => (*at_ms, *key),
-                (None, Some(stopped_at)) => stopped_at,
-                (None, None) => break,
+            from = match extra.first() {
+                Some((at_ms, key, _)) if has_loaded => (*at_ms, *key),
+                // Nothing on this page was loaded, probably because the cache is full. The other entries of this due
+                // time are unlikely to fit, so skip them.
+                Some((at_ms, ..)) => (at_ms + 1, LOWEST_KEY),
+                // A scan stops early if it meets many deleted rows. Otherwise it has reached the end of the range.
+                None => match page.stopped_at {
+                    Some(position) => position,
+                    None => break,
+                },
             };
         }
         Ok(())
@@ -209,7 +231,7 @@ impl GroupPrefetch {
     /// Loads the tasks of the sorted timer `entries` into the cache, as far as each namespace's share of it allows.
     /// Sets the resume point if a task does not fit. Returns whether any task was loaded.
     fn prefetch_entries(&mut self, entries: &[Due], only_namespace: Option<&str>) -> Result<bool, StoreError> {
-        // A timer names only its task's flow (the queue that its runs join), and each flow belongs to one namespace.
+        // Timers do not contain their namespace, so look it up first. It is kept in `self.flow_namespaces`.
         self.learn_flow_namespaces(entries)?;
 
         let mut has_loaded = false;

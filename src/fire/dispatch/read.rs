@@ -29,14 +29,14 @@ pub(super) enum Step {
 impl Step {
     /// Sends and records nothing, and tries the task again shortly.
     pub(super) fn retry_later() -> Self {
-        Self::SendNothing(AttemptReport::nothing(NextStep::Requeue))
+        Self::SendNothing(AttemptReport::without_outcome(NextStep::Requeue))
     }
 }
 
 impl Dispatcher {
     /// Loads the run's task and state. Returns `None` if the task was deleted, and `Requeue` if it cannot be used
     /// right now.
-    pub(super) fn read(&self, group: &Group, run: Queued) -> Result<Option<Box<Fired>>, Requeue> {
+    pub(super) fn load_task(&self, group: &Group, run: Queued) -> Result<Option<Box<Fired>>, Requeue> {
         let convert = |stored, state, was_prefetched| self.convert_task(run, stored, state, was_prefetched);
 
         match group.store().for_attempt(run.key, self.0.prepared_bytes_max, convert) {
@@ -59,7 +59,7 @@ impl Dispatcher {
     ) -> Result<Box<Fired>, Requeue> {
         let parts = &self.0.parts;
         if stored.revision != state.revision {
-            // The task was updated between the two reads.
+            // The task was updated between the reads of its definition and of its state.
             return Err(Requeue);
         }
         if stored.definition.callback.has_sealed() {
@@ -72,16 +72,18 @@ impl Dispatcher {
             tracing::error!(task = stored.id.as_str(), %error, "this release cannot read a stored schedule");
             Requeue
         })?;
-        parts.metrics.prepared.add(was_prefetched.into());
+        let cache_hits = was_prefetched.into();
+        parts.metrics.prepared.add(cache_hits);
 
-        // Placeholders and periods are computed from the whole task. Other tasks are spared the copy.
+        // Filling in placeholders, and computing the periods (such as days) that a task must process, both need the
+        // stored task. Only such tasks keep a copy of it.
         let needs_whole_task = stored.definition.callback.is_template() || state.ledger.is_some();
         let whole_task = needs_whole_task.then(|| Box::new(stored.clone()));
 
         let definition = stored.definition;
         let callback = &definition.callback;
-        let responses_kept_by_default = parts.capture;
-        let response_rules = Reading::of(callback, responses_kept_by_default);
+        let default_capture = parts.capture;
+        let response_rules = Reading::of(callback, default_capture);
         let content_type = if callback.body.is_empty() {
             None
         } else {
@@ -91,7 +93,7 @@ impl Dispatcher {
         Ok(Box::new(Fired {
             id: stored.id,
             created_ms: stored.created_ms,
-            reading: response_rules,
+            response_rules,
             job: callback.completion().map(JobTerms::from),
             // A notification to the task's `on_result` URL is never batched.
             batch_max: if run.is_result { None } else { callback.batch_max() },
@@ -113,7 +115,7 @@ impl Dispatcher {
             at_most_once: definition.delivery == Delivery::AtMostOnce,
             sign_with: definition.callback.sign_with.map(Into::into),
             on_result: definition.callback.on_result.map(|on_result| on_result.url.into()),
-            template: whole_task,
+            whole_task,
             state,
         }))
     }
@@ -121,17 +123,18 @@ impl Dispatcher {
     /// Adds the periods (days, weeks or months to process) that have come due to the task's ledger, its record of which
     /// periods are done. Returns the step to take instead of an attempt, or `None` if the ledger needs no change.
     async fn record_due_periods(&self, group: &Group, task: &Fired, now_ms: u64) -> Option<Step> {
-        // After a restore from a backup, the old cluster may already have run some periods.
+        // After a restore from a backup, the old cluster may already have run some periods. The search below needs to
+        // know of such a restore.
         let Ok(restore_marker) = RestoredLedgers::read(group.store().as_ref()) else {
             return Some(Step::retry_later());
         };
         let namespace = task.id.namespace();
-        // `template` is the whole stored task, which is always kept for a task with a ledger.
-        let stored = task.template.as_deref()?;
+        // A task with a ledger always has `whole_task`.
+        let stored = task.whole_task.as_deref()?;
 
         let open_due_periods = move |task: &Task, state: &TaskState| open_due(task, state, restore_marker, now_ms);
         let op = if is_far_behind(&task.state, now_ms) {
-            // Catching up on many periods is slow, so go straight to the blocking thread.
+            // Catching up on many periods is slow, so wait for the namespace's turn on the blocking thread.
             let stored = stored.clone();
             let state = task.state.clone();
             let permit = self.searches().turn(namespace).await;
@@ -149,7 +152,10 @@ impl Dispatcher {
     }
 
     /// Decides what to do next for a due task: make an attempt, read the task again, or finish without sending.
-    pub(super) async fn step(&self, group: &Group, run: Queued, task: &Fired) -> Step {
+    ///
+    /// May first write to the Raft log to bring the task's state up to date. The rare paths are boxed, to keep this
+    /// future small.
+    pub(super) async fn decide_step(&self, group: &Group, run: Queued, task: &Fired) -> Step {
         let Some(now_ms) = self.0.parts.trusted_clock.wall_ms() else {
             return Step::retry_later();
         };
@@ -159,13 +165,11 @@ impl Dispatcher {
             return Step::SendNothing(AttemptReport::default());
         };
 
-        // Bring the task's state up to date before a run. An update that has changed the state, or must be tried again,
-        // returns the step to take instead of an attempt. A result notification needs none of this. These paths are
-        // rare, so their futures are boxed.
+        // A notification to the task's `on_result` URL does not depend on the schedule, so it skips these checks.
         if !run.is_result {
             if let Some(claim) = task.state.claimed() {
-                // The task has a claim (the log entry written before an at-most-once attempt), but no outcome for it.
-                // That attempt has ended: otherwise the task would be marked busy, and would not be read here.
+                // A claim is logged before an at-most-once attempt, and cleared by its outcome. No task is read while
+                // its attempt is running, so this attempt has ended without an outcome.
                 return Step::SendNothing(self.report_abandoned_claim(group, run, task, claim));
             }
 
@@ -174,11 +178,13 @@ impl Dispatcher {
             {
                 return step;
             }
+
             // `resume` does nothing until the pause has reached its end time.
             let has_resumed = task.state.pause.is_some() && Box::pin(self.resume(group, run, task, now_ms)).await;
             if has_resumed {
                 return Step::ReloadTask;
             }
+
             if task.state.ledger.is_some()
                 && let Some(step) = Box::pin(self.record_due_periods(group, task, now_ms)).await
             {
@@ -250,19 +256,10 @@ impl Dispatcher {
                 // Wait for the task's stored timers again.
                 None => put_back(run, &task.state),
             };
-            return Step::SendNothing(AttemptReport::nothing(revisit));
+            return Step::SendNothing(AttemptReport::without_outcome(revisit));
         };
 
-        if task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule {
-            // A task with a ledger (a record of the days, weeks or months that it has processed) runs only for the
-            // periods in that ledger. This due time has not been turned into a period yet, which a later try does
-            // first.
-            return Step::retry_later();
-        }
-        // The trusted clock does not follow a large jump of the system clock at once. Meanwhile the real time may be
-        // later, so that the policy for missed runs would skip this one.
-        let has_unconfirmed_clock_jump = || self.0.parts.trusted_clock.hold().is_some();
-        if task.depends_on_time(attempt) && has_unconfirmed_clock_jump() {
+        if self.must_postpone(task, attempt) {
             return Step::retry_later();
         }
         // After a restore from a backup, some runs are recorded as failed instead of being sent.
@@ -277,5 +274,19 @@ impl Dispatcher {
             attempt,
             is_only_due_attempt,
         }
+    }
+
+    /// Whether an attempt that appears to be due must wait, because it is not yet certain that it should be made.
+    fn must_postpone(&self, task: &Fired, attempt: DueAttempt) -> bool {
+        // A task with a ledger processes periods, such as days. Its schedule starts no runs directly: each due time
+        // must first be added to the ledger as a period, which the next try does.
+        if task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule {
+            return true;
+        }
+
+        // The trusted clock does not follow a large jump of the system clock at once. Meanwhile the real time may be
+        // so much later that this run ought to be skipped as missed.
+        let has_unconfirmed_clock_jump = || self.0.parts.trusted_clock.hold().is_some();
+        task.depends_on_time(attempt) && has_unconfirmed_clock_jump()
     }
 }

@@ -32,7 +32,7 @@ const PROPOSE_AGAIN_DELAY: Duration = Duration::from_millis(200);
 
 impl Dispatcher {
     /// The report of an attempt.
-    pub(super) fn settle(
+    pub(super) fn decide_outcome(
         &self,
         group: &Group,
         fire: Queued,
@@ -114,7 +114,7 @@ impl Dispatcher {
     }
 
     /// The report of a due time that is skipped without an attempt.
-    pub(super) fn skip(&self, fire: Queued, task: &Fired, attempt: DueAttempt, reason: Reason) -> Settle {
+    pub(super) fn skip_record(&self, fire: Queued, task: &Fired, attempt: DueAttempt, reason: Reason) -> Settle {
         let at_ms = self.0.parts.trusted_clock.best_ms();
         Settle {
             attempt: 0,
@@ -158,7 +158,7 @@ impl Dispatcher {
             return;
         }
         let now_ms = self.0.parts.clock.monotonic_ms();
-        let Some(left_out) = self.0.failed.admit(task.state.target, now_ms) else {
+        let Some(left_out) = self.0.failure_log_limit.admit(task.state.target, now_ms) else {
             return;
         };
         // Without path and query, which may contain secrets.
@@ -195,7 +195,7 @@ impl Dispatcher {
         let Some(settled) = settled else { return true };
         let mut ops = EncodedOps::default();
         push_attempt(&mut ops, settled, self.0.parts.nodes.may_record(group));
-        let Some(replies) = self.record_all(group, fire, &ops).await else {
+        let Some(replies) = self.propose_with_retries(group, fire, &ops).await else {
             return false;
         };
 
@@ -290,7 +290,10 @@ impl Dispatcher {
 
     /// `None` if the operation may not be in the log.
     async fn record(&self, group: &Group, fire: Queued, op: &Op<'_>) -> Option<Reply> {
-        let reply = self.record_all(group, fire, &EncodedOps::one(op)).await?.pop()?;
+        let reply = self
+            .propose_with_retries(group, fire, &EncodedOps::one(op))
+            .await?
+            .pop()?;
         self.note_reply(fire, reply);
         Some(reply)
     }
@@ -308,7 +311,12 @@ impl Dispatcher {
     /// Repeats the proposal while the leadership of `fire` lasts. Otherwise a leader that cannot reach the others for a moment would make
     /// one attempt more than the policy allows, only because it could not report the first one. A repeated report changes
     /// nothing. `None` if the operations may not be in the log.
-    pub(super) async fn record_all(&self, group: &Group, fire: Queued, ops: &EncodedOps) -> Option<Vec<Reply>> {
+    pub(super) async fn propose_with_retries(
+        &self,
+        group: &Group,
+        fire: Queued,
+        ops: &EncodedOps,
+    ) -> Option<Vec<Reply>> {
         loop {
             match group.propose_all_waiting(ops.clone()).await {
                 Ok(replies) => return Some(replies),

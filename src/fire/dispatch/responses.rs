@@ -15,8 +15,12 @@ impl Dispatcher {
         // Capture nothing on a nearly full disk, whose remaining space is reserved for outcomes and deletes.
         let has_room = self.0.parts.space.takes_more();
         let reading = Reading {
-            capture: if has_room { task.reading.capture } else { Capture::Never },
-            ..task.reading.clone()
+            capture: if has_room {
+                task.response_rules.capture
+            } else {
+                Capture::Never
+            },
+            ..task.response_rules.clone()
         };
         Extras {
             reading,

@@ -63,12 +63,13 @@ impl Dispatcher {
             return None;
         }
 
-        // Treat every past due time as missed, as if this node had only just become able to send. Under the policy
-        // `All` without a time limit, the search then yields the oldest of them instead of skipping it.
+        // Find the oldest past due time. The task's own policy for missed runs might skip it, so search with a policy
+        // that runs every missed due time, however old.
         let mut rules = task.rules.clone();
         rules.misfire.policy = MisfirePolicy::All;
         rules.misfire.grace_ms = None;
 
+        // This makes every past due time count as missed.
         let able_to_send_since_ms = now_ms;
         let due = self
             .find_due_attempts(task, &rules, able_to_send_since_ms, now_ms)
@@ -105,8 +106,8 @@ impl Dispatcher {
             return None;
         }
 
-        // `skip` only builds a log record, from which the failure borrows the run's identity and times.
-        let skip_record = self.skip(run, task, attempt, Reason::Unknown);
+        // Start from the record of a skipped run, which supplies the run's identity and times.
+        let skip_record = self.skip_record(run, task, attempt, Reason::Unknown);
         let failure = Settle {
             attempt: attempt.attempt,
             result: self.result_readable_by_all_nodes(group, failure_kind),

@@ -26,12 +26,12 @@ impl Dispatcher {
         }
     }
 
-    pub(super) fn may_begin(&self) -> bool {
+    pub(super) fn may_start_runs(&self) -> bool {
         self.0.knows_limits.load(Ordering::SeqCst) && !self.0.is_held.load(Ordering::SeqCst)
     }
 
     fn start(&self) -> Option<Started> {
-        while self.may_begin() {
+        while self.may_start_runs() {
             if let Some(started) = self.start_fire(self.pop()?) {
                 return Some(started);
             }
@@ -42,10 +42,10 @@ impl Dispatcher {
     /// The task is read here, and not in its slot: a batch must take its fires before they get slots of their own.
     fn start_fire(&self, fire: Queued) -> Option<Started> {
         let Some(active) = self.activate(fire) else {
-            self.finish(fire);
+            self.release_permit(fire);
             return None;
         };
-        let task = self.read(&active.group, fire);
+        let task = self.load_task(&active.group, fire);
         let others = match &task {
             Ok(Some(first)) if first.batch_max.is_some() => self.take_batch_candidates(fire, first, 1),
             _ => Vec::new(),
@@ -77,17 +77,17 @@ impl Dispatcher {
             .as_ref()
             .is_ok_and(|report| matches!(report.next_step, NextStep::Busy));
         if is_busy && self.queue_again(active.run) {
-            self.finish(active.run);
+            self.release_permit(active.run);
             self.deactivate(active);
             return None;
         }
 
-        let next = (self.may_begin()).then(|| self.0.queues.lock().succeed(active.run.target));
+        let next = (self.may_start_runs()).then(|| self.0.queues.lock().succeed(active.run.target));
         let next = next.flatten();
         let pressure = if next.is_some() {
             Pressure::Backlog
         } else {
-            self.finish(active.run)
+            self.release_permit(active.run)
         };
         self.record_and_release(active, report, pressure);
         self.start_fire(next?.run)

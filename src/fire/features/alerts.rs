@@ -44,7 +44,7 @@ fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
         // work need the results.
         tokio::select! {
             biased;
-            ended = work(&leader) => ended,
+            ended = run_alert_loops(&leader) => ended,
             ended = overdue::run(&leader) => ended,
         }
     })
@@ -54,7 +54,7 @@ fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
 ///
 /// `sweep` raises events for time-based conditions. `relay` forwards events to the group that is responsible for their
 /// namespace. `send` delivers those that arrive in this group to chats, webhooks and mail.
-async fn work(leader: &Leader) -> Result<Infallible, StoreError> {
+async fn run_alert_loops(leader: &Leader) -> Result<Infallible, StoreError> {
     let mut relay = relay::Relay::new(leader);
     let mut cluster_settings = leader.shared.parts.directory.clone();
 
@@ -71,6 +71,7 @@ async fn work(leader: &Leader) -> Result<Infallible, StoreError> {
             }
         }
 
+        // There are no rules now. Check again when the cluster settings change, or after a pause.
         tokio::select! {
             biased;
             Ok(()) = cluster_settings.changed() => {}

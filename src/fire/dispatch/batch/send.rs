@@ -18,7 +18,7 @@ use xcron_core::batch::{self, Item};
 use xcron_core::due::DueAttempt;
 use xcron_core::retry::TargetAnswer;
 use xcron_core::target::Target;
-use xcron_core::task::Captured;
+use xcron_core::task::{BodyFault, Captured};
 use xcron_outbound::deliver::{Attempt, Batched, Delivered, Extras, Learned, MaySend, Reading};
 use xcron_types::id::{FireId, GroupId};
 use xcron_types::task::Capture;
@@ -88,36 +88,37 @@ impl Member {
     }
 
     fn unsent(self, next_step: NextStep) -> (ActiveRun, AttemptReport) {
-        (self.active, AttemptReport::nothing(next_step))
+        (self.active, AttemptReport::without_outcome(next_step))
     }
 }
 
 impl Dispatcher {
     /// Sends the members in one request, and returns each run's outcome and next step.
     ///
-    /// Whether a run may still be sent is checked twice: before connecting, and just before the request is written. If
-    /// one fails the second check, for example because its task was deleted, the request is withdrawn and rebuilt
-    /// without it. Runs that remain unsent are requeued. `permit_holder` is the run whose concurrency permit the
-    /// request uses.
+    /// A run can become unsendable while the connection opens, for example because its task is deleted. The request is
+    /// then withdrawn, and rebuilt without that run. Runs that remain unsent are requeued.
+    ///
+    /// `permit_holder` is the run whose concurrency permit the request uses.
     pub(super) async fn send_batch(
         &self,
         permit_holder: Queued,
         mut members: Vec<Member>,
     ) -> Vec<(ActiveRun, AttemptReport)> {
         let parts = &self.0.parts;
-        let queue_key = permit_holder.target;
+        let flow = permit_holder.target;
         let mut reports = Vec::with_capacity(members.len());
         // The checks are made per Raft group, so keep each group's runs together.
         members.sort_by_key(|member| member.active.run.group);
 
         for _ in 0..BUILDS_MAX {
             let Some(first) = members.first() else { break };
+            // This may wait for a DNS lookup.
             let is_ready = parts.deliver.is_ready_for(&first.task.id, &first.task.url).await;
             let node_can_send = is_ready && !self.0.is_stopping.load(Ordering::SeqCst);
 
             // Tasks may have changed during that wait. Remove their runs even if nothing can be sent, so that they are
             // not requeued with the rest.
-            reports.extend(self.check_before_connecting(&mut members));
+            reports.extend(self.remove_blocked_members(&mut members));
             let Some(first) = members.first() else { break };
             let Some(now_ms) = parts.trusted_clock.wall_ms() else {
                 break;
@@ -142,17 +143,17 @@ impl Dispatcher {
             match delivered {
                 Delivered::Ended { answer, is_sent } => {
                     parts.metrics.batches.inc();
-                    if self.handle_too_large(queue_key, &members, answer) {
+                    let must_split = self.handle_too_large(flow, &members, answer);
+                    if must_split {
                         // Make the runs due again at once, so that they form smaller batches.
                         let due_again = |member: Member| member.unsent(NextStep::Defer(AT_ONCE));
                         reports.extend(members.into_iter().map(due_again));
                         return reports;
                     }
 
-                    // `count_request` updates the metrics, and returns the response together with its duration.
                     let run_count = members.len() as u64;
                     let response = (answer, is_sent, connection_info);
-                    let timed_response = self.count_request(queue_key, first_run, response, (began, now_ms), run_count);
+                    let timed_response = self.measure_request(flow, first_run, response, (began, now_ms), run_count);
                     let run_results = run_results.as_deref();
                     for member in members {
                         reports.push(self.member_report(member, timed_response, run_results, captured.as_deref()));
@@ -197,39 +198,39 @@ impl Dispatcher {
     ///
     /// The same is checked again once the connection is open. That alone is not enough, because a failure to connect
     /// already counts as an attempt.
-    fn check_before_connecting(&self, members: &mut Vec<Member>) -> Vec<(ActiveRun, AttemptReport)> {
+    fn remove_blocked_members(&self, members: &mut Vec<Member>) -> Vec<(ActiveRun, AttemptReport)> {
         // `may_fire` checks the group's leader lease. The members are sorted by group, so remembering the latest result
         // avoids repeating that check.
         let mut last_lease_check = None;
 
         let blocked = members.extract_if(.., |member| {
             let ActiveRun { run, group, .. } = &member.active;
-            let may_fire = match last_lease_check {
-                Some((group_id, may_fire)) if group_id == run.group => may_fire,
+            let has_lease = match last_lease_check {
+                Some((group_id, has_lease)) if group_id == run.group => has_lease,
                 _ => group.may_fire(),
             };
-            last_lease_check = Some((run.group, may_fire));
+            last_lease_check = Some((run.group, has_lease));
 
-            let permission_to_start = self.look(*run, member.attempt, || may_fire);
-            let Err(obstacle) = permission_to_start else {
-                return false;
-            };
-            member.next_step = obstacle.next_step(*run, &member.task.state);
-            true
+            // `look` checks the task and the clock, and asks the closure about the lease.
+            match self.look(*run, member.attempt, || has_lease) {
+                Ok(_now_ms) => false,
+                Err(obstacle) => {
+                    member.next_step = obstacle.next_step(*run, &member.task.state);
+                    true
+                }
+            }
         });
 
         blocked
-            .map(|member| {
-                let next_step_without_outcome = AttemptReport::nothing(member.next_step);
-                (member.active, next_step_without_outcome)
-            })
+            .map(|member| (member.active, AttemptReport::without_outcome(member.next_step)))
             .collect()
     }
 
-    /// Adapts the flow's limit on batch size if the receiver has rejected the request with 413. Returns whether the
-    /// runs should be sent again in smaller batches, which is impossible for a single run.
+    /// Adapts the flow's limit on batch size if the receiver has rejected the request with 413 (Content Too Large).
+    /// Returns whether the runs should be sent again in smaller batches, which is impossible for a single run.
     fn handle_too_large(&self, flow: Target, members: &[Member], answer: TargetAnswer) -> bool {
         let is_too_large = matches!(answer, TargetAnswer::Status { code: TOO_LARGE, .. });
+        // A 413 is not a rejection if a task lists it among its success statuses.
         if !is_too_large || members.iter().any(|member| member.task.success.includes(TOO_LARGE)) {
             return false;
         }
@@ -241,8 +242,8 @@ impl Dispatcher {
             .sum();
         let namespace = members[0].task.id.namespace();
         let now = self.0.parts.clock.monotonic();
-        let flow_statistics = &self.0.speeds;
-        flow_statistics
+        self.0
+            .flow_statistics
             .lock()
             .adapt_batch_size_limit(flow, namespace, runs, bytes, now);
 
@@ -252,6 +253,7 @@ impl Dispatcher {
     /// Builds one HTTP request (an [`Attempt`]) for the due attempts of all `members`, of which there must be at least
     /// one.
     fn build_batch_request(&self, members: &[Member], now_ms: u64) -> BatchRequest {
+        // A batch contains several runs, so it is sent under a random id of its own.
         let mut batch_id = [0; 16];
         self.0.parts.entropy.fill(&mut batch_id);
 
@@ -279,11 +281,12 @@ impl Dispatcher {
         }
     }
 
-    /// Combines the members' settings for reading the response.
+    /// Merges the settings by which each member's task reads a response into one set for the whole batch.
     fn combined_response_rules(&self, members: &[Member]) -> Reading {
+        // A header that is secret for any task is secret for the batch.
         let mut secret_headers = Vec::new();
         for member in members {
-            secret_headers.extend_from_slice(&member.task.reading.secret_headers);
+            secret_headers.extend_from_slice(&member.task.response_rules.secret_headers);
         }
         secret_headers.sort_unstable();
         secret_headers.dedup();
@@ -293,7 +296,7 @@ impl Dispatcher {
         let is_captured = has_disk_space
             && members
                 .iter()
-                .any(|member| member.task.reading.capture != Capture::Never);
+                .any(|member| member.task.response_rules.capture != Capture::Never);
 
         // The response may list the ids of failed runs, so its reader must know which runs the request contains.
         let runs = members
@@ -325,7 +328,7 @@ impl Dispatcher {
         let shared_refusals = refusals.clone();
         let check: MaySend = Box::new(move || {
             // On a node that is short of file descriptors, a request holds a second permit until it has connected.
-            let has_freed_permit = dispatcher.note_connected(permit_holder);
+            let has_freed_permit = dispatcher.release_connect_permit(permit_holder);
             if has_freed_permit {
                 // Start a queued run that was waiting for that permit.
                 dispatcher.start_allowed();
@@ -342,21 +345,21 @@ impl Dispatcher {
         (check, refusals)
     }
 
-    /// Runs the pre-send check for one group. Returns `true` for each run that must not be sent, and marks the others
-    /// as in flight.
+    /// Checks one Raft group's runs just before their request is written. Returns `true` for each run that must not be
+    /// sent, and marks the others as in flight.
     fn refuse_or_mark_in_flight(&self, GroupRuns { group, runs }: &GroupRuns) -> Vec<bool> {
         let parts = &self.0.parts;
-        let may_fire = !self.0.is_stopping.load(Ordering::SeqCst) && group.may_fire();
+        let node_may_send = !self.0.is_stopping.load(Ordering::SeqCst) && group.may_fire();
         let now_ms = parts.trusted_clock.wall_ms();
 
-        // The group's window tracks its started runs. `pass` marks one as in flight, unless its task has changed or is
-        // being deleted.
+        // The window is the group's in-memory schedule. Its `pass` method marks a run as in flight. It returns `false`
+        // instead if the run's task has changed or is being deleted.
         let check_runs = |window: &mut Window| {
             let mut refusals = Vec::with_capacity(runs.len());
             for (run, attempt) in runs {
-                let due_ms = attempt.fire.due_ms;
+                // No run counts as due while the clock is not trusted.
                 let is_due = now_ms.is_some_and(|now_ms| now_ms >= attempt.not_before_ms);
-                let is_in_flight = may_fire && is_due && window.pass(&run.ticket(), due_ms);
+                let is_in_flight = node_may_send && is_due && window.pass(&run.ticket(), attempt.fire.due_ms);
                 refusals.push(!is_in_flight);
             }
             refusals
@@ -385,45 +388,62 @@ impl Dispatcher {
             id,
             next_step,
         } = member;
-        let response_rules = &task.reading;
 
-        // A successful response can still reject individual runs in its body.
+        let rejection = rejection_of_run(&task, id, batch_result.answer, run_results);
         let mut result = batch_result;
-        let mut rejection = None;
-        let mut keeps_response = response_rules.capture != Capture::Never;
-        if let TargetAnswer::Status { code, .. } = batch_result.answer {
-            if let Some(run_results) = run_results
-                && task.success.includes(code)
-            {
-                rejection = run_results.rejection(id);
-            }
-            if rejection.is_some() {
-                result.answer = batch_result.answer.rejected();
-            }
-            keeps_response = response_rules.keeps(code, rejection.is_some());
+        if rejection.is_some() {
+            result.answer = batch_result.answer.rejected();
         }
-
-        // Each run stores its own copy of the response, with its own rejection.
-        let mut captured = if keeps_response {
-            captured.cloned().map(Box::new)
-        } else {
-            None
-        };
-        if let Some(Captured::Response { rejection: stored, .. }) = captured.as_deref_mut() {
-            *stored = rejection;
-        }
+        let captured = response_for_history(&task, batch_result.answer, rejection, captured);
 
         self.count_run(active.run.target, (&task, attempt), result);
 
         // The task's retry policy decides whether the run has succeeded, will be retried, or has failed for good.
-        let log_record = self.settle(&active.group, active.run, &task, attempt, result);
+        let log_record = self.decide_outcome(&active.group, active.run, &task, attempt, result);
         let outcome = Settled { captured, ..log_record };
-        // The write may wait for the end of a burst only if nothing follows from it, as with a delivered one-shot.
-        let may_delay_log_write = matches!(next_step, NextStep::Nothing) && task.may_wait(&outcome);
+        // During a burst, writing the outcome to the Raft log may be delayed if the task has nothing more to do.
+        let may_delay_write = matches!(next_step, NextStep::Nothing) && task.may_delay_write(&outcome);
         let report = AttemptReport {
-            may_wait: may_delay_log_write,
+            may_delay_write,
             ..AttemptReport::with_outcome(outcome, next_step)
         };
         (active, report)
     }
+}
+
+/// Returns why the body of a batch's response fails the run `id`, although the status is a success for its `task`.
+/// Returns `None` if the body accepts the run, or if the request as a whole has failed.
+fn rejection_of_run(
+    task: &Fired,
+    id: FireId,
+    answer: TargetAnswer,
+    run_results: Option<&Batched>,
+) -> Option<BodyFault> {
+    match answer {
+        TargetAnswer::Status { code, .. } if task.success.includes(code) => run_results?.rejection(id),
+        _ => None,
+    }
+}
+
+/// Copies a batch's `captured` response for the history of one run, and notes that run's own `rejection` in the copy.
+/// Returns `None` if nothing was captured, or if the task's capture setting does not keep such a response.
+fn response_for_history(
+    task: &Fired,
+    answer: TargetAnswer,
+    rejection: Option<BodyFault>,
+    captured: Option<&Captured>,
+) -> Option<Box<Captured>> {
+    let is_kept = match answer {
+        TargetAnswer::Status { code, .. } => task.response_rules.keeps(code, rejection.is_some()),
+        _ => task.response_rules.capture != Capture::Never,
+    };
+    if !is_kept {
+        return None;
+    }
+
+    let mut copy = Box::new(captured?.clone());
+    if let Captured::Response { rejection: stored, .. } = &mut *copy {
+        *stored = rejection;
+    }
+    Some(copy)
 }

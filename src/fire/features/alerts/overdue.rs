@@ -24,7 +24,7 @@ use xcron_core::release::Feature;
 use xcron_core::secondary_index::Facet;
 use xcron_storage::store::StoreError;
 use xcron_types::health::HealthFinding;
-use xcron_types::id::TaskKey;
+use xcron_types::id::{GroupId, TaskKey};
 use xcron_types::limits::ALERT_SWEEP_TASKS_PER_SECOND;
 
 /// After a full scan of an index, the search for overdue work leaves that index alone for this many steps (iterations
@@ -34,6 +34,8 @@ const PAUSE_STEPS_MAX: u64 = 30;
 /// A scan of an index that has taken this many steps may reach some overdue tasks too late.
 const SLOW_PASS_STEPS: u64 = 5;
 const STEPS_PER_MINUTE: u64 = 60;
+/// Number of evenly spaced moments within one step interval over which the groups' searches are spread.
+const STAGGER_SLOTS: u16 = 64;
 /// A spot check reads a quarter as many tasks of each kind as a regular scan reads in one step.
 const SPOT_CHECK_DIVISOR: usize = 4;
 /// Each step of the search for overdue work may read a limited number of tasks. Checking this many runs or periods
@@ -57,6 +59,13 @@ impl Pass {
         self.first_step <= step_number
     }
 
+    /// Sets when the scan that has ended in step `step_number` begins again. A longer scan gets a longer pause.
+    fn schedule_restart(&mut self, step_number: u64) {
+        let steps_taken = (step_number - self.first_step).max(1);
+        let pause_steps = PAUSE_STEPS_MAX.min(PAUSE_PER_SCAN_STEP * steps_taken);
+        self.first_step = step_number + pause_steps;
+    }
+
     fn is_slow(&self, step_number: u64) -> bool {
         self.position.is_some() && step_number - self.first_step >= SLOW_PASS_STEPS
     }
@@ -78,7 +87,9 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let mut step_number = 0_u64;
 
     // Stagger the groups, so that their combined scans do not delay a run.
-    tokio::time::sleep(STEP_INTERVAL * u32::from(leader.group.id().0 % 64) / 64).await;
+    let GroupId(group_number) = leader.group.id();
+    let slot = group_number % STAGGER_SLOTS;
+    tokio::time::sleep(STEP_INTERVAL * u32::from(slot) / u32::from(STAGGER_SLOTS)).await;
 
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
@@ -111,22 +122,14 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
             }
         }
 
-        // Check some tasks outside the passes. No index of unfinished work lists a recurring task that waits for a
-        // cancelled job to stop, and a slow pass would reach urgent tasks too late.
-        let limit = search.tasks_per_step().div_ceil(SPOT_CHECK_DIVISOR);
-        let mut keys = search.next_recurring_tasks(limit)?;
-        if passes.iter().any(|(_, pass)| pass.is_slow(step_number)) {
-            search.add_oldest_and_alerting_tasks(&mut keys, limit, &reporter)?;
-        }
+        let has_slow_pass = passes.iter().any(|(_, pass)| pass.is_slow(step_number));
+        let keys = search.choose_spot_checks(has_slow_pass, &reporter)?;
         search.spot_check(keys, &mut reporter).await?;
 
         reporter.propose().await;
         search.publish_metric();
 
-        // Checking tasks with many unfinished runs or periods can use up the budget of several steps, so sleep for that
-        // many steps.
-        let steps_spent = reporter.unfinished_items_checked / (ITEMS_PER_TASK * search.tasks_per_step());
-        for _ in 0..PAUSE_STEPS_MAX.min(steps_spent as u64) {
+        for _ in 0..search.extra_steps_spent(&reporter) {
             tokio::time::sleep(STEP_INTERVAL).await;
         }
     }
@@ -166,6 +169,14 @@ impl<'l> Search<'l> {
         self.leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND)
     }
 
+    /// Returns how many further steps' worth of work the `reporter` has done, so that the search can pause that long.
+    /// A task with many unfinished runs or periods costs more than its one read.
+    fn extra_steps_spent(&self, reporter: &Reporter<'_>) -> u64 {
+        let items_per_step = ITEMS_PER_TASK * self.tasks_per_step();
+        let steps_spent = reporter.unfinished_items_checked / items_per_step;
+        PAUSE_STEPS_MAX.min(steps_spent as u64)
+    }
+
     fn update_health_findings(&self, change: impl FnOnce(&mut GroupSurvey)) {
         let mut surveys = self.leader.shared.parts.router.surveys().groups.lock();
         change(surveys.entry(self.leader.group.id()).or_default());
@@ -180,10 +191,12 @@ impl<'l> Search<'l> {
         step_number: u64,
         reporter: &mut Reporter<'_>,
     ) -> Result<(), StoreError> {
-        if pass.position.is_none() {
+        let is_first_page = pass.position.is_none();
+        if is_first_page {
             pass.began_ms = reporter.context.now_ms;
         }
 
+        // The cutoff is fixed for the whole pass, so that new runs cannot prolong it for ever.
         let from = pass.position.take().unwrap_or_default();
         let due_before_ms = pass.began_ms.saturating_sub(TOO_RECENT_TO_BE_OVERDUE_MS);
         let (candidates, next) = index.read(self.leader.group.store(), &from, due_before_ms, self.tasks_per_step())?;
@@ -207,12 +220,23 @@ impl<'l> Search<'l> {
         });
 
         if is_complete {
-            // The longer a pass took, the longer the pause before the next one.
-            let steps_taken = (step_number - pass.first_step).max(1);
-            pass.first_step = step_number + PAUSE_STEPS_MAX.min(PAUSE_PER_SCAN_STEP * steps_taken);
+            pass.schedule_restart(step_number);
         }
         pass.position = next;
         Ok(())
+    }
+
+    /// Chooses the tasks to check in this step in addition to the regular scans of the indexes.
+    ///
+    /// These always include some recurring tasks, whose overdue work the indexes do not always list. While a scan is
+    /// slow, they also include the urgent tasks that it would reach too late.
+    fn choose_spot_checks(&mut self, has_slow_pass: bool, reporter: &Reporter<'_>) -> Result<Vec<TaskKey>, StoreError> {
+        let limit = self.tasks_per_step().div_ceil(SPOT_CHECK_DIVISOR);
+        let mut keys = self.next_recurring_tasks(limit)?;
+        if has_slow_pass {
+            self.add_oldest_and_alerting_tasks(&mut keys, limit, reporter)?;
+        }
+        Ok(keys)
     }
 
     /// Returns the next page of the group's recurring tasks, starting over after the last. A recurring task's run may
@@ -270,17 +294,15 @@ impl<'l> Search<'l> {
         let parts = &self.leader.shared.parts;
         let findings_by_group = parts.router.surveys().groups.lock();
 
-        // Summing all groups in every call would be the largest cost of an idle node. Skipping the sum is safe, because
-        // any group that does find overdue work makes its own call.
-        let own = findings_by_group.get(&self.leader.group.id()).map_or(0, overdue_count);
-        if own == 0 && parts.metrics.work_overdue.get() == 0 {
+        // Summing all groups in every call would be the largest cost of an idle node. So skip the sum if neither this
+        // group nor the metric shows overdue work. Another group that finds some will update the metric itself.
+        let own_count = findings_by_group.get(&self.leader.group.id()).map_or(0, overdue_count);
+        if own_count == 0 && parts.metrics.work_overdue.get() == 0 {
             return;
         }
 
-        parts
-            .metrics
-            .work_overdue
-            .set(findings_by_group.values().map(overdue_count).sum::<u64>());
+        let total: u64 = findings_by_group.values().map(overdue_count).sum();
+        parts.metrics.work_overdue.set(total);
     }
 }
 
@@ -327,8 +349,10 @@ impl<'g> Reporter<'g> {
         }
     }
 
-    /// Adds the task's overdue work to the pending alert report. Returns the task's findings for the health report if
-    /// `wants_findings` returns true for the task, and otherwise an empty list.
+    /// Checks a task for overdue work, and adds that work to the pending alerts in `self.report`. If that report is
+    /// full, first writes it to the Raft log.
+    ///
+    /// Returns the task's findings for the health report, or an empty list if `wants_findings` rejects the task.
     async fn inspect(
         &mut self,
         key: TaskKey,
@@ -368,8 +392,8 @@ impl<'g> Reporter<'g> {
     }
 }
 
-/// Reports all overdue work before the test clock jumps to `until_ms`. Returns the next time at which more work becomes
-/// overdue, if any.
+/// Raises alerts for the work that is overdue at `now_ms`, before the test clock jumps to `until_ms`. Returns the next
+/// time at which more work becomes overdue, if any, so that the clock can stop there.
 pub(crate) async fn report_now(
     groups: &Groups,
     health_checks: &Surveys,
@@ -397,14 +421,13 @@ pub(crate) async fn report_now(
                 continue;
             };
 
-            // Assess the task as of the end of the jump. Work that is overdue now would still be overdue then, so this
-            // also tells whether the task needs a check at the present time.
+            // Assess the task as of `until_ms`, to include the deadlines of runs that come due during the jump.
             let after_jump = task.assess(&context_after_jump);
-            // Only that assessment knows the runs that come due during the jump, whose deadlines count too.
             let first_deadline_ms = after_jump.next_report_ms(now_ms);
             next_ms = next_ms.into_iter().chain(first_deadline_ms).min();
+
+            // Work that is overdue now is also overdue after the jump, so other tasks need no check at `now_ms`.
             if after_jump.overdue_count() > 0 {
-                // Assess the task at the present time, and report what is overdue already.
                 let wants_health_findings = |_: &SurveyedTask| false;
                 reporter.inspect(key, wants_health_findings).await?;
             }

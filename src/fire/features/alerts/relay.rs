@@ -14,10 +14,10 @@ use xcron_core::auxiliary::AuxKey;
 use xcron_core::features::alerts::incidents::IncidentLog;
 use xcron_core::features::alerts::rows::{Collected, Mailbox, Outbox, OutboxId, SentMessages};
 use xcron_core::features::alerts::rules::{RuleSet, home_of};
-use xcron_core::features::alerts::shared::{EventInbox, SharedOp, SharedOutbox};
+use xcron_core::features::alerts::shared::{Addressed, EventInbox, SharedOp, SharedOutbox};
 use xcron_core::op::alert::AlertOp;
 use xcron_core::task::RuleId;
-use xcron_storage::store::StoreError;
+use xcron_storage::store::{GroupStore, StoreError};
 
 /// Maximum number of outboxes (stored queues of alert events) that are forwarded concurrently to the Raft groups that
 /// send the messages.
@@ -35,7 +35,7 @@ pub(super) struct Relay<'l> {
     /// the cluster-wide rules.
     ahead_since: Option<Duration>,
     /// The rule version for which obsolete rows have already been removed.
-    tidied_version: Option<u64>,
+    cleaned_up_version: Option<u64>,
     /// Applied log index at which the outboxes were found empty. They are not read again until the index changes.
     empty_at_index: Option<u64>,
 }
@@ -46,7 +46,7 @@ impl<'l> Relay<'l> {
             leader,
             versions_known_in_sync: None,
             ahead_since: None,
-            tidied_version: None,
+            cleaned_up_version: None,
             empty_at_index: None,
         }
     }
@@ -81,14 +81,19 @@ impl<'l> Relay<'l> {
             return Ok(has_rules);
         }
 
-        if self.versions_known_in_sync != Some((stored.version, wanted.version)) {
+        let is_known_in_sync = self.versions_known_in_sync == Some((stored.version, wanted.version));
+        if !is_known_in_sync {
             self.replace_rules_if_outdated(&stored, &wanted).await;
             stored = self.leader.rules()?;
         }
 
-        let needs_tidying = self.tidied_version != Some(stored.version) && stored.rules == wanted.rules;
-        if needs_tidying && self.remove_unneeded_alert_rows(&stored).await? {
-            self.tidied_version = Some(stored.version);
+        // Clean up once per version, and only after the stored rules have caught up.
+        let needs_cleanup = self.cleaned_up_version != Some(stored.version) && stored.rules == wanted.rules;
+        if needs_cleanup {
+            let has_removed_all = self.remove_unneeded_alert_rows(&stored).await?;
+            if has_removed_all {
+                self.cleaned_up_version = Some(stored.version);
+            }
         }
 
         Ok(has_rules)
@@ -98,6 +103,7 @@ impl<'l> Relay<'l> {
     async fn replace_rules_if_outdated(&mut self, stored: &RuleSet, wanted: &RuleSet) {
         let parts = &self.leader.shared.parts;
         let now = parts.clock.monotonic();
+        // Taking the value resets it. It is put back below only while this group keeps waiting.
         let ahead_since = self.ahead_since.take().unwrap_or(now);
 
         if stored.version <= wanted.version && stored.rules == wanted.rules {
@@ -107,7 +113,8 @@ impl<'l> Relay<'l> {
             return;
         }
 
-        // Unless `wanted` is strictly newer, this node's cluster settings are probably about to catch up.
+        // If `wanted` is not newer than `stored`, this node's copy of the cluster settings is probably behind. Give it
+        // some time to catch up.
         let may_settings_lag = stored.version >= wanted.version;
         if may_settings_lag && now < ahead_since + AHEAD_MAX {
             self.ahead_since = Some(ahead_since);
@@ -148,48 +155,9 @@ impl<'l> Relay<'l> {
         let mut unneeded = keys(alert_rows::<RuleSet>(store, ALL_ROWS).await?);
         unneeded.retain(|row| row.home != store.home());
 
-        // The sort keys (`order`) of these rows begin with the id of their rule.
-        let outboxes = keys(alert_rows::<Outbox>(store, ALL_ROWS).await?);
-        let last_received_batches = keys(alert_rows::<Collected>(store, ALL_ROWS).await?);
-        let sent = keys(alert_rows::<SentMessages>(store, ALL_ROWS).await?);
-        for row in outboxes.into_iter().chain(last_received_batches).chain(sent) {
-            let rule = row.order.first_chunk().and_then(|id| rules.get(RuleId(*id)));
-            if rule.is_none() {
-                unneeded.push(row);
-            }
-        }
-
-        // These rows are shared by all rules of a namespace, whose name is their sort key.
-        let shared_outboxes = keys(alert_rows::<SharedOutbox>(store, ALL_ROWS).await?);
-        let inboxes = keys(alert_rows::<EventInbox>(store, ALL_ROWS).await?);
-        for row in shared_outboxes.into_iter().chain(inboxes) {
-            let has_rule = rules.rules.iter().any(|rule| rule.namespace.as_bytes() == row.order);
-            if !has_rule {
-                unneeded.push(row);
-            }
-        }
-
-        // A mailbox holds one rule's unsent events for one channel. Its log of incidents is removed with it.
-        for (row, mailbox) in alert_rows::<Mailbox>(store, ALL_ROWS).await? {
-            if mailbox.id.rule_in(rules).is_some() {
-                continue;
-            }
-
-            if mailbox.waiting() > 0 {
-                tracing::warn!(
-                    namespace = mailbox.id.namespace,
-                    channel = mailbox.id.channel,
-                    events = mailbox.waiting(),
-                    "dropping unsent alerts: their rule was deleted or no longer names the channel"
-                );
-            }
-
-            let incident_log = IncidentLog::row(&mailbox.id);
-            if store.auxiliary(&incident_log)?.is_some() {
-                unneeded.push(incident_log);
-            }
-            unneeded.push(row);
-        }
+        add_rows_of_deleted_rules(&mut unneeded, store, rules).await?;
+        add_rows_of_namespaces_without_rules(&mut unneeded, store, rules).await?;
+        add_orphaned_mailboxes(&mut unneeded, store, rules).await?;
 
         // A removal takes effect only if the rules still have this version, because newer rules may need the row.
         let version = rules.version;
@@ -217,10 +185,10 @@ impl<'l> Relay<'l> {
 
         let mut transfers = Vec::new();
         for row in shared_outboxes {
-            transfers.push(forward_shared(leader, row).boxed());
+            transfers.push(forward_shared_outbox(leader, row).boxed());
         }
         for id in rule_outboxes.iter().filter_map(OutboxId::of_row) {
-            transfers.push(forward(leader, id).boxed());
+            transfers.push(forward_rule_outbox(leader, id).boxed());
         }
 
         let mut results = stream::iter(transfers).buffer_unordered(OUTBOXES_AT_ONCE);
@@ -231,20 +199,90 @@ impl<'l> Relay<'l> {
     }
 }
 
+/// Adds to `unneeded` the keys of the rows that belong to a rule that is no longer in `rules`.
+async fn add_rows_of_deleted_rules(
+    unneeded: &mut Vec<AuxKey>,
+    store: &GroupStore,
+    rules: &RuleSet,
+) -> Result<(), StoreError> {
+    let outboxes = keys(alert_rows::<Outbox>(store, ALL_ROWS).await?);
+    let last_received_batches = keys(alert_rows::<Collected>(store, ALL_ROWS).await?);
+    let sent = keys(alert_rows::<SentMessages>(store, ALL_ROWS).await?);
+
+    for row in outboxes.into_iter().chain(last_received_batches).chain(sent) {
+        // The sort key (`order`) of such a row begins with the id of its rule.
+        let rule = row.order.first_chunk().and_then(|id| rules.get(RuleId(*id)));
+        if rule.is_none() {
+            unneeded.push(row);
+        }
+    }
+    Ok(())
+}
+
+/// Adds to `unneeded` the keys of the event queues that a namespace's rules share, if it has no rule left.
+async fn add_rows_of_namespaces_without_rules(
+    unneeded: &mut Vec<AuxKey>,
+    store: &GroupStore,
+    rules: &RuleSet,
+) -> Result<(), StoreError> {
+    let shared_outboxes = keys(alert_rows::<SharedOutbox>(store, ALL_ROWS).await?);
+    let inboxes = keys(alert_rows::<EventInbox>(store, ALL_ROWS).await?);
+
+    for row in shared_outboxes.into_iter().chain(inboxes) {
+        // The sort key (`order`) of such a row is the name of its namespace.
+        let has_rule = rules.rules.iter().any(|rule| rule.namespace.as_bytes() == row.order);
+        if !has_rule {
+            unneeded.push(row);
+        }
+    }
+    Ok(())
+}
+
+/// Adds to `unneeded` the keys of the mailboxes that no rule uses any more, and of their incident logs. A mailbox holds
+/// one rule's unsent events for one channel. Logs a warning if that drops any events.
+async fn add_orphaned_mailboxes(
+    unneeded: &mut Vec<AuxKey>,
+    store: &GroupStore,
+    rules: &RuleSet,
+) -> Result<(), StoreError> {
+    for (row, mailbox) in alert_rows::<Mailbox>(store, ALL_ROWS).await? {
+        if mailbox.id.rule_in(rules).is_some() {
+            continue;
+        }
+
+        if mailbox.waiting() > 0 {
+            tracing::warn!(
+                namespace = mailbox.id.namespace,
+                channel = mailbox.id.channel,
+                events = mailbox.waiting(),
+                "dropping unsent alerts: their rule was deleted or no longer names the channel"
+            );
+        }
+
+        let incident_log = IncidentLog::row(&mailbox.id);
+        if store.auxiliary(&incident_log)?.is_some() {
+            unneeded.push(incident_log);
+        }
+        unneeded.push(row);
+    }
+    Ok(())
+}
+
 fn keys<R>(rows: Vec<(AuxKey, R)>) -> Vec<AuxKey> {
     rows.into_iter().map(|(key, _)| key).collect()
 }
 
 /// Forwards one batch of alert events to the namespace's home group, the Raft group that sends its messages. The batch
 /// stays in this group's outbox (its stored queue of events) until the home group has committed it.
-async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
+async fn forward_rule_outbox(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
     let parts = &leader.shared.parts;
     let rules = leader.rules()?;
     let Some(rule) = rules.get(id.rule) else {
         return Ok(());
     };
 
-    // Sealing fixes a batch's events and number, so that the home group can recognise a repeated transfer.
+    // Seal the next batch, unless one is left from an earlier try. Sealing freezes the batch's events and numbers the
+    // batch, so that the home group can recognise a repeated transfer.
     let read_sealed = || -> Result<_, StoreError> {
         let outbox = leader.group.store().row::<Outbox>(&id.row())?;
         Ok(outbox.and_then(|outbox| outbox.sealed))
@@ -256,8 +294,8 @@ async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
 
     let home = parts.groups.group_of(home_of(&rule.namespace));
     let number = batch.number;
-    let is_collected = parts.router.propose_alert(home, AlertOp::Collect(id, batch)).await == Ok(true);
-    if is_collected {
+    let has_arrived = parts.router.propose_alert(home, AlertOp::Collect(id, batch)).await == Ok(true);
+    if has_arrived {
         leader.propose(AlertOp::Acknowledge(id, number)).await;
     }
     Ok(())
@@ -265,10 +303,11 @@ async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
 
 /// Forwards one batch of alert events from the outbox that a namespace's rules share to the Raft group that sends the
 /// namespace's messages. The batch stays in the outbox until that group has committed it.
-async fn forward_shared(leader: &Leader, outbox_key: AuxKey) -> Result<(), StoreError> {
+async fn forward_shared_outbox(leader: &Leader, outbox_key: AuxKey) -> Result<(), StoreError> {
     let parts = &leader.shared.parts;
 
-    // Sealing fixes a batch's events and number, so that the destination can recognise a repeated transfer.
+    // Seal the next batch, unless one is left from an earlier try. Sealing freezes the batch's events and numbers the
+    // batch, so that the destination can recognise a repeated transfer.
     let read_sealed = || -> Result<_, StoreError> {
         let outbox = leader.group.store().row::<SharedOutbox>(&outbox_key)?;
         Ok(outbox.and_then(|outbox| outbox.sealed))
@@ -282,13 +321,8 @@ async fn forward_shared(leader: &Leader, outbox_key: AuxKey) -> Result<(), Store
         return Ok(());
     };
 
-    // Drop the events whose rules have all been deleted.
     let rules = leader.rules()?;
-    let events_with_rule_ids = &mut events.0;
-    events_with_rule_ids.retain_mut(|(rule_ids, _)| {
-        rule_ids.retain(|rule| rules.get(*rule).is_some());
-        !rule_ids.is_empty()
-    });
+    drop_events_of_deleted_rules(&mut events, &rules);
 
     // The outbox's key has two parts: `order` is the name of its namespace, and `home` assigns it to this group.
     let namespace = String::from_utf8_lossy(&outbox_key.order).into_owned();
@@ -301,10 +335,19 @@ async fn forward_shared(leader: &Leader, outbox_key: AuxKey) -> Result<(), Store
         events,
     };
 
-    let is_collected = parts.router.propose_alert(destination, AlertOp::Shared(collect)).await == Ok(true);
-    if is_collected {
+    let has_arrived = parts.router.propose_alert(destination, AlertOp::Shared(collect)).await == Ok(true);
+    if has_arrived {
         let acknowledge = SharedOp::Acknowledge(outbox_key, number);
         leader.propose(AlertOp::Shared(acknowledge)).await;
     }
     Ok(())
+}
+
+/// Removes the deleted rules from each event's list of rules, and drops the events that have no rule left.
+fn drop_events_of_deleted_rules(events: &mut Addressed, rules: &RuleSet) {
+    let events_with_rule_ids = &mut events.0;
+    events_with_rule_ids.retain_mut(|(rule_ids, _event)| {
+        rule_ids.retain(|rule| rules.get(*rule).is_some());
+        !rule_ids.is_empty()
+    });
 }
