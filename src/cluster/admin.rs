@@ -419,7 +419,7 @@ impl Cluster {
                 .collect();
             if led != told {
                 told.clone_from(&led);
-                self.tell(|facts| facts.led = led);
+                self.gossip_facts(|facts| facts.led = led);
             }
             tokio::time::sleep(PUBLISH_PAUSE).await;
             self.0.groups.led_changed().await;
@@ -527,10 +527,10 @@ impl Cluster {
 
     fn begin_drain(&self) {
         tracing::info!("draining: moving all groups to other nodes");
-        self.tell(|facts| facts.draining = true);
+        self.gossip_facts(|facts| facts.draining = true);
     }
 
-    fn tell(&self, change: impl FnOnce(&mut Facts)) {
+    fn gossip_facts(&self, change: impl FnOnce(&mut Facts)) {
         if let Some(gossip) = &self.0.gossip {
             gossip.publish(change);
         }

@@ -45,7 +45,7 @@ const CACHE_BYTES: u64 = 32 << 20;
 const TABLES_OPEN_MAX: u32 = 64;
 /// Free disk space required, as a multiple of the old store's size. The new store has more indexes, and its compactions
 /// need space too.
-const GROWTH: u64 = 4;
+const GROWTH_FACTOR: u64 = 4;
 /// Free disk space required regardless of the data's size: for the first two segments of the new log, and a copy of the
 /// old store's journal.
 const FIXED_BYTES: u64 = 160 << 20;
@@ -74,9 +74,13 @@ fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationErr
     let work_directory = data.path().join(WORK_DIRECTORY);
     let identity_record = data.identity_record()?.unwrap_or_default();
 
-    if identity_record.first() == Some(&IDENTITY_V1) {
+    // The record's first byte gives the format. It changes when the migration is committed.
+    let has_old_format = identity_record.first() == Some(&IDENTITY_V1);
+    if has_old_format {
         tracing::info!(directory = %data.path().display(), "migrating the data directory from format 1");
+        // Discard what an interrupted attempt has left behind.
         files::remove(&work_directory)?;
+
         let prepared =
             records::identity(&identity_record).and_then(|identity| prepare(data, &work_directory, &identity, disk));
         if let Err(error) = prepared {
@@ -90,7 +94,7 @@ fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationErr
         data.save_identity_record(&[IDENTITY_MIGRATED])?;
     }
 
-    switch(data.path(), &work_directory)?;
+    move_into_place(data.path(), &work_directory)?;
     tracing::info!(directory = %data.path().display(), "migration finished");
     Ok(())
 }
@@ -103,15 +107,7 @@ fn prepare(
     disk: &dyn Disk,
 ) -> Result<(), MigrationError> {
     let old_state = data.state();
-    let needed_bytes = FIXED_BYTES + GROWTH * files::allocated_bytes(&old_state);
-    let room = disk.room().map_err(files::io_error_at(data.path()))?;
-    // Some file systems report a total size of 0. Skip the check on those.
-    if room.total_bytes > 0 && room.free_bytes < needed_bytes {
-        return Err(MigrationError::Space {
-            needed_bytes,
-            free_bytes: room.free_bytes,
-        });
-    }
+    require_free_space(data, &old_state, disk)?;
 
     let migrated = DataDirectory::open(work_directory)?;
     // A node that is still creating or joining its cluster has no data to migrate.
@@ -123,12 +119,27 @@ fn prepare(
         let copy = work_directory.join("old-state");
         files::copy(&old_state, &copy)?;
         let (old_log, _unused_writer) = open_log(data)?;
-        let fingerprint = write(&OldState::open(&copy)?, &old_log, &migrated, identity)?;
+        let fingerprint = migrate_groups(&OldState::open(&copy)?, &old_log, &migrated, identity)?;
         files::remove(&copy)?;
 
         verify(&migrated, identity, fingerprint)?;
     }
     Ok(migrated.save(identity)?)
+}
+
+/// Fails if the disk lacks the space to migrate the store at `old_state`.
+fn require_free_space(data: &DataDirectory, old_state: &Path, disk: &dyn Disk) -> Result<(), MigrationError> {
+    let needed_bytes = FIXED_BYTES + GROWTH_FACTOR * files::allocated_bytes(old_state);
+    let space = disk.room().map_err(files::io_error_at(data.path()))?;
+
+    // Some file systems report a total size of 0. Skip the check on those.
+    if space.total_bytes > 0 && space.free_bytes < needed_bytes {
+        return Err(MigrationError::Space {
+            needed_bytes,
+            free_bytes: space.free_bytes,
+        });
+    }
+    Ok(())
 }
 
 /// Fails if the node has lost the directory of its log or of its state.
@@ -145,7 +156,7 @@ fn is_established_member(identity: &Identity) -> bool {
 
 /// Migrates every Raft group into `new`. Returns the fingerprint (a checksum of all tasks) that the new store must have
 /// once the new logs are fully applied.
-fn write(
+fn migrate_groups(
     old_state: &OldState,
     old_log: &Wal,
     new: &DataDirectory,
@@ -201,14 +212,14 @@ fn verify(new: &DataDirectory, identity: &Identity, written: Fingerprint) -> Res
 }
 
 /// Replaces the old files with the migrated ones, the identity file last. Safe to repeat after a crash at any point.
-fn switch(data: &Path, work_directory: &Path) -> Result<(), MigrationError> {
+fn move_into_place(data: &Path, work_directory: &Path) -> Result<(), MigrationError> {
     let stored_identity = DataDirectory::open(work_directory)?.stored()?;
     let identity = stored_identity.ok_or_else(|| MigrationError::Lost(work_directory.to_owned()))?;
 
     // Discard the snapshots received from other nodes, which are in the old format.
     files::remove(&data.join(SPOOL_DIRECTORY))?;
     for name in [LOG_DIRECTORY, STATE_DIRECTORY] {
-        // After a crash, the migrated directory may already be in `data`, where it must stay.
+        // An earlier attempt may have moved this directory before it crashed. It must then not be removed from `data`.
         let awaits_move = work_directory
             .join(name)
             .try_exists()
@@ -217,8 +228,8 @@ fn switch(data: &Path, work_directory: &Path) -> Result<(), MigrationError> {
             files::remove(&data.join(name))?;
             files::rename(work_directory, data, name)?;
         } else if !is_established_member(&identity) {
-            // A node that was still creating or joining its cluster had nothing to migrate, so `data` can only have
-            // leftovers in the old format.
+            // A node that was still creating or joining its cluster has no migrated directory at all. Whatever is in
+            // `data` is therefore in the old format.
             files::remove(&data.join(name))?;
         }
     }

@@ -48,22 +48,25 @@ enum Response {
 
 /// Keeps at most one probe in the log's queue, and starts one at every second health sample at most.
 #[derive(Default)]
-pub(super) struct DiskProbe(Option<oneshot::Receiver<Duration>>);
+pub(super) struct DiskProbe {
+    /// Receives the duration of the running probe. `None` between probes.
+    running: Option<oneshot::Receiver<Duration>>,
+}
 
 impl DiskProbe {
-    /// Starts a disk probe if none is running, and otherwise checks on the running one. Never waits.
+    /// Starts a probe, which times one sync of the log, or checks on the probe that is already running. Never waits.
     pub fn poll(&mut self, groups: &Groups) -> ProbeState {
-        let Some(running) = &mut self.0 else {
-            self.0 = Some(groups.probe_disk());
+        let Some(running) = &mut self.running else {
+            self.running = Some(groups.probe_disk());
             return ProbeState::Started;
         };
 
         match running.try_recv() {
             Ok(took) => {
-                self.0 = None;
+                self.running = None;
                 ProbeState::Finished(took)
             }
-            // A closed channel means that the log has failed, and will never finish a write.
+            // The channel closes if the log has failed. The probe then waits forever, like one on a hung disk.
             Err(TryRecvError::Empty | TryRecvError::Closed) => ProbeState::Waiting,
         }
     }
@@ -121,14 +124,14 @@ impl Cluster {
         })
     }
 
-    /// Fetches and stores a peer's vitals (disk latency, CPU delay and lost leases), if there is a reason to ask.
+    /// Asks a peer for its vitals, such as its disk latency, and caches the response. Does nothing while all is well.
     ///
     /// `must_compare` means that this node has trouble of its own, and needs every peer's figures for comparison.
     /// `is_any_unfit` means that gossip shows some node as unfit to lead.
     async fn poll_peer(&self, peer: &Member, must_compare: bool, is_any_unfit: bool) {
-        let node = peer.facts.node;
-        let has_symptom = !peer.is_alive || !self.0.routes.links.is_up(peer) || is_any_unfit;
-        let request = if supports_vitals(peer) && (must_compare || has_symptom) {
+        let has_link_trouble = !peer.is_alive || !self.0.routes.links.is_up(peer);
+        let needs_vitals = must_compare || has_link_trouble || is_any_unfit;
+        let request = if supports_vitals(peer) && needs_vitals {
             Request::Vitals
         } else if must_compare {
             // An older release has no vitals, but its activity includes the duration of its last log sync.
@@ -137,7 +140,13 @@ impl Cluster {
             return;
         };
 
+        let node = peer.facts.node;
         let answer = self.0.routes.ask(node, &request, POLL_DEADLINE).await;
+        self.cache_response(node, answer);
+    }
+
+    /// Caches a peer's response to a poll. If there is no valid response, the previous one stays in the cache.
+    fn cache_response(&self, node: NodeId, answer: Option<Answer>) {
         let now = self.0.clock.monotonic();
         let mut responses = self.checkup().responses.lock();
         let response = match answer {
@@ -145,7 +154,7 @@ impl Cluster {
             Some(Answer::Activity(activity)) => {
                 // That sync may be hours old. Only a change since the previous response proves that it is recent.
                 let previous_response = responses.get(&node).map(|(_, response)| *response);
-                Some(Response::of_sync(activity.sync_us, previous_response, now))
+                Some(Response::from_last_sync(activity.sync_us, previous_response, now))
             }
             _ => None,
         };
@@ -155,8 +164,9 @@ impl Cluster {
         }
     }
 
-    /// Returns each running peer's latest measurements of itself (its vitals, such as disk latency). They come from the
-    /// cached responses to this node's polls, of which the outdated ones are dropped first.
+    /// Returns what each running peer has recently reported about its own condition, such as its disk latency.
+    ///
+    /// Reads the cached responses to this node's polls, and removes the expired ones from the cache.
     pub(super) fn peer_readings(&self, view: &ClusterView) -> BTreeMap<NodeId, PeerReading> {
         let now = self.0.clock.monotonic();
         let mut responses = self.checkup().responses.lock();
@@ -167,7 +177,7 @@ impl Cluster {
             let reading = match responses.get(&peer.facts.node) {
                 Some((_, response)) => response.reading(now),
                 None if supports_vitals(peer) => PeerReading::Unknown,
-                // An older release can report only how long its last log sync took, and that is unknown too.
+                // The peer runs a release without vitals, and has not recently reported a log sync either.
                 None => PeerReading::OlderRelease { log_sync_ms: None },
             };
             readings.insert(peer.facts.node, reading);
@@ -212,7 +222,7 @@ fn supports_vitals(peer: &Member) -> bool {
 impl Response {
     /// Records the duration of a peer's last log sync. A value that differs from the response `before` proves a new
     /// sync.
-    fn of_sync(sync_us: u64, before: Option<Self>, now: Duration) -> Self {
+    fn from_last_sync(sync_us: u64, before: Option<Self>, now: Duration) -> Self {
         let changed = match before {
             Some(Self::LastSync {
                 sync_us: old_us,
@@ -252,7 +262,7 @@ mod tests {
             (10, 3_000, None),
         ] {
             let now = Duration::from_secs(secs);
-            let response = Response::of_sync(sync_us, before, now);
+            let response = Response::from_last_sync(sync_us, before, now);
             assert_eq!(
                 response.reading(now),
                 PeerReading::OlderRelease { log_sync_ms },

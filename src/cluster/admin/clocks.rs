@@ -81,7 +81,7 @@ impl Cluster {
         trusted_clock.found_wrong(wrong.map(|(node, _)| *node).collect());
         self.0.metrics.clock_offset_ms.set(offset_ms);
         if view.own().facts.clock_offset_ms != offset_ms {
-            self.tell(|facts| facts.clock_offset_ms = offset_ms);
+            self.gossip_facts(|facts| facts.clock_offset_ms = offset_ms);
         }
         if !is_right && let Some(unlogged) = log.line((), self.0.clock.monotonic()) {
             tracing::error!(

@@ -47,6 +47,16 @@ impl PeerReading {
             Self::Measured(vitals) => Some(vitals.disk_worst_ms()),
         }
     }
+
+    /// Whether the peer's vitals pass `check`. A peer that has not responded recently fails. A peer on an older release
+    /// passes, because it has no vitals and can be judged only by the health that it gossips.
+    fn passes(&self, check: impl FnOnce(&Vitals) -> bool) -> bool {
+        match self {
+            Self::Unknown => false,
+            Self::OlderRelease { .. } => true,
+            Self::Measured(vitals) => check(vitals),
+        }
+    }
 }
 
 /// Tracks whether this node's disk is much slower than the disks of at least half of its peers.
@@ -61,8 +71,8 @@ pub(super) struct DiskVerdict {
 impl DiskVerdict {
     /// Adds a health sample, and returns whether the disk counts as slow.
     ///
-    /// The disk becomes slow after `OUTLIER_SAMPLES` consecutive samples far above the peers' median latency. It stays
-    /// slow until its latency falls below a threshold that is fixed at that moment.
+    /// The disk counts as slow after `OUTLIER_SAMPLES` consecutive samples far above the peers' median latency. To
+    /// prevent flapping, it then stays slow until its latency falls below a separate recovery threshold.
     pub fn observe(&mut self, own: &Vitals, peers: &BTreeMap<NodeId, PeerReading>) -> bool {
         if let Some(threshold_ms) = self.recovery_threshold_ms
             && own.disk_typical_ms >= threshold_ms
@@ -134,7 +144,7 @@ pub(super) fn finding(vitals: &Vitals) -> Option<HealthFinding> {
     };
 
     let mut finding = HealthFinding::new(FindingKind::Node, None, message);
-    // A note is enough: if the node gives up its leaderships for this cause, the cluster's status has a warning.
+    // This is only a note, because the cluster's status has its own warning if the node gives up its leaderships.
     finding.severity = FindingSeverity::Note;
     finding.cause = Some(cause.to_owned());
     Some(finding)
@@ -152,25 +162,23 @@ pub(super) struct Symptoms {
 }
 
 impl Symptoms {
-    /// Whether `peer` is known to be free of the fault for which this node gives up its Raft leaderships.
+    /// Whether `peer` may take over this node's Raft leaderships, because it does not share this node's fault.
     ///
-    /// The health that the peer gossips is checked separately. This check uses the peer's measurements (`reading`) to
-    /// find the faults that gossip can miss: the peer may not have noticed its fault yet, or must keep leading anyway.
+    /// Placement separately checks the health that the peer gossips. That alone is not enough, because a peer may not
+    /// have noticed its own fault yet. So this compares the peer's measurements (`reading`) with this node's.
     pub fn may_hand_over_to(&self, peer: NodeId, reading: &PeerReading) -> bool {
-        match (self.health, reading) {
-            // This node needs no successor. `Returning` and `Recovering` both mean that its fault is over.
-            (Health::Healthy | Health::Busy | Health::Returning | Health::Recovering, _) => false,
-            (Health::EgressBlocked, _) => self.unblocked_peers.as_ref().is_some_and(|peers| peers.contains(&peer)),
-            (Health::StoreBehind, _) if self.has_slow_disk => {
-                reading.disk_ms().is_some_and(|ms| is_much_slower(&self.vitals, ms))
-            }
-            // Rely on gossip: it shows a backlog or a nearly full disk (`DiskReserve`) at once, and an older release
-            // has no measurements to compare.
-            (Health::StoreBehind | Health::DiskReserve, _) | (_, PeerReading::OlderRelease { .. }) => true,
-            (_, PeerReading::Unknown) => false,
-            // The peer need only lose far fewer leases, because faulty followers cost even a sound leader some.
-            (Health::LosingLeases, PeerReading::Measured(other)) => other.lost_leases < self.vitals.lost_leases / 2,
-            (Health::Stalled, PeerReading::Measured(other)) => other.disk_worst_ms() < DISK_STALLING_MS,
+        match self.health {
+            // This node has no current fault, so it hands nothing over.
+            Health::Healthy | Health::Busy | Health::Returning | Health::Recovering => false,
+            Health::EgressBlocked => self.unblocked_peers.as_ref().is_some_and(|peers| peers.contains(&peer)),
+            Health::StoreBehind if self.has_slow_disk => reading
+                .disk_ms()
+                .is_some_and(|peer_ms| is_much_slower(&self.vitals, peer_ms)),
+            // A peer with a backlog or a nearly full disk says so in gossip, so there is nothing to compare.
+            Health::StoreBehind | Health::DiskReserve => true,
+            // Even a sound leader loses some leases if its followers are faulty, so do not require zero losses.
+            Health::LosingLeases => reading.passes(|other| other.lost_leases < self.vitals.lost_leases / 2),
+            Health::Stalled => reading.passes(|other| other.disk_worst_ms() < DISK_STALLING_MS),
         }
     }
 }

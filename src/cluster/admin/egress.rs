@@ -55,9 +55,8 @@ impl Cluster {
         self.0.observing.own.suspects()
     }
 
-    /// Probes the callback targets that this node failed to connect to (the suspects). For each, records any evidence
-    /// that this node is blocked, meaning that a peer can connect while this node cannot. Runs until the future is
-    /// dropped.
+    /// Examines each callback target to which this node has failed to connect, to find out whether the target is down
+    /// or only this node is blocked. Runs until the future is dropped.
     pub(super) async fn probe_suspects(&self) {
         let Some(suspects) = self.unreachable_targets() else {
             // This node sends no callbacks.
@@ -71,16 +70,7 @@ impl Cluster {
                 // A namespace has one target examined at a time. Its other targets stay due for a later pass.
                 let has_capacity = busy_namespaces.len() < NAMESPACES_AT_ONCE;
                 if has_capacity && busy_namespaces.insert(suspect.namespace.clone()) {
-                    examinations.push(async move {
-                        let block_evidence = self.examine(&suspect).await;
-                        suspects.conclude(&suspect, block_evidence.as_ref(), self.0.clock.monotonic());
-                        // With evidence, the target has a time for its next check. Without, the next failed callback
-                        // makes it due again at once, so pause to spare a receiver that is down.
-                        if block_evidence.is_none() {
-                            sleep(COOLDOWN).await;
-                        }
-                        suspect.namespace
-                    });
+                    examinations.push(self.examine_and_record(suspects, suspect));
                 }
             }
 
@@ -94,55 +84,98 @@ impl Cluster {
         }
     }
 
-    /// Has this node and a peer take turns probing (opening a connection to) a callback target. Returns the evidence if
-    /// only the peer can connect, which means that this node is blocked.
+    /// Examines one target, and records the result in `suspects`. Returns the target's namespace once its next target
+    /// may be examined.
+    async fn examine_and_record(&self, suspects: &SuspectTargets, suspect: Suspect) -> String {
+        let block_evidence = self.examine(&suspect).await;
+        suspects.conclude(&suspect, block_evidence.as_ref(), self.0.clock.monotonic());
+
+        // The target may simply be down. Every failed callback would then start new probes, so limit their rate.
+        if block_evidence.is_none() {
+            sleep(COOLDOWN).await;
+        }
+        suspect.namespace
+    }
+
+    /// Looks for evidence that this node is blocked from a callback target: a peer, called the witness, can connect to
+    /// the target while this node cannot.
     ///
-    /// That peer is the witness. Returns `None` if this node connects after all, or if the probes prove nothing.
+    /// Returns `None` if this node connects after all, or if the probes are inconclusive.
     async fn examine(&self, suspect: &Suspect) -> Option<BlockEvidence> {
         let Suspect { namespace, origin, .. } = suspect;
         let earlier_witness = suspect.block_evidence.as_ref().map(|block| block.witness);
         let pause = self.probe_pause(namespace);
 
-        let Some((witness, witness_latency)) = self
+        let connected_peer = self
             .find_peer_that_connects(namespace, origin, earlier_witness, pause)
-            .await
-        else {
-            // No peer has connected, so the target seems down. A block that was proven earlier still stands. Otherwise
-            // this node would regain the leaderships that it gave up, and fail their runs once the target has
-            // recovered.
-            let witness = earlier_witness?;
-            sleep(pause).await;
-            if self.can_connect(namespace, origin, PROBE_TIMEOUT).await? {
-                return None;
-            }
-            let reached_by = BTreeSet::new();
-            return Some(BlockEvidence { witness, reached_by });
+            .await;
+        let Some((witness, witness_latency)) = connected_peer else {
+            return self.recheck_while_target_is_down(suspect, pause).await;
         };
 
         let round_timeout = ROUND_ALLOWANCE + 2 * witness_latency;
-        // A block that is already proven needs only the last probe below.
-        let rounds = if earlier_witness.is_some() { 0 } else { ROUNDS };
-        for _ in 0..rounds {
-            sleep(pause).await;
-            if self.can_connect(namespace, origin, round_timeout).await? {
-                return None;
-            }
-            sleep(pause).await;
-            if self.peer_connect_latency(witness, namespace, origin).await? > round_timeout {
-                return None;
-            }
+        let is_already_proven = earlier_witness.is_some();
+        if !is_already_proven && !self.only_witness_connects(suspect, witness, pause, round_timeout).await {
+            return None;
         }
 
-        // This node's last probe gets a longer timeout, because its earlier probes may have timed out only because it
-        // is further from the target than the peer is.
-        sleep(pause).await;
+        // Try once more with a generous timeout, in case this node is merely further from the target than the witness.
         let last_timeout = round_timeout.max(PROBE_TIMEOUT);
-        if self.can_connect(namespace, origin, last_timeout).await? {
+        if !self.fails_to_connect(suspect, pause, last_timeout).await {
             return None;
         }
 
         let reached_by = self.peers_that_reach(suspect, witness, pause).await;
         Some(BlockEvidence { witness, reached_by })
+    }
+
+    /// Handles a target to which no peer can connect. Returns evidence only if this node was already known to be
+    /// blocked from the target, and still cannot connect.
+    ///
+    /// If the outage erased that evidence, this node would take its leaderships back, and its callbacks would keep
+    /// failing after the target has recovered.
+    async fn recheck_while_target_is_down(&self, suspect: &Suspect, pause: Duration) -> Option<BlockEvidence> {
+        let witness = suspect.block_evidence.as_ref()?.witness;
+        if !self.fails_to_connect(suspect, pause, PROBE_TIMEOUT).await {
+            return None;
+        }
+
+        Some(BlockEvidence {
+            witness,
+            reached_by: BTreeSet::new(),
+        })
+    }
+
+    /// Probes the target alternately from this node and from the peer `witness`. Returns whether, in every round, this
+    /// node fails to connect within `round_timeout` and the peer succeeds.
+    async fn only_witness_connects(
+        &self,
+        suspect: &Suspect,
+        witness: NodeId,
+        pause: Duration,
+        round_timeout: Duration,
+    ) -> bool {
+        for _ in 0..ROUNDS {
+            if !self.fails_to_connect(suspect, pause, round_timeout).await {
+                return false;
+            }
+
+            sleep(pause).await;
+            let latency = self
+                .peer_connect_latency(witness, &suspect.namespace, &suspect.origin)
+                .await;
+            if latency.is_none_or(|latency| latency > round_timeout) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Waits for `pause`, and probes the target from this node. Returns whether the probe fails or times out. A probe
+    /// that could not be attempted does not count as a failure.
+    async fn fails_to_connect(&self, suspect: &Suspect, pause: Duration, deadline: Duration) -> bool {
+        sleep(pause).await;
+        self.can_connect(&suspect.namespace, &suspect.origin, deadline).await == Some(false)
     }
 
     /// Finds the peers that can connect to `target`, among the voters of the groups that this node leads. The result
@@ -162,19 +195,16 @@ impl Cluster {
                 delay += pause;
                 probes.push(async move {
                     sleep(delay).await;
-                    self.peer_connect_latency(peer.node, &target.namespace, &target.origin)
-                        .await?;
-                    Some(peer.node)
+                    let latency = self
+                        .peer_connect_latency(peer.node, &target.namespace, &target.origin)
+                        .await;
+                    if latency.is_some() { Some(peer.node) } else { None }
                 });
             }
         }
 
-        join_all(probes)
-            .await
-            .into_iter()
-            .flatten()
-            .chain([proven_peer])
-            .collect()
+        let connected_peers = join_all(probes).await.into_iter().flatten();
+        connected_peers.chain([proven_peer]).collect()
     }
 
     /// Returns the pause between probes that keeps a namespace below its quota of attempts per second, even if all
@@ -247,7 +277,7 @@ impl Cluster {
         Answer::Probed(self.can_connect(namespace, origin, PROBE_TIMEOUT).await)
     }
 
-    /// Asks a peer to send an alert, if this node cannot or may not connect to the channel's service. Returns the
+    /// Asks a peer to send an alert, unless this node can itself connect to the channel's service. Returns the
     /// service's reply, or `None` if no peer has confirmed sending the alert.
     ///
     /// Alerts are sent by Raft leaders. A node with a faulty network normally hands its leaderships to its peers, but
@@ -258,10 +288,12 @@ impl Cluster {
         channel: Channel,
         message: AlertMessage,
     ) -> Option<String> {
-        // A single node has nobody to ask.
-        self.0.peers.as_ref()?;
+        let is_single_node = self.0.peers.is_none();
+        if is_single_node {
+            return None;
+        }
 
-        // A probe only opens a connection, so an HTTP URL can stand for a mail server.
+        // Probes take HTTP URLs. They only open a connection, so a mail server can be probed under an HTTP URL too.
         let origin = match channel.target.split_once("://") {
             Some((_, server)) if channel.mail.is_some() => format!("http://{server}"),
             _ => channel.target.clone(),

@@ -91,17 +91,17 @@ impl ForeignTraffic {
     }
 
     /// Records the sender of a gossip datagram if it is from outside this node's cluster.
-    fn received(&self, datagram: &[u8], from: SocketAddr) {
+    fn record_if_foreign(&self, datagram: &[u8], from: SocketAddr) {
         let mut state = self.state.lock();
         let Some(sender) = DatagramSender::of(datagram, &state.keys) else {
             return;
         };
 
         match (state.cluster, sender.cluster) {
-            // A new node with the same secret was started to join this one.
+            // Neither node has a cluster yet, and they share a secret: the sender was started to join this node.
             (None, None) if sender.has_known_key => {}
-            // Any other sender suggests that this node was in a cluster before, and has lost its disk. Recording the
-            // sender stops this node from bootstrapping a second cluster.
+            // This node has no cluster, yet gets gossip, so it may be a former member that has lost its disk.
+            // Recording the sender stops this node from bootstrapping a second cluster.
             (None, _) => state.sender_before_bootstrap = Some(from),
             (Some(own), Some(cluster)) if cluster != own => {
                 let now = self.clock.monotonic();
@@ -149,7 +149,7 @@ impl Datagrams for Watched<Box<dyn Datagrams>> {
     fn receive<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
         Box::pin(async move {
             let (bytes, from) = self.0.receive(buffer).await?;
-            self.1.received(&buffer[..bytes], from);
+            self.1.record_if_foreign(&buffer[..bytes], from);
             Ok((bytes, from))
         })
     }
@@ -203,7 +203,7 @@ mod tests {
             ("another protocol", vec![b'x'; 100], false),
         ] {
             let traffic = ForeignTraffic::new(vec![OWN_KEY], Arc::<SetClock>::default());
-            traffic.received(&datagram, FROM);
+            traffic.record_if_foreign(&datagram, FROM);
             assert_eq!(traffic.stranger().is_some(), is_stranger, "{what}");
         }
     }
@@ -214,10 +214,10 @@ mod tests {
         let traffic = ForeignTraffic::new(vec![OWN_KEY], clock.clone());
         traffic.set_cluster(1);
         for cluster in [None, Some(1)] {
-            traffic.received(&datagram(OTHER_KEY, cluster), FROM);
+            traffic.record_if_foreign(&datagram(OTHER_KEY, cluster), FROM);
         }
         assert_eq!(traffic.problem(), None);
-        traffic.received(&datagram(OTHER_KEY, Some(7)), FROM);
+        traffic.record_if_foreign(&datagram(OTHER_KEY, Some(7)), FROM);
         assert_eq!(traffic.problem(), Some(describe(7, FROM).to_string()));
         *clock.0.lock() = PROBLEM_LASTS;
         assert_eq!(traffic.problem(), None);

@@ -50,12 +50,29 @@ pub(super) struct HealthMonitor {
 }
 
 impl HealthMonitor {
-    /// Adds a sample of the store, and returns the node's health. The counters `full`, `stuck` and `calm` count
-    /// consecutive samples, so that a brief backlog or pause is not taken for a fault.
+    /// Adds a sample of the store, and returns the node's health.
     ///
-    /// A sample describes two queues: the Raft log entries that wait to be synced or applied (`progress`), and the
-    /// storage engine's pending background work (`backlog`).
+    /// Health worsens at once, but returns to `Healthy` only after `CALM_SAMPLES` healthy samples in a row.
     pub fn observe(&mut self, sample: Sample) -> Health {
+        let measured = self.measure(sample);
+        self.calm = extend_streak(self.calm, measured == Health::Healthy);
+
+        self.health = if self.calm >= CALM_SAMPLES {
+            measured
+        } else {
+            // `Health` is ordered from best to worst. An earlier `Busy` remains, and a fault turns into `Recovering`.
+            let aftermath = self.health.min(Health::Recovering);
+            measured.max(aftermath)
+        };
+        self.health
+    }
+
+    /// Returns the store's condition at this sample, and updates the counts of consecutive `full` and `stuck` samples.
+    /// A backlog or a lack of progress is a fault only if it lasts for several samples.
+    ///
+    /// `sample.backlog` is the storage engine's pending background work. `sample.progress` is about the Raft log
+    /// entries that wait to be synced or applied.
+    fn measure(&mut self, sample: Sample) -> Health {
         let has_progressed = sample.progress.applied != self.applied;
         self.applied = sample.progress.applied;
 
@@ -66,7 +83,7 @@ impl HealthMonitor {
         self.full = extend_streak(self.full, is_full);
         self.stuck = extend_streak(self.stuck, is_waiting && !has_progressed);
 
-        let measured = if self.stuck >= STALLED_SAMPLES {
+        if self.stuck >= STALLED_SAMPLES {
             Health::Stalled
         } else if sample.is_disk_nearly_full {
             Health::DiskReserve
@@ -76,18 +93,7 @@ impl HealthMonitor {
             Health::Busy
         } else {
             Health::Healthy
-        };
-
-        // Health worsens at once, but the node stays `Busy` or `Recovering` until it has been calm for a while.
-        self.calm = extend_streak(self.calm, measured == Health::Healthy);
-        self.health = if self.calm >= CALM_SAMPLES {
-            measured
-        } else {
-            // `Health` is ordered from best to worst, so a past fault lingers as `Recovering` at worst.
-            let lingering = self.health.min(Health::Recovering);
-            measured.max(lingering)
-        };
-        self.health
+        }
     }
 }
 

@@ -32,21 +32,27 @@ pub struct Links {
 }
 
 impl Links {
-    /// Records one round of pings. Each pair is a node and whether it responded.
+    /// Updates each node's count of consecutive failed pings from one round of `pings`. Each pair is a node and whether
+    /// it responded. Nodes that were not pinged in this round are forgotten.
     pub(super) fn record(&self, view: &ClusterView, pings: impl IntoIterator<Item = (NodeId, bool)>) {
         let mut links = self.pings.lock();
         let previous_links = std::mem::take(&mut *links);
 
         for (node, has_answered) in pings {
-            let Some(&Member { since_ms, .. }) = view.members.get(&node) else {
+            let Some(member) = view.members.get(&node) else {
                 continue;
             };
 
-            // `since_ms` changes when the peer dies or comes back. Its failed pings are then counted afresh.
-            let failures = match previous_links.get(&node) {
-                _ if has_answered => 0,
-                Some(link) if link.since_ms == since_ms => link.failures.saturating_add(1),
-                _ => 1,
+            // `since_ms` is when the peer last died or came back. Failures from before that time do not count.
+            let since_ms = member.since_ms;
+            let previous_failures = match previous_links.get(&node) {
+                Some(link) if link.since_ms == since_ms => link.failures,
+                _ => 0,
+            };
+            let failures = if has_answered {
+                0
+            } else {
+                previous_failures.saturating_add(1)
             };
             links.insert(node, Link { failures, since_ms });
         }

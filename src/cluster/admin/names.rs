@@ -6,6 +6,7 @@ use crate::admin::status::{ClusterStatus, node_text};
 use crate::gossip::ClusterView;
 use xcron_types::cluster::ClusterProblem;
 
+/// Returns the name of each node that has one, by node id.
 pub(super) fn by_id(view: &ClusterView) -> BTreeMap<String, String> {
     let members = view.members.iter();
     members
@@ -15,7 +16,7 @@ pub(super) fn by_id(view: &ClusterView) -> BTreeMap<String, String> {
 
 /// Returns a problem for each name that several running nodes share. Only responding nodes count, because
 /// gossip still shows a node as alive just after it was killed.
-pub(super) fn shared(view: &ClusterView, status: &ClusterStatus) -> Vec<ClusterProblem> {
+pub(super) fn duplicate_name_problems(view: &ClusterView, status: &ClusterStatus) -> Vec<ClusterProblem> {
     let mut nodes_by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (id, name) in by_id(view) {
         let is_running = status

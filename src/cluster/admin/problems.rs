@@ -1,6 +1,6 @@
 //! Gathers the cluster's problems from all their sources, most severe first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join3;
 
@@ -8,15 +8,19 @@ use crate::admin::foreign::ForeignTraffic;
 use crate::admin::status::{self, Answer, Request};
 use crate::admin::{Cluster, names, verify};
 use crate::router::DirectoryAge;
+use xcron_core::directory::Directory;
 use xcron_types::cluster::{ClusterProblem, ClusterStatus, NamedStatus};
+use xcron_types::id::NodeId;
 
 impl Cluster {
-    /// Asks all nodes, and returns the cluster's status with its problems.
+    /// Queries all nodes, and returns the cluster's status with the nodes' names and all problems, most severe first.
     pub(super) async fn status_with_problems(&self) -> NamedStatus {
-        let (status, mut problems, stale_directories) =
+        let (status, replica_problems, stale_directories) =
             join3(self.reports(), self.faulty_replicas(), self.stale_directories()).await;
 
-        problems.extend(self.0.foreign.as_ref().and_then(ForeignTraffic::finding));
+        let mut problems = replica_problems;
+        let foreign_cluster = self.0.foreign.as_ref().and_then(ForeignTraffic::finding);
+        problems.extend(foreign_cluster);
         problems.extend(self.locally_known_problems(&status));
         problems.extend(stale_directories);
         problems.extend(self.zone_problems(&status).await);
@@ -34,19 +38,27 @@ impl Cluster {
         let view = parts.view.borrow().clone();
         let directory = parts.directory.borrow().clone().unwrap_or_default();
 
-        // A replica's own list of members counts only while no leader is known, because it may be outdated.
-        let leaderless = parts.groups.iter().filter(|group| group.leader().is_none());
-        let leaderless_members = leaderless
+        let leaderless_members = self.members_of_leaderless_groups(&directory);
+        let last_known_addresses = (parts.remembered)();
+        let missing_from_gossip = status::unheard_nodes(status, &leaderless_members, &last_known_addresses);
+
+        let mut problems = status::problems_of(status, &self.bottlenecks(&view), missing_from_gossip);
+        // Report it if runs are on hold in the whole cluster.
+        problems.extend(directory.hold_finding());
+        problems.extend(names::duplicate_name_problems(&view, status));
+        problems
+    }
+
+    /// Returns the members of the groups without a known leader, according to this node's replicas. Nodes that were
+    /// removed from the cluster are left out.
+    ///
+    /// Groups with a leader are skipped, because the leader reports their members and a replica's list may be outdated.
+    fn members_of_leaderless_groups(&self, directory: &Directory) -> BTreeSet<NodeId> {
+        let leaderless = self.0.groups.iter().filter(|group| group.leader().is_none());
+        leaderless
             .flat_map(|group| group.members().members.into_keys())
             .filter(|node| !directory.removed_nodes.contains(node))
-            .collect();
-        // Find the nodes that groups depend on but gossip does not know, with their last known addresses.
-        let unheard = status::unheard_nodes(status, &leaderless_members, &(parts.remembered)());
-
-        let mut problems = status::problems_of(status, &self.bottlenecks(&view), unheard);
-        problems.extend(directory.hold_finding());
-        problems.extend(names::shared(&view, status));
-        problems
+            .collect()
     }
 
     /// Asks all nodes for the replicas that verification has found damaged or disputed, and returns them as problems.

@@ -15,6 +15,7 @@ use crate::admin::vitals::SAMPLE_INTERVAL;
 use crate::admin::vitals::{Vitals, VitalsHistory};
 use crate::gossip::{ClusterView, Health, UNREACHABLE_MAX};
 use crate::placement::HandOver;
+use xcron_core::directory::Directory;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{NodeId, nodes_text};
 
@@ -33,6 +34,14 @@ struct Monitors {
     stand_down: StandDown,
     /// When the next sample should be taken, on the monotonic clock.
     next_sample_at: Option<Duration>,
+}
+
+/// The live peers whose pings keep timing out.
+struct FailingLinks {
+    /// The peers that do respond, but too late.
+    slow: Vec<NodeId>,
+    /// The peers that do not respond at all.
+    cut: Vec<NodeId>,
 }
 
 impl Cluster {
@@ -59,10 +68,7 @@ impl Cluster {
 
             let directory = self.0.directory.borrow().clone();
             if let Some(directory) = directory {
-                if directory.removed_nodes.contains(&self.0.node) && !view.own().facts.draining {
-                    tracing::warn!("this node was removed from its cluster while it was down");
-                    self.begin_drain();
-                }
+                self.drain_if_removed(&directory, &view);
 
                 let replicas = self.wanted_replicas();
                 if let Some(previous_replicas) = last_replicas
@@ -77,59 +83,74 @@ impl Cluster {
         }
     }
 
-    /// Takes one sample of this node's vitals. A single node has no peer to compare with, and measures nothing.
-    fn measure_vitals(&self, monitors: &mut Monitors, lost_leases: usize) -> Vitals {
+    /// Starts to drain this node if the cluster's settings list it as removed, unless it is already draining.
+    fn drain_if_removed(&self, directory: &Directory, view: &ClusterView) {
+        if directory.removed_nodes.contains(&self.0.node) && !view.own().facts.draining {
+            tracing::warn!("this node was removed from its cluster while it was down");
+            self.begin_drain();
+        }
+    }
+
+    /// Measures this node's disk latency, CPU delay and rate of lost leases, and stores them for its peers to fetch.
+    ///
+    /// `lost_leases` is the number of groups whose leader lease has run out since the last sample. A single node has no
+    /// peer to compare with, and measures nothing.
+    fn update_vitals(&self, monitors: &mut Monitors, lost_leases: usize) -> Vitals {
         let parts = &self.0;
         if parts.gossip.is_none() {
             return Vitals::default();
         }
 
-        let now = parts.clock.monotonic();
         // The lateness of this sample shows how long the process waits for the CPU.
-        let scheduled_at = monitors.next_sample_at.replace(now + SAMPLE_INTERVAL).unwrap_or(now);
+        let now = parts.clock.monotonic();
+        let scheduled_at = monitors.next_sample_at.unwrap_or(now);
+        let cpu_delay = now.saturating_sub(scheduled_at);
+        monitors.next_sample_at = Some(now + SAMPLE_INTERVAL);
+
         // A group whose lease was lost may no longer be led, but still belongs in the total.
         let led_groups = parts.groups.led_count().max(lost_leases).max(1);
         let lost_permille = (1_000 * lost_leases / led_groups) as u64;
-        let disk_probe = monitors.disk_probe.poll(&parts.groups);
-        let mut vitals = monitors
-            .history
-            .observe(disk_probe, now.saturating_sub(scheduled_at), lost_permille);
 
-        // A node stays unfit to lead for a while after its fault, and the health report must keep naming the cause.
+        let disk_probe = monitors.disk_probe.poll(&parts.groups);
+        let mut vitals = monitors.history.observe(disk_probe, cpu_delay, lost_permille);
+
+        // A node stays unfit to lead for a while after its fault. Keep the previous bottleneck for that time, so that
+        // the health report still names the cause.
         vitals.bottleneck = bottleneck(&vitals);
         if vitals.bottleneck.is_none() && self.health().is_unfit_to_lead() {
-            vitals.bottleneck = self.own_vitals().and_then(|before| before.bottleneck);
+            vitals.bottleneck = self.own_vitals().and_then(|previous| previous.bottleneck);
         }
 
+        // Before the first measurement, peers would mistake the latency of 0 for a fast disk.
         if monitors.history.has_measured_disk() {
             *self.checkup().own.lock() = Some(vitals);
         }
         vitals
     }
 
-    /// Combines the store's health with the reasons to stand down, and tells placement which peers may take over.
+    /// Checks this node for a slow disk, lost leases and blocked callback targets. Returns its symptoms, with the worse
+    /// of the resulting health and `store_health`.
     ///
-    /// To stand down is to give up all leaderships, because of a slow disk, lost leases or an unreachable callback
-    /// target.
+    /// Each of these faults can make the node stand down, which means giving up its Raft leaderships. So this also
+    /// publishes which peers may take them over.
     fn diagnose(&self, monitors: &mut Monitors, store_health: Health, view: &ClusterView) -> Symptoms {
         let lost_leases = self.0.groups.take_lost_leases();
-        let vitals = self.measure_vitals(monitors, lost_leases);
+        let vitals = self.update_vitals(monitors, lost_leases);
         let peer_vitals = self.peer_readings(view);
         let unblocked_peers = self.unreachable_targets().and_then(SuspectTargets::unblocked_peers);
 
         let signs = FaultSigns {
             has_lost_lease: lost_leases > 0,
-            // The set exists, even if empty, only while this node is cut off from some target.
+            // `unblocked_peers` is `None` unless this node is blocked from some callback target.
             is_blocked: unblocked_peers.is_some(),
             is_disk_slow: monitors.disk.observe(&vitals, &peer_vitals),
         };
         let stand_down_health = monitors.stand_down.observe(signs, view);
         let symptoms = Symptoms {
-            // The greater health is the worse one.
+            // `Health` is ordered from best to worst.
             health: store_health.max(stand_down_health),
             vitals,
-            // A node that stands down for its disk reports `StoreBehind`, even for a while after the disk has
-            // recovered.
+            // `StoreBehind` here means standing down for a slow disk. It lasts for a while after the disk recovers.
             has_slow_disk: stand_down_health == Health::StoreBehind,
             unblocked_peers,
         };
@@ -161,19 +182,20 @@ impl Cluster {
 
         parts.metrics.disk_in_reserve.set(sample.is_disk_nearly_full);
         parts.metrics.store_stalled.set(health == Health::Stalled);
+
+        // Give votes from slow disks more time, and let healthier nodes start an election first.
         parts.groups.allow_for_slow_disks(&self.slow_disks(view));
         parts.groups.delay_elections(election_delay(health, view));
 
         let before = std::mem::replace(&mut *parts.health.lock(), health);
         if before != health {
             log_change(before, health, vitals.bottleneck);
-            self.tell(|facts| facts.health = health);
+            self.gossip_facts(|facts| facts.health = health);
         }
     }
 
-    /// Splits the live nodes whose pings keep timing out into those that respond late (first) and those that never
-    /// respond (second).
-    fn slow_and_cut_links(&self, view: &ClusterView) -> (Vec<NodeId>, Vec<NodeId>) {
+    /// Returns the live peers whose pings keep timing out, split by whether they still respond at all.
+    fn failing_links(&self, view: &ClusterView) -> FailingLinks {
         // Each connection also sends pings without a deadline, and every response records a clock offset. A recent
         // offset therefore proves that the peer responds.
         let since = self.0.clock.monotonic().saturating_sub(LATE_ANSWER_KEPT);
@@ -181,7 +203,8 @@ impl Cluster {
         let responds_late = |node: &NodeId| peers.is_some_and(|peers| peers.offsets_since(since).contains_key(node));
 
         let timing_out = self.0.routes.links.unreachable(view);
-        timing_out.into_iter().partition(responds_late)
+        let (slow, cut): (Vec<NodeId>, Vec<NodeId>) = timing_out.into_iter().partition(responds_late);
+        FailingLinks { slow, cut }
     }
 
     pub(super) fn egress_findings(&self) -> Vec<HealthFinding> {
@@ -193,7 +216,7 @@ impl Cluster {
     /// Returns the health report's entry for the peers that respond to pings too late, or `None` if there are none.
     pub(super) fn slow_link_finding(&self) -> Option<HealthFinding> {
         let view = self.0.view.borrow().clone();
-        let (slow_peers, _) = self.slow_and_cut_links(&view);
+        let slow_peers = self.failing_links(&view).slow;
         if slow_peers.is_empty() {
             return None;
         }
@@ -215,7 +238,7 @@ impl Cluster {
 
     /// Gossips which live nodes this one cannot reach over TCP, if that has changed. Warns when a node joins the list.
     fn publish_links(&self, view: &ClusterView) {
-        let (_, mut unreachable) = self.slow_and_cut_links(view);
+        let mut unreachable = self.failing_links(view).cut;
         self.0.metrics.peers_unreachable.set(unreachable.len());
         unreachable.truncate(UNREACHABLE_MAX);
 
@@ -228,7 +251,7 @@ impl Cluster {
         }
 
         if unreachable != *published {
-            self.tell(|facts| facts.unreachable = unreachable);
+            self.gossip_facts(|facts| facts.unreachable = unreachable);
         }
     }
 
@@ -242,8 +265,8 @@ impl Cluster {
         let view = self.0.view.borrow().clone();
         let links = &self.0.routes.links;
 
-        // A known clock offset proves that the peer has responded, so a starting node need not wait for its first round
-        // of pings.
+        // A peer's clock offset is measured from its responses, so a known offset proves that the peer is reachable.
+        // A node that has just started can use this before its first round of pings.
         let since_startup = Duration::ZERO;
         let peers = self.0.peers.as_ref();
         let clock_offsets = peers

@@ -28,8 +28,8 @@ impl Cluster {
 
     /// Returns the number of members that this node can reach, including itself, and the total number of members.
     ///
-    /// A dead node does not count if it was replaced, drained or removed, unless a local replica still has it as a
-    /// voter.
+    /// The total includes dead nodes. It leaves out those that were replaced, drained or removed, once no replica on
+    /// this node lists them as a Raft voter.
     pub fn contact(&self) -> (usize, usize) {
         let view = self.0.view.borrow().clone();
         let members = self.expected_members(&view);
@@ -73,7 +73,7 @@ impl Cluster {
 
     /// Gossips whether this node is halted, which means that it cannot start runs in the groups that it leads.
     pub fn publish_halted(&self, is_halted: bool) {
-        self.tell(|facts| facts.halted = is_halted);
+        self.gossip_facts(|facts| facts.halted = is_halted);
     }
 
     /// Whether every group has a leader that responds and reports nothing that would stop it from starting runs.
@@ -83,25 +83,22 @@ impl Cluster {
     }
 }
 
-/// Reports whether running nodes have taken over from all dead Raft voters that they could replace.
+/// Checks whether any group still has a dead Raft voter that a running node could replace.
 fn takeover(status: &ClusterStatus) -> Takeover {
-    // Use `responds` instead of gossip, which shows a node as alive for some seconds after its death.
-    let running_nodes = || status.nodes.iter().filter(|node| node.responds);
-
-    // A dead voter matters only in a group where a running node could take its place.
-    let has_spare_node =
-        |group: &&GroupStatus| running_nodes().any(|node| !node.draining && !group.voters.contains(&node.id));
     let replaceable_voters = status
         .all_groups()
-        .filter(has_spare_node)
+        .filter(|group| has_spare_node(status, group))
         .flat_map(|group| &group.voters);
 
-    // `gossiped_leader` is set only if a group's leader has not responded. Nobody has then reported the group's voters,
-    // so a spare node cannot be ruled out, and that leader always counts.
-    let silent_leaders = status.all_groups().filter_map(|group| group.gossiped_leader.as_ref());
+    // A group whose leader is known only from gossip has not reported its voters. Assume that this leader is
+    // replaceable.
+    let unresponsive_leaders = status.all_groups().filter_map(|group| group.gossiped_leader.as_ref());
+
+    // Use `responds` instead of gossip, which shows a node as alive for some seconds after its death.
+    let is_running = |id: &str| status.nodes.iter().any(|node| node.responds && node.id == id);
     let dead_voter = replaceable_voters
-        .chain(silent_leaders)
-        .find(|id| running_nodes().all(|node| node.id != **id));
+        .chain(unresponsive_leaders)
+        .find(|id| !is_running(id));
 
     match dead_voter {
         Some(id) => Takeover::Pending(format!(
@@ -111,6 +108,14 @@ fn takeover(status: &ClusterStatus) -> Takeover {
         None if status.all_groups().any(GroupStatus::is_leaderless) => Takeover::DoneWhereLed,
         None => Takeover::Done,
     }
+}
+
+/// Whether some running node could become a new voter of `group`.
+fn has_spare_node(status: &ClusterStatus, group: &GroupStatus) -> bool {
+    status
+        .nodes
+        .iter()
+        .any(|node| node.responds && !node.draining && !group.voters.contains(&node.id))
 }
 
 fn can_leaders_fire(status: &ClusterStatus, view: &ClusterView) -> bool {

@@ -64,14 +64,16 @@ impl Call for Routes {
             _ => return self.direct.call(to, service, request, deadline),
         };
 
+        // The relay must time out before this node does. It may then report that it never sent the request, whereas a
+        // timeout here would leave the outcome unknown.
+        let relay_deadline = deadline * 9 / 10;
+
         // The relay gets the call wrapped in a cluster administration request.
         let request = status::encode(&Request::Relay(RelayedCall {
             to,
-            // Raft is ruled out above, so `false` means `Service::Cluster`.
+            // Only `Service::Router` and `Service::Cluster` are relayed, so a flag can tell them apart.
             is_for_router: service == Service::Router,
-            // Give the relay a shorter deadline, so that its result still arrives in time. The result may say that the
-            // request was never sent, whereas a timeout here would leave the outcome unknown.
-            deadline_ms: u32::try_from((deadline * 9 / 10).as_millis()).unwrap_or(u32::MAX),
+            deadline_ms: u32::try_from(relay_deadline.as_millis()).unwrap_or(u32::MAX),
             request: request.into(),
         }));
 

@@ -51,38 +51,32 @@ pub(super) struct StandDown {
 impl StandDown {
     /// Adds a health sample, and returns the node's new state.
     ///
-    /// A fault makes the node stand down (give up its leaderships), unless too many nodes already do. After a backoff
-    /// without a fault it is `Returning`, which brings the leaderships back gradually, and then `Healthy`.
+    /// A fault makes the node stand down, which means giving up its leaderships. After a backoff without a fault it is
+    /// `Returning`, and gets them back gradually. Then it is `Healthy` again.
     pub fn observe(&mut self, signs: FaultSigns, view: &ClusterView) -> Health {
-        let FaultSigns {
-            has_lost_lease,
-            is_blocked,
-            is_disk_slow,
-        } = signs;
-        let faults = [
-            (is_disk_slow, Health::StoreBehind),
-            (is_blocked, Health::EgressBlocked),
-            (self.keeps_losing_leases(has_lost_lease, view), Health::LosingLeases),
-        ];
-        let fault = faults
-            .into_iter()
-            .find(|(is_present, cause)| *is_present && may_stand_down(*cause, view));
+        let is_losing_leases = self.track_lease_losses(signs.has_lost_lease, view);
+        let fault = cause_to_stand_down(signs, is_losing_leases, view);
 
         // Count this sample as calm for now. `restart_in_state` resets the count on a fault or a change of state.
         self.calm_samples = self.calm_samples.saturating_add(1);
-        if let Some((_, cause)) = fault {
-            if !self.has_given_up_leaderships() {
+        if let Some(cause) = fault {
+            let is_new_fault = !self.has_given_up_leaderships();
+            if is_new_fault {
                 self.backoff_samples = self.next_backoff();
             }
             self.restart_in_state(cause);
-        } else if self.has_given_up_leaderships()
-            && (self.calm_samples >= self.backoff_samples || !may_stand_down(self.health, view))
-        {
+        } else if self.has_given_up_leaderships() && self.should_lead_again(view) {
             self.restart_in_state(Health::Returning);
         } else if self.health == Health::Returning && self.calm_samples >= RETURNING_SAMPLES {
             self.restart_in_state(Health::Healthy);
         }
         self.health
+    }
+
+    /// Whether a node that has given up its leaderships should take them back: either its backoff is over, or too many
+    /// nodes have given up theirs.
+    fn should_lead_again(&self, view: &ClusterView) -> bool {
+        self.calm_samples >= self.backoff_samples || !may_stand_down(self.health, view)
     }
 
     fn restart_in_state(&mut self, health: Health) {
@@ -102,55 +96,79 @@ impl StandDown {
         self.health > Health::Returning
     }
 
-    /// Records whether this node has lost a leader lease since the last health sample, and returns whether that repeats
-    /// an earlier loss, which suggests a faulty network.
+    /// Records whether this node has lost a leader lease since the last health sample. Returns `true` if this is a
+    /// repeated loss, which suggests a faulty network.
     ///
-    /// The earlier loss counts only if its age, in samples, is within `REPEAT_SAMPLES`. A more recent loss belongs to
-    /// the same outage, noticed by another group, and an older one is unrelated.
-    fn keeps_losing_leases(&mut self, has_lost_lease: bool, view: &ClusterView) -> bool {
-        // Forget earlier losses when a node starts or dies: a crash or a clean partition explains them, and elections
-        // handle those cases.
+    /// A loss is a repeat if the number of samples since the previous loss is in the range `REPEAT_SAMPLES`. Losses
+    /// that are closer together are one outage, and those further apart are unrelated.
+    fn track_lease_losses(&mut self, has_lost_lease: bool, view: &ClusterView) -> bool {
+        self.forget_loss_if_members_changed(view);
+        self.age_previous_loss();
+
+        let is_repeat = has_lost_lease && self.since_lost_lease.is_some_and(|age| age >= REPEAT_SAMPLES.start);
+        if is_repeat {
+            // Restart at the lowest age that counts, so that even an immediate further loss is a repeat.
+            self.since_lost_lease = Some(REPEAT_SAMPLES.start);
+        } else if has_lost_lease && self.since_lost_lease.is_none() {
+            self.since_lost_lease = Some(0);
+        }
+        is_repeat
+    }
+
+    /// Forgets the previous loss of a lease if a node has started or died since the last sample. A crash or a clean
+    /// partition then explains the loss, and elections handle those cases.
+    fn forget_loss_if_members_changed(&mut self, view: &ClusterView) {
         let changed_ms = view.members.values().map(|member| member.since_ms).max();
         if self.members_changed_ms != changed_ms {
             self.members_changed_ms = changed_ms;
             self.since_lost_lease = None;
         }
-
-        // The previous loss ages only while the node has leases to lose, and is forgotten once it is too old.
-        let elapsed_samples = u32::from(!self.has_given_up_leaderships());
-        let loss_age = self
-            .since_lost_lease
-            .map(|age| age + elapsed_samples)
-            .filter(|age| *age < REPEAT_SAMPLES.end);
-
-        let is_repeat = has_lost_lease && loss_age.is_some_and(|age| age >= REPEAT_SAMPLES.start);
-        self.since_lost_lease = match loss_age {
-            // After one repeat, even an immediate further loss counts as another.
-            Some(_) if is_repeat => Some(REPEAT_SAMPLES.start),
-            None if has_lost_lease => Some(0),
-            age => age,
-        };
-        is_repeat
     }
+
+    /// Adds one sample to the age of the previous loss of a lease, and forgets a loss that is too old to matter.
+    fn age_previous_loss(&mut self) {
+        let Some(mut age) = self.since_lost_lease else { return };
+
+        // A node that leads nothing has no leases to lose, so that time says nothing about its network.
+        if !self.has_given_up_leaderships() {
+            age += 1;
+        }
+        self.since_lost_lease = if age < REPEAT_SAMPLES.end { Some(age) } else { None };
+    }
+}
+
+/// Returns the first of this node's faults for which it may give up its leaderships, as the health to report.
+fn cause_to_stand_down(signs: FaultSigns, is_losing_leases: bool, view: &ClusterView) -> Option<Health> {
+    let FaultSigns {
+        is_blocked,
+        is_disk_slow,
+        ..
+    } = signs;
+    let faults = [
+        (is_disk_slow, Health::StoreBehind),
+        (is_blocked, Health::EgressBlocked),
+        (is_losing_leases, Health::LosingLeases),
+    ];
+
+    for (is_present, cause) in faults {
+        if is_present && may_stand_down(cause, view) {
+            return Some(cause);
+        }
+    }
+    None
 }
 
 /// Whether this node may stand down (give up its leaderships) for `cause`. Enough nodes must remain to lead, so at most
 /// a third may stand down, or all nodes of one zone if there are three or more zones.
-///
-/// Nodes that have already stood down have priority. If too many did so at the same time, those with the highest ids
-/// must lead again.
 fn may_stand_down(cause: Health, view: &ClusterView) -> bool {
-    // A slow disk is reported as `StoreBehind`. This cause limits itself: a disk counts as slow only if half of its
-    // peers are much faster.
-    let is_for_slow_disk = cause == Health::StoreBehind;
-    if is_for_slow_disk {
+    // A slow disk, which is reported as `StoreBehind`, needs no limit. A disk counts as slow only if half of the peers
+    // have much faster ones, and those peers can lead.
+    if cause == Health::StoreBehind {
         return true;
     }
 
     let own = &view.own().facts;
-    let has_priority =
-        |other: &&Member| other.facts.health == cause && (own.health != cause || other.facts.node < own.node);
-    let others: Vec<&Member> = view.live().filter(has_priority).collect();
+    let others = peers_standing_down_first(cause, view);
 
     // Count members that are down too. Otherwise a rolling restart would lower the limit, and make a faulty node take
     // its leaderships back.
@@ -161,10 +179,23 @@ fn may_stand_down(cause: Health, view: &ClusterView) -> bool {
         .filter(|zone| !zone.is_empty())
         .collect();
 
-    let is_one_zone = zones.contains(&own.zone) && others.iter().all(|other| other.facts.zone == own.zone);
-    // Count this node together with those that have priority over it.
+    let are_all_in_own_zone = zones.contains(&own.zone) && others.iter().all(|other| other.facts.zone == own.zone);
+    // The 1 is this node.
     let is_within_a_third = 3 * (others.len() + 1) <= members.count();
-    is_within_a_third || (zones.len() >= ZONES_MIN && is_one_zone)
+    is_within_a_third || (zones.len() >= ZONES_MIN && are_all_in_own_zone)
+}
+
+/// Returns the live peers that have stood down for `cause`, and have priority over this node in doing so.
+///
+/// All of them have priority unless this node has stood down for `cause` too. Then only those with lower ids do, so if
+/// too many nodes stand down at the same time, those with the highest ids lead again.
+fn peers_standing_down_first(cause: Health, view: &ClusterView) -> Vec<&Member> {
+    let own = &view.own().facts;
+    let has_stood_down = own.health == cause;
+    view.live()
+        .filter(|other| other.facts.health == cause)
+        .filter(|other| !has_stood_down || other.facts.node < own.node)
+        .collect()
 }
 
 /// Whether the node has joined the cluster, and is neither replaced nor leaving.

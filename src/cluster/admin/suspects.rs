@@ -59,7 +59,7 @@ pub struct SuspectTargets {
 }
 
 impl SuspectTargets {
-    /// Records that an attempt could not resolve or connect to its target.
+    /// Records that a callback attempt could not resolve or connect to the host of `url`.
     ///
     /// A new target becomes due for a probe at once. It is ignored if too many namespaces or targets are already
     /// tracked.
@@ -70,7 +70,9 @@ impl SuspectTargets {
             return;
         }
 
+        // Successful callbacks check this flag, and take the lock only if there may be a suspect to remove.
         self.has_any.store(true, Ordering::Relaxed);
+
         let suspects = by_namespace.entry(namespace.to_owned()).or_default();
         if let Some(known) = suspects.iter_mut().find(|known| known.origin == origin) {
             known.last_failed_at = now;
@@ -133,29 +135,25 @@ impl SuspectTargets {
     /// Returns the peers that can connect to every blocked target, or `None` if no target is blocked.
     ///
     /// A callback target is blocked if probes have shown that a peer could connect to it while this node could not.
-    /// The set is empty if all blocked targets have since gone down for everyone.
+    /// Targets that have since gone down for everyone are ignored. If that leaves no target, the set is empty.
     pub(super) fn unblocked_peers(&self) -> Option<BTreeSet<NodeId>> {
         let by_namespace = self.by_namespace.lock();
-        let blocks = by_namespace
+        let mut blocks = by_namespace
             .values()
             .flatten()
-            .filter_map(|suspect| suspect.block_evidence.as_ref());
-
-        let mut is_blocked = false;
-        let mut common_peers: Option<BTreeSet<NodeId>> = None;
-        for block in blocks {
-            is_blocked = true;
-            // A target that is down for everyone rules out no peer.
-            if block.reached_by.is_empty() {
-                continue;
-            }
-            match &mut common_peers {
-                Some(peers) => peers.retain(|peer| block.reached_by.contains(peer)),
-                None => common_peers = Some(block.reached_by.clone()),
-            }
+            .filter_map(|suspect| suspect.block_evidence.as_ref())
+            .peekable();
+        let is_any_target_blocked = blocks.peek().is_some();
+        if !is_any_target_blocked {
+            return None;
         }
 
-        is_blocked.then(|| common_peers.unwrap_or_default())
+        let mut peer_sets = blocks.map(|block| &block.reached_by).filter(|peers| !peers.is_empty());
+        let mut common_peers = peer_sets.next().cloned().unwrap_or_default();
+        for peers in peer_sets {
+            common_peers.retain(|peer| peers.contains(peer));
+        }
+        Some(common_peers)
     }
 
     /// Returns an entry for the health report for each callback target that a peer can reach and this node cannot.

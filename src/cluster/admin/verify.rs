@@ -17,21 +17,7 @@ pub(super) fn combine(
     nodes: Vec<(Vec<Verified>, usize)>,
 ) -> Verification {
     let pending = nodes.iter().map(|(_, pending)| pending).sum();
-
-    let mut by_group: BTreeMap<GroupId, Vec<ReplicaFinding>> = BTreeMap::new();
-    for Verified { group, replicas } in nodes.into_iter().flat_map(|(results, _)| results) {
-        let findings: Vec<_> = replicas
-            .into_iter()
-            .filter_map(|(node, integrity)| finding(group, node, integrity))
-            .collect();
-
-        // A group whose leadership moved during the verification has a result from each leader. A fault wins over a
-        // clean result, and a clean result over an incomplete one.
-        let earlier = by_group.get(&group);
-        if earlier.is_none_or(|earlier| precedence(earlier) < precedence(&findings)) {
-            by_group.insert(group, findings);
-        }
-    }
+    let by_group = findings_by_group(nodes.into_iter().flat_map(|(results, _)| results));
 
     let unverified = group_count
         .with_directory()
@@ -44,6 +30,25 @@ pub(super) fn combine(
         unverified: unverified.map(|group| group.0).collect(),
         findings: by_group.into_values().flatten().collect(),
     }
+}
+
+/// Returns the findings for each verified group. An empty list means that all of the group's replicas are intact.
+fn findings_by_group(results: impl Iterator<Item = Verified>) -> BTreeMap<GroupId, Vec<ReplicaFinding>> {
+    let mut by_group: BTreeMap<GroupId, Vec<ReplicaFinding>> = BTreeMap::new();
+    for Verified { group, replicas } in results {
+        let findings: Vec<_> = replicas
+            .into_iter()
+            .filter_map(|(node, integrity)| finding(group, node, integrity))
+            .collect();
+
+        // A group whose leadership moved during the verification has a result from each leader. A fault wins over a
+        // clean result, and a clean result over an incomplete one.
+        let earlier = by_group.get(&group);
+        if earlier.is_none_or(|earlier| precedence(earlier) < precedence(&findings)) {
+            by_group.insert(group, findings);
+        }
+    }
+    by_group
 }
 
 /// Ranks the results for one group. A fault wins, although the replica may be repaired by now. Next comes a clean
@@ -74,23 +79,28 @@ fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option
     })
 }
 
-/// Summarises a node's faulty replicas in at most two problems: one for disputed replicas, which may be damaged
-/// and cannot be repaired automatically, and one for damaged replicas, which a snapshot from the leader repairs.
+/// Summarises a node's faulty replicas in at most two problems: one for its disputed replicas, and one for its damaged
+/// ones.
+///
+/// A damaged replica is repaired by a snapshot from the leader. A disputed replica may or may not be damaged, and
+/// cannot be repaired automatically.
 pub(super) fn problems(node: NodeId, faults: &[(GroupId, Integrity)]) -> Vec<ClusterProblem> {
     let mut problems = Vec::new();
+
+    // The first pass reports the disputed replicas, and the second the damaged ones.
     for repairable in [false, true] {
-        let mut causes = faults.iter().filter_map(|(group, integrity)| match integrity {
-            Integrity::Damaged(cause) if repairable => Some((group, cause)),
+        let mut replicas = faults.iter().filter_map(|(group, integrity)| match integrity {
             Integrity::Disputed(cause) if !repairable => Some((group, cause)),
+            Integrity::Damaged(cause) if repairable => Some((group, cause)),
             _ => None,
         });
 
         // Name the first faulty replica, and only count the rest.
-        if let Some((group, cause)) = causes.next() {
+        if let Some((group, cause)) = replicas.next() {
             problems.push(ClusterProblem::FaultyReplicas {
                 node: NodeHex(node).to_string(),
                 group: group.0,
-                more: causes.count(),
+                more: replicas.count(),
                 cause: cause.clone(),
                 repairable,
             });

@@ -70,8 +70,9 @@ impl VitalsHistory {
     /// Adds a health sample to the sliding windows, and returns the vitals over those windows.
     ///
     /// `disk_probe` is the state of a timed log sync. `cpu_delay` is how late the sample was taken, which shows a lack
-    /// of CPU time. `lost_leases` is per thousand groups led. The caller fills in the bottleneck.
-    pub fn observe(&mut self, disk_probe: ProbeState, cpu_delay: Duration, lost_leases: u64) -> Vitals {
+    /// of CPU time. `lost_permille` is the number of leader leases lost since the last sample, per thousand groups
+    /// led. The caller fills in the result's `bottleneck`.
+    pub fn observe(&mut self, disk_probe: ProbeState, cpu_delay: Duration, lost_permille: u64) -> Vitals {
         match disk_probe {
             ProbeState::Started => {}
             ProbeState::Waiting => self.pending_probe_age += SAMPLE_INTERVAL,
@@ -81,12 +82,15 @@ impl VitalsHistory {
             }
         }
         push_bounded(&mut self.cpu_delays_ms, millis(cpu_delay.min(DELAY_MAX)), DELAYS_KEPT);
-        push_bounded(&mut self.lease_losses, lost_leases, LOSSES_KEPT);
+        push_bounded(&mut self.lease_losses, lost_permille, LOSSES_KEPT);
 
+        // The unfinished probe counts too, so that a hung disk shows before any slow probe has finished.
         let last_probe_ms = self.disk_probes_ms.back().copied().unwrap_or(0);
+        let disk_latest_ms = last_probe_ms.max(millis(self.pending_probe_age));
+
         Vitals {
             disk_typical_ms: self.disk_typical_ms(),
-            disk_latest_ms: last_probe_ms.max(millis(self.pending_probe_age)),
+            disk_latest_ms,
             cpu_delay_ms: self.cpu_delays_ms.iter().sum::<u64>() / DELAYS_KEPT as u64,
             lost_leases: self.lease_losses.iter().sum(),
             bottleneck: None,

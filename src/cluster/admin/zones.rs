@@ -12,32 +12,34 @@ use xcron_types::id::NodeId;
 
 /// Installing a replica needs twice its size on disk: once for the snapshot, and once for the tables built from it.
 const COPIES_DURING_INSTALL: u64 = 2;
+const BYTES_PER_MIB: u64 = 1 << 20;
 
 /// Returns a sentence that says which zone outages the cluster would survive, given the voters that are running now.
-/// Returns `None` if no node has a zone.
+/// If the zone settings look wrong, the sentence says that instead. Returns `None` if no node has a zone.
 pub fn zone_summary(status: &ClusterStatus) -> Option<String> {
-    if let Some(problem) = unclear_zones(status) {
+    if let Some(problem) = zone_setting_problem(status) {
         return Some(problem.to_string());
     }
 
-    let zones = zones(status);
+    let zones = live_zones(status);
     if zones.is_empty() {
         return None;
     }
+    // Only a group's leader reports its voters.
     if status.all_groups().any(|group| group.voters.is_empty()) {
         return Some("Zone safety is unknown until every group's leader responds".to_owned());
     }
 
-    let (safe, needed): (Vec<&str>, Vec<&str>) = zones.into_iter().partition(|zone| survives_loss_of(status, zone));
+    let (safe, critical): (Vec<&str>, Vec<&str>) = zones.into_iter().partition(|zone| survives_loss_of(status, zone));
     let safe = safe.join(", ");
-    let needed = needed.join(", ");
+    let critical = critical.join(", ");
 
-    let summary = if needed.is_empty() {
+    let summary = if critical.is_empty() {
         format!("The cluster can lose any one of its zones: {safe}")
     } else if safe.is_empty() {
-        format!("Losing any one of these zones would stop tasks: {needed}")
+        format!("Losing any one of these zones would stop tasks: {critical}")
     } else {
-        format!("The cluster can lose one of these zones: {safe}. It cannot lose: {needed}")
+        format!("The cluster can lose one of these zones: {safe}. It cannot lose: {critical}")
     };
     Some(summary)
 }
@@ -63,13 +65,13 @@ pub fn zone_warning_for_drain(status: &ClusterStatus, id: &str) -> Option<String
 
     let zone = &leaving.first()?.zone;
     let is_last = !zone.is_empty() && staying.iter().all(|node| node.zone != *zone);
-    (is_last && zones(status).len() == ZONES_MIN).then(|| {
+    (is_last && live_zones(status).len() == ZONES_MIN).then(|| {
         format!("this is the last node of zone {zone}. Until a third zone has a node again, the loss of a zone can stop tasks")
     })
 }
 
 /// The named zones that have a node which can hold replicas.
-fn zones(status: &ClusterStatus) -> BTreeSet<&str> {
+fn live_zones(status: &ClusterStatus) -> BTreeSet<&str> {
     let nodes = status
         .nodes
         .iter()
@@ -79,8 +81,8 @@ fn zones(status: &ClusterStatus) -> BTreeSet<&str> {
 
 /// Returns a problem if the nodes' `zone` settings look wrong: a node has none, or two names differ only in letter
 /// case.
-fn unclear_zones(status: &ClusterStatus) -> Option<ClusterProblem> {
-    let zones = zones(status);
+fn zone_setting_problem(status: &ClusterStatus) -> Option<ClusterProblem> {
+    let zones = live_zones(status);
     for node in status.nodes.iter().filter(|node| node.is_eligible()) {
         if node.zone.is_empty() && !zones.is_empty() {
             return Some(ClusterProblem::ZoneMissing { node: node.id.clone() });
@@ -98,10 +100,11 @@ fn unclear_zones(status: &ClusterStatus) -> Option<ClusterProblem> {
     None
 }
 
-/// Returns a problem if an outage has left too few zones to survive another. The problem remains even after the
-/// dead nodes' replicas have been rebuilt elsewhere.
-fn lost_zones(status: &ClusterStatus) -> Option<ClusterProblem> {
-    let live = zones(status);
+/// Returns a problem if the cluster had enough zones to survive a zone outage, but too few of them still have a running
+/// node. Rebuilding the dead nodes' replicas in the remaining zones does not solve this problem.
+fn lost_zones_problem(status: &ClusterStatus) -> Option<ClusterProblem> {
+    let live = live_zones(status);
+    // Draining nodes are left out, because the operator removes those on purpose.
     let lost: BTreeSet<&str> = status
         .nodes
         .iter()
@@ -110,8 +113,9 @@ fn lost_zones(status: &ClusterStatus) -> Option<ClusterProblem> {
         .filter(|zone| !live.contains(zone))
         .collect();
 
-    let had_enough = live.len() + lost.len() >= ZONES_MIN;
-    if live.len() >= ZONES_MIN || !had_enough {
+    let has_enough_zones = live.len() >= ZONES_MIN;
+    let had_enough_zones = live.len() + lost.len() >= ZONES_MIN;
+    if has_enough_zones || !had_enough_zones {
         return None;
     }
     Some(ClusterProblem::ZonesLost {
@@ -126,7 +130,7 @@ fn has_majority(group: &GroupStatus, nodes: &BTreeSet<&String>) -> bool {
 /// Returns a problem for each zone that holds a majority of some group's voters, although there are enough
 /// zones to avoid that.
 fn zone_majority_problems(status: &ClusterStatus) -> Vec<ClusterProblem> {
-    let zones = zones(status);
+    let zones = live_zones(status);
     if zones.len() < ZONES_MIN {
         return Vec::new();
     }
@@ -135,10 +139,12 @@ fn zone_majority_problems(status: &ClusterStatus) -> Vec<ClusterProblem> {
     for zone in zones {
         let nodes = status.nodes.iter().filter(|node| node.zone == zone);
         let node_ids = nodes.map(|node| &node.id).collect();
+        // Skip groups with too few voters to survive a zone outage, however they are placed.
         let exposed = status
             .groups
             .iter()
-            .filter(|group| group.voters.len() >= ZONES_MIN && has_majority(group, &node_ids))
+            .filter(|group| group.voters.len() >= ZONES_MIN)
+            .filter(|group| has_majority(group, &node_ids))
             .count();
 
         if exposed > 0 {
@@ -155,35 +161,35 @@ fn zone_majority_problems(status: &ClusterStatus) -> Vec<ClusterProblem> {
 impl Cluster {
     /// Returns the problems that make the cluster vulnerable to a zone outage.
     ///
-    /// Returns no problems during a rolling upgrade, because they would block it: the operator waits for a check
-    /// without problems after each node, but replicas move to safer zones only after the last node is upgraded.
+    /// Returns none until every node runs a release that spreads replicas over zones first. Reporting them earlier
+    /// would block a rolling upgrade, in which the operator waits for a status without problems after each node.
     pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<ClusterProblem> {
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
-        // Zones come first in placing replicas, ahead of an even load, only once every node's release supports that.
         let is_upgrade_pending = !zones_come_first(&self.0.view.borrow(), &directory);
         if is_upgrade_pending {
             return Vec::new();
         }
 
         let mut problems = zone_majority_problems(status);
-        if problems.is_empty() {
-            // The check for majorities is blind to missing or misspelt zone names, and to too few zones being alive.
-            if zones(status).len() >= ZONES_MIN {
-                problems.extend(unclear_zones(status));
+        if !problems.is_empty() {
+            // A lack of disk space may be the reason why the replicas have not been spread.
+            for (node, bytes) in self.disk_shortfall_by_node().await {
+                if bytes > 0 {
+                    problems.push(ClusterProblem::ZoneLacksSpace {
+                        node: node_text(node),
+                        missing_mib: bytes.div_ceil(BYTES_PER_MIB),
+                    });
+                }
             }
-            problems.extend(lost_zones(status));
             return problems;
         }
 
-        // A lack of disk space may be the reason why the replicas have not been spread.
-        for (node, bytes) in self.disk_shortfall_by_node().await {
-            if bytes > 0 {
-                problems.push(ClusterProblem::ZoneLacksSpace {
-                    node: node_text(node),
-                    missing_mib: bytes.div_ceil(1 << 20),
-                });
-            }
+        // No zone was found to hold a majority. But that check cannot see missing or misspelt zone names, and it is
+        // skipped if too few zones are alive.
+        if live_zones(status).len() >= ZONES_MIN {
+            problems.extend(zone_setting_problem(status));
         }
+        problems.extend(lost_zones_problem(status));
         problems
     }
 
@@ -207,8 +213,9 @@ impl Cluster {
         }
     }
 
-    /// Estimates how many bytes of disk space each responding node lacks for the replicas that the placement plan has
-    /// yet to move to it, or for one more replica if it already has them all. 0 means enough space.
+    /// Estimates how many bytes of disk space each responding node lacks. 0 means that it has enough.
+    ///
+    /// A node needs space for the replicas that the placement plan has yet to move to it, and always for at least one.
     async fn disk_shortfall_by_node(&self) -> BTreeMap<NodeId, u64> {
         let parts = &self.0;
         let mut disks = BTreeMap::new();
@@ -229,16 +236,16 @@ impl Cluster {
         let now_ms = parts.clock.monotonic_ms();
         let plan = current_plan(&view, &directory, &parts.groups, now_ms, parts.replace_after_ms);
 
-        let mut missing = BTreeMap::new();
+        let mut shortfalls = BTreeMap::new();
         for (node, disk) in disks {
             let group_ids = parts.groups.count().iter();
             let planned_replicas = group_ids.filter(|group| plan.replicas(*group).contains(&node)).count() as u64;
             let incoming_replicas = planned_replicas.saturating_sub(disk.replicas).max(1);
             // An incoming replica is on disk both as a snapshot and as the tables built from it.
             let needed_bytes = COPIES_DURING_INSTALL * incoming_replicas * bytes_per_replica;
-            missing.insert(node, needed_bytes.saturating_sub(disk.spare_bytes));
+            shortfalls.insert(node, needed_bytes.saturating_sub(disk.spare_bytes));
         }
-        missing
+        shortfalls
     }
 }
 
@@ -290,11 +297,11 @@ mod tests {
     #[test]
     fn a_dead_third_zone_is_a_problem_unless_it_was_drained() {
         let mut status = status("a1 a2 b1 c1", "a1 a2 b1");
-        assert_eq!(lost_zones(&status), None);
+        assert_eq!(lost_zones_problem(&status), None);
         status.nodes[3].alive = false;
-        assert!(lost_zones(&status).is_some_and(|problem| problem.to_string().contains("zone c,")));
+        assert!(lost_zones_problem(&status).is_some_and(|problem| problem.to_string().contains("zone c,")));
         status.nodes[3].draining = true;
-        assert_eq!(lost_zones(&status), None);
+        assert_eq!(lost_zones_problem(&status), None);
     }
 
     #[test]

@@ -28,15 +28,27 @@ pub(super) fn rows(rows: &old::Rows) -> NewRows {
     let spec = rows.spec.as_ref();
     let task = spec.map(|spec| stored::encode_task(&definition(spec)));
 
-    let old = &rows.state;
+    let target = spec.map_or_else(Target::default, |spec| target_of(&spec.url));
+    let state = task_state(&rows.state, target, task.as_deref());
+
+    NewRows {
+        task: task.map(Bytes::from),
+        state: stored::encode_state(&state).into(),
+    }
+}
+
+/// Converts a task's state. `encoded_task` is its converted definition, which is `None` for a deleted task.
+fn task_state(old: &old::State, target: Target, encoded_task: Option<&[u8]>) -> TaskState {
     let live = live_runs(old);
     let outcomes = outcomes(old);
+    // The failed runs of a deleted task cannot be retried.
     let is_retryable_failure = |outcome: &&Outcome| outcome.verdict == Verdict::Failed && old.life != Life::Deleted;
-    let target = spec.map_or_else(Target::default, |spec| target_of(&spec.url));
+
+    // Fields that format 1 lacks are those of a new task. The due time is replaced below.
     let placeholder_due_ms = 0;
     let defaults = TaskState::new(placeholder_due_ms, target);
 
-    let state = TaskState {
+    TaskState {
         revision: old.revision,
         life: old.life,
         next_due_ms: old.next_due_ms,
@@ -44,19 +56,14 @@ pub(super) fn rows(rows: &old::Rows) -> NewRows {
         // Format 1 does not count the runs that have begun, so derive their number.
         begun: old.counts.delivered + old.counts.failed + live.len() as u64,
         counts: old.counts,
-        // The state keeps a copy of some fields of the definition. A deleted task has no definition.
-        extract: task.as_deref().map(stored::extract_of).unwrap_or_default(),
+        // The state keeps a copy of some fields of the definition.
+        extract: encoded_task.map(stored::extract_of).unwrap_or_default(),
         failed: outcomes.iter().filter(is_retryable_failure).copied().collect(),
         repeated: old.duplicate_reports,
         live,
         outcomes,
         expire_ms: old.expire_ms,
         ..defaults
-    };
-
-    NewRows {
-        task: task.map(Bytes::from),
-        state: stored::encode_state(&state).into(),
     }
 }
 
@@ -130,26 +137,22 @@ fn live_runs(state: &old::State) -> Vec<LiveFire> {
     live
 }
 
-/// Converts a task's outcomes. Format 1 records neither an outcome's revision nor why a run was cancelled, so both are
-/// inferred, from the newest outcome backwards. Outcomes with the same timestamp come from one operation. An update of
-/// a finished task leaves no outcome, so it cannot be detected.
+/// Converts a task's outcomes, and infers the revision to which each belongs, which format 1 does not record.
+///
+/// This starts with the current revision at the newest outcome, and walks backwards. Runs that an update has cancelled
+/// show where the revision changed. An update of a finished task cancels nothing, and so goes unnoticed.
 fn outcomes(state: &old::State) -> Vec<Outcome> {
     let mut revision = state.revision;
     let mut outcomes = Vec::new();
 
+    // Outcomes with the same timestamp come from one operation.
     for simultaneous in state.outcomes.chunk_by(|one, next| one.at_ms == next.at_ms).rev() {
-        // Runs are cancelled by HTTP 410, by a delete, which can only be the newest operation, or else by an update.
-        let cancelled_by = if simultaneous.iter().any(|outcome| outcome.status == GONE) {
-            Reason::Gone
-        } else if state.life == Life::Deleted && outcomes.is_empty() {
-            Reason::Deleted
-        } else {
-            Reason::Updated
-        };
+        let is_newest = outcomes.is_empty();
+        let cancelled_by = cancellation_reason(state, simultaneous, is_newest);
 
         // An update has raised the revision, so these outcomes and all older ones belong to the revision before.
-        let cancels = simultaneous.iter().any(|old| old.verdict == old::Verdict::Cancelled);
-        if cancels && cancelled_by == Reason::Updated {
+        let has_cancelled_runs = simultaneous.iter().any(|old| old.verdict == old::Verdict::Cancelled);
+        if has_cancelled_runs && cancelled_by == Reason::Updated {
             revision = revision.saturating_sub(1).max(1);
         }
 
@@ -169,6 +172,20 @@ fn outcomes(state: &old::State) -> Vec<Outcome> {
 
     outcomes.reverse();
     outcomes
+}
+
+/// Infers why an operation has cancelled runs, if it has. `outcomes` are those that the operation has recorded, and
+/// `is_newest` says whether they are the task's latest.
+fn cancellation_reason(state: &old::State, outcomes: &[old::Outcome], is_newest: bool) -> Reason {
+    if outcomes.iter().any(|outcome| outcome.status == GONE) {
+        // The receiver has responded with HTTP 410, which stops the task.
+        Reason::Gone
+    } else if state.life == Life::Deleted && is_newest {
+        // No outcome can follow a delete, so only the newest ones can come from it.
+        Reason::Deleted
+    } else {
+        Reason::Updated
+    }
 }
 
 fn reason_of(outcome: &old::Outcome, cancelled_by: Reason) -> Reason {

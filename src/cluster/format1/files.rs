@@ -31,8 +31,8 @@ pub(super) fn rename(from: &Path, to: &Path, name: &str) -> Result<(), Migration
     moved.map_err(io_error_at(&from.join(name)))
 }
 
-/// Copies a store, because fjall deletes and rewrites files when it opens one. Table files are immutable, so they are
-/// hard-linked where possible.
+/// Copies the directory of a fjall store recursively. Its table files never change, so they are hard-linked instead
+/// where possible.
 pub(super) fn copy(from: &Path, to: &Path) -> Result<(), MigrationError> {
     fs::create_dir(to).map_err(io_error_at(to))?;
     for entry in fs::read_dir(from).map_err(io_error_at(from))? {
@@ -42,7 +42,12 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<(), MigrationError> {
 
         if source.is_dir() {
             copy(&source, &target)?;
-        } else if !from.ends_with("tables") || fs::hard_link(&source, &target).is_err() {
+            continue;
+        }
+
+        let is_table_file = from.ends_with("tables");
+        let is_linked = is_table_file && fs::hard_link(&source, &target).is_ok();
+        if !is_linked {
             fs::copy(&source, &target).map_err(io_error_at(&source))?;
         }
     }

@@ -26,13 +26,15 @@ use xcron_storage::identity::Identity;
 use xcron_storage::store::departure::{self, Departure};
 use xcron_storage::store::key::{self, Table};
 use xcron_storage::store::{GroupStore, Kv, KvError};
-use xcron_storage::wal::{Done, Wal, Writer};
+use xcron_storage::wal::{Done, GroupLog, Wal, Writer};
 use xcron_types::id::{GroupId, TaskKey};
 use xcron_types::limits::SHARDS;
 
 /// Maximum size of one batch of rows or log entries.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const SCAN_ROWS: usize = 256;
+/// What a row with a malformed key adds to a [`Fingerprint`]. It is not 0, so that such a row changes the sum.
+const MALFORMED_ROW_HASH: u64 = 1;
 
 /// A checksum of all tasks, with which the migration verifies its result: the wrapping sum of the hashes of their
 /// definition rows and state rows.
@@ -40,10 +42,11 @@ const SCAN_ROWS: usize = 256;
 pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
-    /// Computes the fingerprint of all tasks in a store.
+    /// Computes the fingerprint of a store: the wrapping sum of the hashes of all task definitions and states.
     pub fn of(kv: &dyn Kv) -> Result<Self, KvError> {
         let mut sum = 0_u64;
         for table in [Table::Task, Table::State] {
+            // Read the rows of all shards, one page at a time.
             let mut from = key::shard(0).to_vec();
             loop {
                 let rows = kv.scan(table, &from, &key::shard(SHARDS), SCAN_ROWS)?;
@@ -51,8 +54,7 @@ impl Fingerprint {
                 from = first_key_after(last_key);
 
                 for (row_key, value) in rows {
-                    // A row with a malformed key must change the sum too.
-                    let hash = key::parse_task(&row_key).map_or(1, |key| digest_of_row(key, &value));
+                    let hash = key::parse_task(&row_key).map_or(MALFORMED_ROW_HASH, |key| digest_of_row(key, &value));
                     sum = sum.wrapping_add(hash);
                 }
             }
@@ -94,6 +96,17 @@ struct ReplayState<'a> {
     /// exist.
     tasks: BTreeMap<TaskKey, Option<Rows>>,
     fingerprint: &'a mut Fingerprint,
+    /// The new index of the entry that has begun a change of voters, until a later entry completes that change.
+    voter_change_index: Option<u64>,
+}
+
+/// The entries that a format 1 log covers, as ids in the current format.
+#[derive(Clone, Copy)]
+struct LogSpan {
+    /// The last entry that was deleted from the front of the log. The log starts after it.
+    purged: LogId,
+    /// The log's last entry. Equals `purged` if the log is empty.
+    last: LogId,
 }
 
 /// The condition in which the old release has left a replica.
@@ -113,79 +126,131 @@ fn to_old_index(new_index: u64) -> u64 {
     new_index - 1
 }
 
+/// Returns the vote that is saved in a format 1 log, converted to the current format.
+fn saved_vote(log: &GroupLog) -> Result<Option<Vote>, MigrationError> {
+    let Some(bytes) = log.vote.as_deref() else {
+        return Ok(None);
+    };
+    let vote: old::Vote = old::read("vote", bytes)?;
+    Ok(Some(convert::vote(vote)))
+}
+
+/// Returns the id of the last entry that a format 1 log has saved as committed, if any.
+fn saved_commit(log: &GroupLog) -> Result<Option<old::LogId>, MigrationError> {
+    let Some(bytes) = log.committed.as_deref() else {
+        return Ok(None);
+    };
+    let committed: Option<old::LogId> = old::read("commit index", bytes)?;
+    Ok(committed)
+}
+
 impl GroupMigration<'_> {
     /// Migrates the replica, and adds its tasks to `fingerprint`.
     ///
-    /// The votes come first, then the rows of the store, and last the log entries that the store has not applied yet.
-    /// The old log counts its entries from 0, whereas the converted ids and the new log count from 1.
+    /// The Raft votes come first, then the rows of the store, and last the log entries that are not applied yet.
     pub async fn run(&self, writer: &mut Writer, fingerprint: &mut Fingerprint) -> Result<(), MigrationError> {
         let stored_log = self.old_log.group(self.old_group.0);
-        let vote = stored_log
-            .vote
-            .as_deref()
-            .map(|vote| old::read("vote", vote))
-            .transpose()?;
-        let vote = vote.map(convert::vote);
-        let purged = stored_log
-            .purged
-            .as_ref()
-            .map(|(_, mark)| old::read("purge mark", mark));
-        let purged = purged.transpose()?.map(convert::log_id).unwrap_or_default();
-        let last_entry = match stored_log.last_index {
-            Some(index) => self.id_at_old_index(index)?,
-            None => purged,
-        };
+        let vote = saved_vote(&stored_log)?;
+        let span = self.log_span(&stored_log)?;
 
         let removal = self.old_state.last_removal(self.old_group)?;
         let condition = self.condition(removal.as_ref())?;
         let earlier_tombstone = removal.map(|removal| removal.tombstone);
-        self.migrate_votes(writer, condition, earlier_tombstone, vote, last_entry)
+        self.migrate_votes(writer, condition, earlier_tombstone, vote, span.last)
             .await?;
         if condition != ReplicaCondition::Complete {
-            // Drop the incomplete rows. The leader sends them again if this node is still a member.
+            // Do not migrate incomplete rows. The leader sends them again if this node is still a member.
             return Ok(());
         }
 
-        let meta = self.old_state.meta(self.old_group)?;
-        let position = meta.as_ref().map(|meta| old::read("position", &meta.position));
-        let position = convert::position(&position.transpose()?.unwrap_or_default());
-        let meta = meta.unwrap_or_default();
-        let applied = position.applied;
-
-        // The log must connect to the state. It may end before the state only if a leader can send the rest.
-        let is_alone = position.members.is_only_voter(self.identity.node);
-        if applied.index < purged.index || (is_alone && last_entry.index < applied.index) {
-            return Err(MigrationError::Damaged(format!(
-                "group {}: the state is at entry {}, but the log covers the entries after {} up to {}",
-                self.old_group, applied.index, purged.index, last_entry.index
-            )));
-        }
-
+        let (meta, position) = self.read_meta_and_position()?;
+        self.require_log_to_reach_state(span, &position)?;
         self.write_rows(&meta, &position, fingerprint)?;
-        if applied.index > 0 {
-            // The rows replace the applied entries. Marking those as purged makes the new log start after them.
-            let mark = records::encode(&applied);
-            self.write_to_log(writer, |done| {
-                self.log.purge(self.new_group.0, applied.index, mark, done);
-            })?;
-        }
+        self.start_new_log_after(writer, position.applied)?;
 
-        // Keep the unapplied entries only if the log contains the last applied entry, or starts right after it. After a
-        // snapshot is installed, the log may still hold entries that another leader has replaced.
-        if applied.index < last_entry.index
-            && (applied == purged || self.id_at_old_index(to_old_index(applied.index))? == applied)
-        {
-            let unapplied = to_old_index(applied.index + 1)..to_old_index(last_entry.index + 1);
-            let committed = stored_log.committed.as_deref().map(|id| old::read("commit index", id));
-            let committed: Option<old::LogId> = committed.transpose()?.flatten();
+        if self.log_continues_after(span, position.applied)? {
+            let unapplied = to_old_index(position.applied.index + 1)..to_old_index(span.last.index + 1);
+            let committed = saved_commit(&stored_log)?;
             let replay = ReplayState {
                 leader_generation: meta.generation,
                 tasks: BTreeMap::new(),
                 fingerprint,
+                voter_change_index: None,
             };
             self.write_entries(writer, unapplied, committed, replay)?;
         }
         Ok(())
+    }
+
+    /// Returns where the group's format 1 log starts and ends.
+    fn log_span(&self, stored_log: &GroupLog) -> Result<LogSpan, MigrationError> {
+        let purged = match &stored_log.purged {
+            Some((_, mark)) => convert::log_id(old::read("purge mark", mark)?),
+            None => LogId::default(),
+        };
+        let last = match stored_log.last_index {
+            Some(index) => self.id_at_old_index(index)?,
+            None => purged,
+        };
+        Ok(LogSpan { purged, last })
+    }
+
+    /// Reads the group's format 1 metadata, and how far its store has applied the log. Both have their default values
+    /// if no entry was ever applied.
+    fn read_meta_and_position(&self) -> Result<(Meta, AppliedPosition), MigrationError> {
+        let meta = self.old_state.meta(self.old_group)?;
+        let position: old::Position = match &meta {
+            Some(meta) => old::read("position", &meta.position)?,
+            None => old::Position::default(),
+        };
+        Ok((meta.unwrap_or_default(), convert::position(&position)))
+    }
+
+    /// Fails if entries are missing between the old log and the `position` up to which the store has applied it.
+    fn require_log_to_reach_state(&self, span: LogSpan, position: &AppliedPosition) -> Result<(), MigrationError> {
+        let applied = position.applied;
+        let starts_too_late = applied.index < span.purged.index;
+        let ends_too_early = span.last.index < applied.index;
+
+        // A log may end too early if another node can send the rest.
+        let is_only_voter = position.members.is_only_voter(self.identity.node);
+        if starts_too_late || (ends_too_early && is_only_voter) {
+            return Err(MigrationError::Damaged(format!(
+                "group {}: the state is at entry {}, but the log covers the entries after {} up to {}",
+                self.old_group, applied.index, span.purged.index, span.last.index
+            )));
+        }
+        Ok(())
+    }
+
+    /// Makes the new log start after the entry `applied`, by marking all entries up to it as purged. The migrated rows
+    /// already contain their effects.
+    fn start_new_log_after(&self, writer: &mut Writer, applied: LogId) -> Result<(), MigrationError> {
+        let has_applied_entries = applied.index > 0;
+        if !has_applied_entries {
+            return Ok(());
+        }
+
+        let mark = records::encode(&applied);
+        self.write_to_log(writer, |done| {
+            self.log.purge(self.new_group.0, applied.index, mark, done);
+        })
+    }
+
+    /// Whether the old log has valid entries after the entry `applied`.
+    ///
+    /// After a snapshot is installed, the log may still hold entries that another leader has replaced. So later entries
+    /// are valid only if the log starts right after `applied`, or contains that very entry.
+    fn log_continues_after(&self, span: LogSpan, applied: LogId) -> Result<bool, MigrationError> {
+        if span.last.index <= applied.index {
+            return Ok(false);
+        }
+        if applied == span.purged {
+            return Ok(true);
+        }
+
+        let logged = self.id_at_old_index(to_old_index(applied.index))?;
+        Ok(logged == applied)
     }
 
     /// Whether the new group is the directory, which copies the Raft history of another group, but none of its tasks.
@@ -205,8 +270,8 @@ impl GroupMigration<'_> {
 
     /// Carries over this node's Raft votes in the group, so that it can never vote twice in a term.
     ///
-    /// A replica keeps its `vote` in its log. When a replica is deleted, its vote and the id of its `last_entry` go
-    /// into a tombstone. `earlier_tombstone` is the one that the old release has stored, if any.
+    /// A replica keeps its `vote` in its log. A deleted replica leaves a tombstone with its vote and the id of its
+    /// `last_entry`. `earlier_tombstone` comes from the last deletion of this group's replica on this node, if any.
     async fn migrate_votes(
         &self,
         writer: &mut Writer,
@@ -216,11 +281,11 @@ impl GroupMigration<'_> {
         last_entry: LogId,
     ) -> Result<(), MigrationError> {
         if condition != ReplicaCondition::Complete {
-            // The migration drops an incomplete replica's rows and entries, which counts as a deletion.
+            // An incomplete replica is not migrated. That amounts to deleting it, so it needs a tombstone.
             self.store_tombstone(&earlier_tombstone.unwrap_or_default(), vote, last_entry)
                 .await?;
         } else if let Some(earlier_tombstone) = earlier_tombstone {
-            // The replica stays, so the tombstone of its predecessor is copied with nothing added.
+            // The current replica is kept, so copy the tombstone without adding its vote or last entry.
             self.store_tombstone(&earlier_tombstone, None, LogId::default()).await?;
         }
 
@@ -278,11 +343,10 @@ impl GroupMigration<'_> {
         }
     }
 
-    /// Converts the group's tasks, and writes them to the new store in batches, in the same way as a backup is
-    /// restored.
+    /// Converts the group's tasks, and writes them to the new store in batches, with the code that restores backups.
     ///
-    /// Two checksums guard this. The old rows are verified against `old_meta.digest`, and the new rows are added to
-    /// `fingerprint`, against which the finished store is verified later.
+    /// Verifies the old rows against the checksum `old_meta.digest`. Adds the new rows to the checksum `fingerprint`,
+    /// against which the finished store is verified later.
     fn write_rows(
         &self,
         old_meta: &Meta,
@@ -316,8 +380,8 @@ impl GroupMigration<'_> {
                 })?;
         }
 
-        // The last batch also stores the log position, so it is needed even if it is empty. Only a replica that has
-        // never applied an entry has neither tasks nor a position.
+        // Write the last batch even if it is empty, because `restore` also stores `meta` with the log position. A
+        // replica that has never applied an entry has nothing to store.
         let has_applied_entries = position.applied.index > 0;
         if has_applied_entries {
             store.restore(&mut meta, batch)?;
@@ -325,21 +389,22 @@ impl GroupMigration<'_> {
         Ok(())
     }
 
-    /// Translates the log entries with the format 1 `indexes`, and appends them to the new log.
+    /// Translates the unapplied log entries, and appends them to the new log in batches. Then saves the commit index.
+    ///
+    /// `old_indexes` are the entries' indexes in format 1. `committed` is the last entry that is known to be committed.
     fn write_entries(
         &self,
         writer: &mut Writer,
-        indexes: Range<u64>,
+        old_indexes: Range<u64>,
         committed: Option<old::LogId>,
         mut replay: ReplayState<'_>,
     ) -> Result<(), MigrationError> {
         let Range {
             start: mut next_old_index,
             end,
-        } = indexes;
+        } = old_indexes;
         // The entries before the range are applied, and so committed.
         let mut commit_index = to_new_index(next_old_index) - 1;
-        let mut voter_change_index = None;
 
         while next_old_index < end {
             let first_new_index = to_new_index(next_old_index);
@@ -353,26 +418,10 @@ impl GroupMigration<'_> {
                     return Err(self.missing(next_old_index));
                 }
                 next_old_index += 1;
-                let new_index = to_new_index(id.index);
 
-                let ops;
-                let content = match payload {
-                    Payload::Blank => Content::Blank,
-                    Payload::Operations(old_ops) => {
-                        ops = self.translate(old_ops, &mut replay)?;
-                        Content::Operations(&ops)
-                    }
-                    Payload::Members(members) => {
-                        // Two sets of voters mean that a change of voters is under way.
-                        voter_change_index = (members.voters.len() > 1).then_some(new_index);
-                        Content::Members(convert::members(&members))
-                    }
-                };
-
-                let term = convert::log_id(id).term;
-                entries.push(records::encode(&EntryRecord { term, content }));
+                entries.push(self.translate_entry(id, &payload, &mut replay)?);
                 if Some(id) == committed {
-                    commit_index = new_index;
+                    commit_index = to_new_index(id.index);
                 }
             }
 
@@ -387,7 +436,7 @@ impl GroupMigration<'_> {
         // Refuse to migrate a log with an uncommitted membership change. In format 1 such a change takes effect once it
         // is in the log, but in the current format only once it is committed. After a migration, this replica could
         // therefore elect a leader among the old voters, while the new voters may have continued without them.
-        if voter_change_index.is_some_and(|index| index > commit_index) {
+        if replay.voter_change_index.is_some_and(|index| index > commit_index) {
             return Err(MigrationError::ChangingVoters(self.old_group));
         }
         self.log
@@ -395,8 +444,35 @@ impl GroupMigration<'_> {
         Ok(())
     }
 
-    /// Applies one entry's format 1 operations in memory, and returns encoded operations that store the resulting rows.
-    fn translate(&self, bytes: &[u8], replay: &mut ReplayState<'_>) -> Result<Vec<u8>, MigrationError> {
+    /// Converts one log entry to the current format, and encodes it. Updates `replay` with the entry's effects.
+    fn translate_entry(
+        &self,
+        id: old::LogId,
+        payload: &Payload<'_>,
+        replay: &mut ReplayState<'_>,
+    ) -> Result<Bytes, MigrationError> {
+        let ops;
+        let content = match payload {
+            Payload::Blank => Content::Blank,
+            Payload::Operations(old_ops) => {
+                ops = self.translate_operations(old_ops, replay)?;
+                Content::Operations(&ops)
+            }
+            Payload::Members(members) => {
+                // While the voters change, the membership lists both the old set and the new set.
+                let is_changing_voters = members.voters.len() > 1;
+                replay.voter_change_index = is_changing_voters.then_some(to_new_index(id.index));
+                Content::Members(convert::members(members))
+            }
+        };
+
+        let term = convert::log_id(id).term;
+        Ok(records::encode(&EntryRecord { term, content }))
+    }
+
+    /// Converts the encoded format 1 operations of one log entry to the current format. Updates `replay` with their
+    /// effects.
+    fn translate_operations(&self, bytes: &[u8], replay: &mut ReplayState<'_>) -> Result<Vec<u8>, MigrationError> {
         let mut ops = Vec::new();
         for op in old::read::<Vec<old::Op<'_>>>("operations", bytes)? {
             if let old::Op::Lead(node) = op {
@@ -408,28 +484,40 @@ impl GroupMigration<'_> {
             if self.is_directory_group() {
                 continue;
             }
-            // Skip an operation that concerns no task, or that an earlier leader has proposed for one of its runs.
-            let Some(key) = machine::task_of(&op, replay.leader_generation) else {
-                continue;
-            };
-            let rows = match replay.tasks.entry(key) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(unknown) => unknown.insert(self.old_state.task(key)?),
-            };
-
-            let before = rows.as_ref().map(convert::rows);
-            let has_new_definition = machine::apply(&op, rows)?;
-            let after = rows.as_ref().map(convert::rows);
-            replay.fingerprint.replace(key, before.as_ref(), after.as_ref());
-
-            // The definition is logged only if it has changed. Without a state, the task does not exist any more.
-            let (task, state) = match after {
-                Some(rows) if has_new_definition => (rows.task, Some(rows.state)),
-                Some(rows) => (None, Some(rows.state)),
-                None => (None, None),
-            };
-            ops.push(EncodedOps::one(&Op::Migrated { key, task, state }));
+            // Skip an operation that concerns no task, or that is outdated because the leader has changed.
+            if let Some(key) = machine::task_of(&op, replay.leader_generation) {
+                let migrated = self.replay_on_task(key, &op, replay)?;
+                ops.push(migrated);
+            }
         }
         Ok(op::join(ops.iter()))
+    }
+
+    /// Applies a format 1 operation to the task `key` in `replay`. Returns an operation in the current format that
+    /// stores the task's resulting rows.
+    fn replay_on_task(
+        &self,
+        key: TaskKey,
+        op: &old::Op<'_>,
+        replay: &mut ReplayState<'_>,
+    ) -> Result<EncodedOps, MigrationError> {
+        // Load the task from the old store on first use. `None` means that the task does not exist.
+        let old_rows = match replay.tasks.entry(key) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => unknown.insert(self.old_state.task(key)?),
+        };
+
+        let before = old_rows.as_ref().map(convert::rows);
+        let has_new_definition = machine::apply(op, old_rows)?;
+        let after = old_rows.as_ref().map(convert::rows);
+        replay.fingerprint.replace(key, before.as_ref(), after.as_ref());
+
+        // The definition is logged only if it has changed. An operation without a state removes the task.
+        let (task, state) = match after {
+            Some(rows) if has_new_definition => (rows.task, Some(rows.state)),
+            Some(rows) => (None, Some(rows.state)),
+            None => (None, None),
+        };
+        Ok(EncodedOps::one(&Op::Migrated { key, task, state }))
     }
 }

@@ -35,11 +35,11 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
                 spec: Some(Spec::decode(spec)?),
                 state: State::new(due_ms),
             });
+            return Ok(true);
         }
-        return Ok(task.is_some());
+        return Ok(false);
     };
 
-    // An operation whose guard fails is outdated, and changes nothing.
     let is_current = |run: &RunRef| state.life == Life::Pending && state.revision == run.revision;
     match *op {
         Op::Update {
@@ -70,21 +70,24 @@ pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, Record
             of: ref run,
             at_ms,
             next_due_ms,
-        } if is_current(run) && state.claim.is_none() => {
-            // A claim announces the only attempt of an at-most-once run, with the generation (term of office) of the
-            // leader that makes it. A run that is no longer pending has no number, and gets no claim.
-            let attempt = 1;
-            let run_number = remove_pending_run(state, run, attempt, at_ms, next_due_ms);
-            state.claim = run_number.map(|run_number| Claim {
-                due_ms: run.due_ms,
-                run_number,
-                generation: run.generation,
-                at_ms,
-            });
-        }
+        } if is_current(run) && state.claim.is_none() => record_claim(state, run, at_ms, next_due_ms),
+        // The task already exists, or has changed since the operation was proposed.
         _ => {}
     }
     Ok(false)
+}
+
+/// Records that the leader is about to make the only attempt of an at-most-once run. Records no claim if the run is no
+/// longer pending.
+fn record_claim(state: &mut State, run: &RunRef, at_ms: u64, next_due_ms: Option<u64>) {
+    let attempt = 1;
+    let run_number = take_pending_run(state, run, attempt, at_ms, next_due_ms);
+    state.claim = run_number.map(|run_number| Claim {
+        due_ms: run.due_ms,
+        run_number,
+        generation: run.generation,
+        at_ms,
+    });
 }
 
 /// Records the result of an attempt: schedules a retry or ends the run, and finishes a task that has nothing left to do.
@@ -92,14 +95,65 @@ fn record_attempt(state: &mut State, run: &RunRef, report: &AttemptReport) {
     // Only a run that must be delivered at most once is claimed before its attempt.
     let is_at_most_once = state.claim.is_some_and(|claim| claim.due_ms == run.due_ms);
 
-    // Removing the task's next run also advances its schedule to `next_due_ms`. A retry is added back below.
-    let Some(run_number) = remove_pending_run(state, run, report.attempt, report.at_ms, report.next_due_ms) else {
+    // Take the run out of the task's state. It is put back below if it needs a retry.
+    let Some(run_number) = take_pending_run(state, run, report.attempt, report.at_ms, report.next_due_ms) else {
         // The report is a duplicate, and is only counted.
         state.duplicate_reports += 1;
         return;
     };
 
-    let outcome = |due_ms, attempts, verdict| Outcome {
+    if let AttemptResult::Retry { at_ms: retry_ms } = report.result
+        && !is_at_most_once
+    {
+        let retry = RetryingRun {
+            due_ms: run.due_ms,
+            run_number,
+            attempts: report.attempt,
+            retry_ms,
+        };
+        schedule_retry(state, retry, report);
+    } else {
+        let verdict = final_verdict(report.result);
+        record_run_end(state, run.due_ms, report.attempt, verdict, report);
+    }
+
+    // `Stop` ends the whole task, and not only this run.
+    if report.result == AttemptResult::Stop {
+        cancel_all(state, report.at_ms);
+    }
+
+    let has_nothing_left = state.next_due_ms.is_none() && state.retrying.is_empty() && state.claim.is_none();
+    if has_nothing_left {
+        state.life = Life::Finished;
+        state.expire_ms = Some(report.expire_ms);
+    }
+}
+
+/// Adds a run to the task's retrying runs, which are sorted by due time. If there are too many, the oldest one fails
+/// with the time and HTTP status of `report`.
+fn schedule_retry(state: &mut State, retry: RetryingRun, report: &AttemptReport) {
+    let index = state.retrying.partition_point(|other| other.due_ms < retry.due_ms);
+    state.retrying.insert(index, retry);
+
+    if state.retrying.len() > RETRYING_RUNS_MAX {
+        let oldest = state.retrying.remove(0);
+        record_run_end(state, oldest.due_ms, oldest.attempts, Verdict::Failed, report);
+    }
+}
+
+/// Returns the verdict for a run whose last attempt had this `result`.
+fn final_verdict(result: AttemptResult) -> Verdict {
+    match result {
+        AttemptResult::Delivered => Verdict::Delivered,
+        // The callback may or may not have arrived, and is not sent again.
+        AttemptResult::Unknown => Verdict::SkippedUnknown,
+        AttemptResult::Retry { .. } | AttemptResult::Failed | AttemptResult::Stop => Verdict::Failed,
+    }
+}
+
+/// Records the outcome of the run that was due at `due_ms`, with the time and HTTP status of `report`.
+fn record_run_end(state: &mut State, due_ms: u64, attempts: u16, verdict: Verdict, report: &AttemptReport) {
+    let outcome = Outcome {
         due_ms,
         count: 1,
         attempts,
@@ -107,44 +161,15 @@ fn record_attempt(state: &mut State, run: &RunRef, report: &AttemptReport) {
         status: report.status,
         at_ms: report.at_ms,
     };
-    match report.result {
-        AttemptResult::Retry { at_ms } if !is_at_most_once => {
-            let retrying = RetryingRun {
-                due_ms: run.due_ms,
-                run_number,
-                attempts: report.attempt,
-                retry_ms: at_ms,
-            };
-            let index = state.retrying.partition_point(|retry| retry.due_ms < run.due_ms);
-            state.retrying.insert(index, retrying);
-            if state.retrying.len() > RETRYING_RUNS_MAX {
-                let oldest = state.retrying.remove(0);
-                record_outcome(state, outcome(oldest.due_ms, oldest.attempts, Verdict::Failed));
-            }
-        }
-        result => {
-            let verdict = match result {
-                AttemptResult::Delivered => Verdict::Delivered,
-                // The callback may or may not have arrived, and is not sent again.
-                AttemptResult::Unknown => Verdict::SkippedUnknown,
-                AttemptResult::Retry { .. } | AttemptResult::Failed | AttemptResult::Stop => Verdict::Failed,
-            };
-            record_outcome(state, outcome(run.due_ms, report.attempt, verdict));
-        }
-    }
-
-    if report.result == AttemptResult::Stop {
-        cancel_all(state, report.at_ms);
-    }
-    if state.next_due_ms.is_none() && state.retrying.is_empty() && state.claim.is_none() {
-        state.life = Life::Finished;
-        state.expire_ms = Some(report.expire_ms);
-    }
+    record_outcome(state, outcome);
 }
 
-/// Removes a run from the task's claimed, retrying or next-due runs, and returns its run number. Returns `None` if this
-/// attempt or a later one was already reported.
-fn remove_pending_run(
+/// Removes a run from the task's state, and returns its run number. Returns `None` if this attempt or a later one was
+/// already reported.
+///
+/// The run is either claimed, or retrying, or the next one in the schedule. In the last case, the schedule advances to
+/// `next_due_ms`.
+fn take_pending_run(
     state: &mut State,
     run: &RunRef,
     attempt: u16,
@@ -162,11 +187,18 @@ fn remove_pending_run(
         return Some(state.retrying.remove(index).run_number);
     }
 
-    // Otherwise this must be a first attempt. After an outage, a run skips the missed due times from `oldest_due_ms` up
-    // to its own `due_ms`. If it skips none, the two are equal.
-    if state.next_due_ms != Some(run.oldest_due_ms) {
+    // `oldest_due_ms` was the task's next due time when the run started.
+    let is_next_in_schedule = state.next_due_ms == Some(run.oldest_due_ms);
+    if !is_next_in_schedule {
         return None;
     }
+    Some(advance_schedule(state, run, at_ms, next_due_ms))
+}
+
+/// Advances the task's schedule past `run` to `next_due_ms`, and returns the run's number.
+///
+/// After an outage, a run skips the due times that were missed before it. They are recorded as one outcome.
+fn advance_schedule(state: &mut State, run: &RunRef, at_ms: u64, next_due_ms: Option<u64>) -> u64 {
     if run.skipped > 0 {
         let skipped = Outcome {
             due_ms: run.oldest_due_ms,
@@ -182,7 +214,7 @@ fn remove_pending_run(
     // A run's number is the count of due times so far, including the skipped ones.
     state.due_times_passed += run.skipped + 1;
     state.next_due_ms = next_due_ms;
-    Some(state.due_times_passed)
+    state.due_times_passed
 }
 
 fn record_outcome(state: &mut State, outcome: Outcome) {
@@ -195,23 +227,24 @@ fn record_outcome(state: &mut State, outcome: Outcome) {
 
 /// Records the task's retrying runs, its claimed run and its next due time as cancelled.
 fn cancel_all(state: &mut State, at_ms: u64) {
-    // Each run becomes a pair of its due time and its number of attempts.
-    let retrying = std::mem::take(&mut state.retrying)
-        .into_iter()
-        .map(|run| (run.due_ms, run.attempts));
-    let claimed = state.claim.take().map(|claimed| (claimed.due_ms, 1));
-    let next = state.next_due_ms.take().map(|due_ms| (due_ms, 0));
-    state.due_times_passed += u64::from(next.is_some());
+    let cancelled = |due_ms, attempts| Outcome {
+        due_ms,
+        count: 1,
+        attempts,
+        verdict: Verdict::Cancelled,
+        status: 0,
+        at_ms,
+    };
 
-    for (due_ms, attempts) in retrying.chain(claimed).chain(next) {
-        let cancelled = Outcome {
-            due_ms,
-            count: 1,
-            attempts,
-            verdict: Verdict::Cancelled,
-            status: 0,
-            at_ms,
-        };
-        record_outcome(state, cancelled);
+    for run in std::mem::take(&mut state.retrying) {
+        record_outcome(state, cancelled(run.due_ms, run.attempts));
+    }
+    if let Some(claim) = state.claim.take() {
+        // A claim counts as one attempt, because the callback may have been sent.
+        record_outcome(state, cancelled(claim.due_ms, 1));
+    }
+    if let Some(due_ms) = state.next_due_ms.take() {
+        state.due_times_passed += 1;
+        record_outcome(state, cancelled(due_ms, 0));
     }
 }

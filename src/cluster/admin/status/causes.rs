@@ -24,16 +24,16 @@ pub(super) fn of_links(status: &ClusterStatus, bottlenecks: &Bottlenecks) -> Vec
     let cut = status
         .nodes
         .iter()
-        .filter_map(|node| of_cut_links(status, node, bottlenecks));
+        .filter_map(|node| cut_links_problem(status, node, bottlenecks));
     let half_silent = status
         .nodes
         .iter()
-        .filter_map(|node| of_half_silent_node(status, node, bottlenecks));
+        .filter_map(|node| half_silent_problem(status, node, bottlenecks));
     cut.chain(half_silent).collect()
 }
 
-/// Reports the live peers to which a live node cannot connect.
-fn of_cut_links(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlenecks) -> Option<ClusterProblem> {
+/// Returns a problem if `node` is alive, but cannot connect to some of its live peers.
+fn cut_links_problem(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlenecks) -> Option<ClusterProblem> {
     let peers: Vec<NodeAddress> = status
         .nodes
         .iter()
@@ -45,11 +45,11 @@ fn of_cut_links(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlen
     }
 
     // A node that is short of CPU time looks like a broken link, so name it as the likely cause.
-    let ends = node.unreachable.iter().chain([&node.id]);
+    let link_ends = node.unreachable.iter().chain([&node.id]);
     Some(ClusterProblem::LinksCut {
         node: node.id.clone(),
         peers,
-        starved: first_node_short_of_cpu(ends, bottlenecks).cloned(),
+        starved: first_node_short_of_cpu(link_ends, bottlenecks).cloned(),
     })
 }
 
@@ -57,10 +57,10 @@ fn id_and_address(node: &NodeStatus) -> NodeAddress {
     NodeAddress::new(node.id.clone(), Some(node.peer.clone()))
 }
 
-/// Reports a node that is heard over only one of TCP and UDP.
+/// Returns a problem if `node` is heard over only one of TCP and UDP.
 ///
-/// `responds` says that the node has answered a call (TCP), and `alive` that its gossip (UDP) arrives.
-fn of_half_silent_node(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlenecks) -> Option<ClusterProblem> {
+/// `node.responds` means that it has responded to a call (TCP). `node.alive` means that its gossip (UDP) arrives.
+fn half_silent_problem(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &Bottlenecks) -> Option<ClusterProblem> {
     let is_short_of_cpu = first_node_short_of_cpu([&node.id], bottlenecks).is_some();
     if node.responds && !node.alive {
         return Some(ClusterProblem::GossipMissing {
@@ -70,7 +70,8 @@ fn of_half_silent_node(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &
         });
     }
 
-    // The opposite case, gossip without responses, is reported only for a leader, unless a broken link explains it.
+    // A node that gossips but does not respond is reported only if it leads a group. Skip it if a broken link to it is
+    // already reported, because that has the same cause.
     let is_reported_as_cut = status
         .nodes
         .iter()
@@ -98,19 +99,22 @@ pub(super) fn of_unfit_nodes(status: &ClusterStatus, bottlenecks: &Bottlenecks) 
     for node in status.nodes.iter().filter(|node| node.alive) {
         let health = Health::of_label(&node.health);
         let bottleneck = bottlenecks.get(&node.id).copied();
-        problems.extend(of_unfit_node(&node.id, health, bottleneck));
+        problems.extend(health_problem(&node.id, health, bottleneck));
     }
     problems
 }
 
-/// Returns the problem that explains a node's bad `health`, naming its `bottleneck` as the cause if that fits. Returns
-/// `None` for the states that are not reported here.
-fn of_unfit_node(node: &str, health: Health, bottleneck: Option<Bottleneck>) -> Option<ClusterProblem> {
+/// Returns the problem that explains why a node with this `health` gives up its leaderships. Returns `None` if it keeps
+/// them, or if the reason is a nearly full disk.
+///
+/// A lack of CPU time can look like a slow store or a faulty network, so `bottleneck` decides which cause is named.
+fn health_problem(node: &str, health: Health, bottleneck: Option<Bottleneck>) -> Option<ClusterProblem> {
     let node = node.to_owned();
     let starved = bottleneck == Some(Bottleneck::Cpu);
 
     let cause = match health {
         Health::Stalled => return Some(ClusterProblem::StoreStalled { node, starved }),
+        // No slow disk or lack of CPU time is known, so report only the backlog.
         Health::StoreBehind if bottleneck.is_none() => return Some(ClusterProblem::StoreBehind { node }),
         Health::StoreBehind | Health::LosingLeases if starved => StandDownCause::Cpu,
         Health::StoreBehind => StandDownCause::Disk,
@@ -135,7 +139,7 @@ mod tests {
             (Health::LosingLeases, None, "network"),
             (Health::LosingLeases, Some(Bottleneck::Cpu), "CPU"),
         ] {
-            let message = of_unfit_node("a", health, bottleneck)
+            let message = health_problem("a", health, bottleneck)
                 .expect("the node is unfit")
                 .to_string();
             for word in ["disk", "CPU", "network"] {
