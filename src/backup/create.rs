@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use bytes::Bytes;
 use http::StatusCode;
 
 use crate::error::FailureKind;
 use crate::location::Location;
 use crate::manifest::{FORMAT, Manifest};
-use crate::output::{notify, start_progress};
-use xcron_client::Client;
+use crate::output::{ProgressMeter, notify, start_progress};
+use xcron_client::{Client, Request, Response};
 
 use xcron_core::backup::{BackupCheck, BackupPart, FINGERPRINT_NAME, fingerprints};
 use xcron_runtime::clock::{Clock, SystemClock};
@@ -33,25 +34,8 @@ pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<
     let progress = start_progress(u64::from(groups.get()) + 1);
 
     for group in groups.with_directory() {
-        for attempt in 1..=TRIES_MAX {
-            // The validator also counts the tasks. Each attempt gets a copy, so that a failed one is not counted.
-            match save_group(client, location, group, validator.clone()).await {
-                Ok((updated_validator, part_names)) => {
-                    validator = updated_validator;
-                    parts.extend(part_names);
-                    break;
-                }
-                // `Usage` means that the node has lost our position in the snapshot, so the group starts over.
-                Err(error)
-                    if attempt < TRIES_MAX
-                        && matches!(FailureKind::of(&error), FailureKind::Unavailable | FailureKind::Usage) =>
-                {
-                    progress.notify(&format!("retrying group {}: {error}", group.0));
-                    tokio::time::sleep(PAUSE).await;
-                }
-                Err(error) => return Err(error.context(format!("backup failed: group {}", group.0))),
-            }
-        }
+        let part_names = save_group_with_retries(client, location, group, &mut validator, &*progress).await?;
+        parts.extend(part_names);
         progress.advance();
     }
 
@@ -64,12 +48,12 @@ pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<
         ..Manifest::default()
     };
 
-    // Copy the validator's task counts and digests into the manifest.
+    // The validator has counted and hashed the tasks of all parts. Store its totals in the manifest.
     manifest.count(&validator)?;
     manifest.details.key = location.key.as_ref().map(|key| key.id.clone());
 
-    // Record which cluster secret was in use, without revealing it: fingerprint the signing secrets that the cluster
-    // derives from it for a fixed name. Nodes of release 0.1.0 cannot provide them.
+    // Fingerprints identify the cluster's secret without revealing it. They are optional, because nodes of release
+    // 0.1.0 do not support this request.
     if let Ok(signing) = client.get_secret(FINGERPRINT_NAME).await {
         manifest.details.secrets = fingerprints(&signing.secrets);
     }
@@ -90,6 +74,38 @@ pub async fn record(client: &Client) {
     ));
 }
 
+/// Saves one Raft group's snapshot, and starts it over after a temporary failure. Returns the names of the stored
+/// files. Only the parts of the successful attempt are added to `validator`.
+async fn save_group_with_retries(
+    client: &Client,
+    location: &Location,
+    group: GroupId,
+    validator: &mut BackupCheck,
+    progress: &dyn ProgressMeter,
+) -> anyhow::Result<Vec<String>> {
+    let mut attempt = 1;
+    loop {
+        match save_group(client, location, group, validator.clone()).await {
+            Ok((updated_validator, part_names)) => {
+                *validator = updated_validator;
+                return Ok(part_names);
+            }
+            Err(error) if attempt < TRIES_MAX && is_temporary(&error) => {
+                progress.notify(&format!("retrying group {}: {error}", group.0));
+                tokio::time::sleep(PAUSE).await;
+                attempt += 1;
+            }
+            Err(error) => return Err(error.context(format!("backup failed: group {}", group.0))),
+        }
+    }
+}
+
+/// Whether downloading a snapshot again from its start may succeed after `error`.
+fn is_temporary(error: &anyhow::Error) -> bool {
+    // A node that has lost our position in the snapshot rejects the next request as invalid, which is `Usage`.
+    matches!(FailureKind::of(error), FailureKind::Unavailable | FailureKind::Usage)
+}
+
 /// Downloads one Raft group's snapshot part by part, and stores each part in `location`. `validator` checks and counts
 /// the parts. Returns the updated `validator`, and the names of the stored files.
 async fn save_group(
@@ -100,21 +116,26 @@ async fn save_group(
 ) -> anyhow::Result<(BackupCheck, Vec<String>)> {
     let mut next_request = Some(client.backup_group(group.0));
     let mut part_names = Vec::new();
-    let is_throttled = |error: &xcron_client::Error| error.status() == Some(StatusCode::TOO_MANY_REQUESTS);
 
     while let Some(request) = next_request {
-        let mut response = request.clone().send().await;
-        for _ in 0..TRIES_MAX {
-            if response.as_ref().is_err_and(is_throttled) {
-                tokio::time::sleep(PAUSE).await;
-                response = request.clone().send().await;
-            }
-        }
-
-        let part = response?;
+        let part = send_retrying_if_throttled(&request).await?;
         validator.add(&BackupPart::decode(&part.value)?)?;
         part_names.push(location.add(&part.value).await?);
         next_request = part.next;
     }
     Ok((validator, part_names))
+}
+
+/// Sends `request`, and repeats it up to `TRIES_MAX` times while the node responds with 429 Too Many Requests.
+async fn send_retrying_if_throttled(request: &Request<Bytes>) -> xcron_client::Result<Response<Bytes>> {
+    let mut retries = 0;
+    loop {
+        match request.clone().send().await {
+            Err(error) if error.status() == Some(StatusCode::TOO_MANY_REQUESTS) && retries < TRIES_MAX => {
+                retries += 1;
+                tokio::time::sleep(PAUSE).await;
+            }
+            result => return result,
+        }
+    }
 }

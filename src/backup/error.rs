@@ -1,6 +1,6 @@
 //! The errors of backups, and their kinds, which decide whether work is retried.
 
-use xcron_client::Error;
+use xcron_client::Error as ClientError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -21,19 +21,21 @@ pub enum FailureKind {
 }
 
 impl FailureKind {
-    /// Classifies a [`BackupError`], or the error of a request to the cluster.
+    /// Classifies a [`BackupError`], or the error of a request to the cluster. Any other error is [`Self::Failed`].
     pub fn of(error: &anyhow::Error) -> Self {
         if let Some(error) = error.downcast_ref::<BackupError>() {
             return error.kind;
         }
 
-        let status = match error.downcast_ref::<Error>() {
-            None => return Self::Failed,
-            Some(Error::Invalid(_)) => return Self::Usage,
-            Some(error) => error.status(),
+        let Some(client_error) = error.downcast_ref::<ClientError>() else {
+            return Self::Failed;
         };
+        if matches!(client_error, ClientError::Invalid(_)) {
+            return Self::Usage;
+        }
 
-        match status.map(|status| status.as_u16()) {
+        // An error has no HTTP status if, for example, the node is unreachable or the request timed out.
+        match client_error.status().map(|status| status.as_u16()) {
             Some(400 | 413 | 415 | 422) => Self::Usage,
             Some(401 | 403) => Self::Unauthorised,
             Some(404 | 410) => Self::NotFound,

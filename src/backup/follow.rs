@@ -11,6 +11,7 @@
 //! point in time stays restorable. See doc/design/backups.md#continuous-backups.
 
 mod open_series;
+mod progress;
 
 use std::num::NonZeroUsize;
 use std::rc::Rc;
@@ -23,6 +24,7 @@ use tokio::time::timeout;
 
 use crate::error::{BackupError, FailureKind};
 use crate::follow::open_series::OpenSeries;
+use crate::follow::progress::{PendingSeries, Progress};
 use crate::history::{directory_in, lineage_of};
 use crate::key::{BackupKey, KeySource, PUBLIC_KEY_WARNING, pem_refusal};
 use crate::location::Location;
@@ -41,12 +43,12 @@ use xcron_types::id::GroupId;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
 
-const INTERVAL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const SNAPSHOT_INTERVAL_MS: u64 = 24 * 3_600_000;
 /// Delay before a failed base snapshot is tried again.
 const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_mins(1);
 /// How often `xcron backup follow` checks that no file of the backup that it is appending to has gone missing.
-const CHECK_INTERVAL: Duration = Duration::from_mins(1);
+const FILE_LISTING_INTERVAL: Duration = Duration::from_mins(1);
 
 type BackgroundTask = JoinHandle<anyhow::Result<()>>;
 
@@ -62,29 +64,14 @@ struct Follower {
     problems: Problems,
     progress: Progress,
     /// Wakes the polling loop early, so that a failed base snapshot is reported at once.
-    wake: Rc<Notify>,
+    snapshot_failure: Rc<Notify>,
 }
 
-#[derive(Default)]
-struct Progress {
-    /// The id of the cluster being backed up. Empty until `Follower::adopt_cluster` has checked that this cluster may
-    /// write to the backup location.
-    cluster: String,
-    /// How far the cluster's Raft logs have got, as `(epoch, position)`. The epoch counts how often the log positions
-    /// have gone backwards, as when disks are reset to a snapshot. The position is the sum of all Raft groups' log
-    /// positions. The pair orders backups without relying on clocks; see [`SeriesStart`].
-    epoch_and_position: (u64, u64),
-    /// The latest batch of log entries that was saved to the backup. The next request to the cluster asks for the
-    /// entries that follow it.
-    last_batch: Option<LogRead>,
-    saved_ms: Option<u64>,
-    restorable: Option<OpenSeries>,
-    /// The new series (a full snapshot and the log that follows it) whose snapshot is not finished yet, and the
-    /// background task that writes the snapshot.
-    awaiting_snapshot: Option<(OpenSeries, BackgroundTask)>,
-    pruning: Option<BackgroundTask>,
-    snapshot_failed_at: Option<Duration>,
-    files_checked_at: Option<Duration>,
+/// When to fetch the next batch of log entries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NextPoll {
+    Immediately,
+    AfterInterval,
 }
 
 async fn read_log(client: &Client, request: &BackupLogRequest) -> anyhow::Result<LogRead> {
@@ -130,39 +117,43 @@ pub async fn run(
         clock: SystemClock::default(),
         problems: Problems::default(),
         progress: Progress::default(),
-        wake: Rc::default(),
+        snapshot_failure: Rc::default(),
     };
 
     loop {
-        let next_poll = follower.clock.monotonic() + INTERVAL;
+        let next_poll_at = follower.clock.monotonic() + POLL_INTERVAL;
 
-        // Read the key file again, so that a key can be rotated without a restart. The initial keys stay until `step`
-        // has accepted the cluster, which includes checking those keys against the existing backups.
-        if follower.progress.has_accepted_cluster() {
-            let keys_or_error = if is_reloadable {
-                key_file.read()
-            } else {
-                // A pipe cannot be read twice. The update is still needed, because it also warns of a guessable key.
-                Ok(follower.keys.clone())
-            };
-            follower.update_keys_or_report(keys_or_error);
+        // The keys must not change while `adopt_cluster` has yet to check them against the existing backups.
+        if follower.progress.has_adopted_cluster() {
+            follower.refresh_keys(key_file, is_reloadable);
         }
 
-        match read_log(&follower.client, &follower.progress.request()).await {
-            Ok(batch) => {
-                let has_more = Box::pin(follower.step(batch)).await?;
-                if has_more {
-                    continue;
-                }
-            }
+        let next_poll = match read_log(&follower.client, &follower.progress.next_request()).await {
+            Ok(batch) if batch.cluster == follower.progress.cluster => Box::pin(follower.handle_batch(batch)).await?,
+            // This is the first batch after startup, or another cluster now responds at the same address.
+            Ok(batch) => Box::pin(follower.handle_new_cluster(&batch)).await?,
             Err(error) if is_fatal(&error) => return Err(error),
-            Err(error) => notify(&format!("warning: cannot read the cluster; retrying: {error:#}")),
-        }
+            Err(error) => {
+                notify(&format!("warning: cannot read the cluster; retrying: {error:#}"));
+                NextPoll::AfterInterval
+            }
+        };
 
-        // Sleep until the next poll. A failed snapshot ends the sleep early, so that it is reported at once.
-        let delay = next_poll.saturating_sub(follower.clock.monotonic());
-        let _ = timeout(delay, follower.wake.notified()).await;
+        if next_poll == NextPoll::AfterInterval {
+            // A failed snapshot ends the sleep early, so that it is reported at once.
+            let delay = next_poll_at.saturating_sub(follower.clock.monotonic());
+            let _ = timeout(delay, follower.snapshot_failure.notified()).await;
+        }
     }
+}
+
+/// Whether the cluster has more log entries than fitted into `batch`.
+fn has_more_entries(batch: &LogRead) -> bool {
+    // The batch has one slice for each Raft group. A slice has a digest only if it reaches the end of the group's log.
+    batch
+        .slices
+        .iter()
+        .any(|slice| slice.digest.is_none() && !slice.entries.is_empty())
 }
 
 fn is_fatal(error: &anyhow::Error) -> bool {
@@ -181,9 +172,16 @@ async fn result_of(task: BackgroundTask) -> anyhow::Result<()> {
 }
 
 impl Follower {
-    /// Switches to the keys just read from the key file. If the file is unusable, reports a problem and keeps the
-    /// previous keys, so that the backup continues.
-    fn update_keys_or_report(&mut self, keys: anyhow::Result<Vec<BackupKey>>) {
+    /// Reads the key file again, so that a key can be rotated without a restart. If the file is unusable, reports a
+    /// problem and keeps the previous keys. Also warns for as long as the key in use is one that anybody can guess.
+    fn refresh_keys(&mut self, key_file: KeySource<'_>, is_reloadable: bool) {
+        let keys = if is_reloadable {
+            key_file.read()
+        } else {
+            // A pipe cannot be read twice.
+            Ok(self.keys.clone())
+        };
+
         if let Err(error) = keys.and_then(|keys| self.replace_keys(keys)) {
             let problem = format!("the previous key stays in use: {error:#}");
             self.problems.set(Work::Key, problem);
@@ -207,83 +205,89 @@ impl Follower {
         Ok(())
     }
 
-    /// Saves a batch of log entries. If the batch is the first from its cluster, as at startup, checks instead that
-    /// this cluster may write to the backup location. Returns whether the next batch should be fetched without a delay.
-    async fn step(&mut self, batch: LogRead) -> anyhow::Result<bool> {
+    /// Saves a batch of log entries, and then reports the backup's current problems to the cluster.
+    async fn handle_batch(&mut self, batch: LogRead) -> anyhow::Result<NextPoll> {
         let cluster = batch.cluster.clone();
-        let mut has_more = false;
-
-        if cluster == self.progress.cluster {
-            // A group's slice has a digest only if it reaches the end of that group's log.
-            has_more = batch
-                .slices
-                .iter()
-                .any(|slice| slice.digest.is_none() && !slice.entries.is_empty());
-            self.save(batch).await?;
+        let next_poll = if has_more_entries(&batch) {
+            NextPoll::Immediately
         } else {
-            match self.adopt_cluster(&batch).await {
-                // `progress` now names this cluster. Discard the batch, and fetch the next at once: that request asks
-                // for the entries after the end of the resumed backup, if there is one.
-                Ok(()) => return Ok(true),
-                Err(error) if is_fatal(&error) => return Err(error),
-                Err(error) => {
-                    let problem = format!("cannot check who owns the location; retrying: {error:#}");
-                    self.problems.set(Work::Write, problem);
-                }
-            }
-        }
+            NextPoll::AfterInterval
+        };
 
+        self.save(batch).await?;
         self.problems.publish(&self.client, &cluster).await;
-        Ok(has_more)
+        Ok(next_poll)
     }
 
-    /// Checks that the cluster that sent `batch` may write to the backup location, and that the encryption key is
-    /// acceptable. If possible, resumes appending to that cluster's latest series (a full snapshot and the log that
-    /// follows it).
+    /// Tries to start backing up the cluster that sent `batch`. After a temporary failure, the next poll tries again.
+    ///
+    /// The batch itself is not saved, because it was requested before we knew where the cluster's existing backup ends.
+    async fn handle_new_cluster(&mut self, batch: &LogRead) -> anyhow::Result<NextPoll> {
+        match self.adopt_cluster(batch).await {
+            Ok(()) => Ok(NextPoll::Immediately),
+            Err(error) if is_fatal(&error) => Err(error),
+            Err(error) => {
+                let problem = format!("cannot check who owns the location; retrying: {error:#}");
+                self.problems.set(Work::Write, problem);
+                self.problems.publish(&self.client, &batch.cluster).await;
+                Ok(NextPoll::AfterInterval)
+            }
+        }
+    }
+
+    /// Makes the cluster that sent `batch` the one that is backed up, and continues its existing backup if possible.
+    /// Fails if the location belongs to an unrelated cluster, or if the encryption key is refused.
     async fn adopt_cluster(&mut self, batch: &LogRead) -> anyhow::Result<()> {
-        self.progress.end_series().await;
+        // Forget the previous cluster, if there was one.
+        self.progress.close_all_series().await;
         self.progress = Progress::default();
 
-        let histories = series::survey(&self.root, &self.keys).await?;
-        self.check_owner(batch, &histories).await?;
-        self.check_key(&histories)?;
+        let series_by_cluster = series::survey(&self.root, &self.keys).await?;
+        self.check_may_use_location(batch, &series_by_cluster).await?;
+        self.check_key(&series_by_cluster)?;
 
-        if let Some(history) = histories.get(&batch.cluster) {
-            // The history is sorted latest first. A directory that a person has renamed is left alone.
-            let resumable = history
+        if let Some(latest_first) = series_by_cluster.get(&batch.cluster) {
+            // Never append to a series whose directory a person has renamed.
+            let resumable = latest_first
                 .iter()
                 .find(|series| series.has_finished_snapshot() && series.has_generated_name());
             if let Some(series) = resumable {
-                self.resume(series).await?;
+                self.resume_if_possible(series).await?;
             }
 
-            // Remember the furthest log position that was ever saved, to notice if the cluster has gone backwards.
-            self.progress.epoch_and_position = history.iter().map(BackupSeries::reach).max().unwrap_or_default();
+            // Remember the furthest log position that was ever saved, to notice if the cluster's log was rolled back.
+            let furthest_saved = latest_first.iter().map(BackupSeries::reach).max();
+            self.progress.epoch_and_position = furthest_saved.unwrap_or_default();
         }
 
         self.progress.cluster.clone_from(&batch.cluster);
         Ok(())
     }
 
-    /// Accepts a location that is empty, or has backups of the cluster that sent `batch` or of one that it was restored from.
-    async fn check_owner(&self, batch: &LogRead, histories: &Histories) -> anyhow::Result<()> {
-        let Some(owner) = histories.keys().next() else {
+    /// Checks that the cluster that sent `batch` may write to the backup location. It may if the location is empty,
+    /// already has backups of this cluster, or has backups of a cluster that this one was restored from.
+    async fn check_may_use_location(&self, batch: &LogRead, series_by_cluster: &Histories) -> anyhow::Result<()> {
+        let Some(other_cluster) = series_by_cluster.keys().next() else {
             return Ok(());
         };
-        if histories.contains_key(&batch.cluster) {
+        if series_by_cluster.contains_key(&batch.cluster) {
             return Ok(());
         }
 
-        // The cluster's replicated settings (the directory) record which clusters it was restored from.
+        // Download the cluster's replicated settings, which record the clusters that it was restored from.
         let bytes = self.client.backup_group(GroupId::DIRECTORY.0).await?;
-        let directory = directory_in(&BackupPart::decode(&bytes)?)?;
-        let ancestors = lineage_of(&directory, &batch.cluster, batch.began_ms, histories).ancestors;
-        if ancestors.iter().any(|ancestor| histories.contains_key(ancestor)) {
+        let settings = directory_in(&BackupPart::decode(&bytes)?)?;
+        let ancestors = lineage_of(&settings, &batch.cluster, batch.began_ms, series_by_cluster).ancestors;
+        if ancestors
+            .iter()
+            .any(|ancestor| series_by_cluster.contains_key(ancestor))
+        {
             return Ok(());
         }
 
         let path = &self.root.text;
-        let text = format!("{path} has the backup of another cluster, {owner}, and this one was not restored from it");
+        let text =
+            format!("{path} has the backup of another cluster, {other_cluster}, and this one was not restored from it");
         let advice = "restore that backup, or choose another location";
         Err(BackupError::new(FailureKind::Conflict, text).next(advice).into())
     }
@@ -299,20 +303,20 @@ impl Follower {
         if is_in_use { Ok(()) } else { Err(pem_refusal()) }
     }
 
-    /// Continues an existing series (a full snapshot and the log that follows it) if that is safe. Otherwise does
-    /// nothing, so that a new snapshot is taken.
-    async fn resume(&mut self, series: &BackupSeries) -> anyhow::Result<()> {
+    /// Reopens an existing backup series, so that new log entries are appended to it. Leaves it closed if a new
+    /// snapshot was requested, if its encryption does not match, or if its first or last log file is unreadable.
+    async fn resume_if_possible(&mut self, series: &BackupSeries) -> anyhow::Result<()> {
         let location = &series.location;
 
-        // Append to the existing backup only if it is encrypted exactly when this process has a key. In particular, a
-        // process that was given a key must never write plain text.
-        let encryption_matches = location.key.is_none() == self.keys.is_empty();
-        if self.forces_new_snapshot || !encryption_matches {
+        // A process that was given a key must never write plain text, and one without a key cannot encrypt.
+        let is_series_encrypted = location.key.is_some();
+        let wants_encryption = !self.keys.is_empty();
+        if self.forces_new_snapshot || is_series_encrypted != wants_encryption {
             return Ok(());
         }
 
-        // Each log file holds one batch of entries, and they are numbered from 1. The first names the release that
-        // began the series, and a new file must link to the checksum of the last.
+        // Log files are numbered from 1, and each holds one batch. The first records the cluster's release when the
+        // series began. The last has the checksum that the next file must include.
         let log_file_count = series.length;
         let Some(LogObject { read: first_batch, .. }) = location.intact_log_object(1).await? else {
             return Ok(());
@@ -333,47 +337,30 @@ impl Follower {
         Ok(())
     }
 
-    /// Appends a batch of log entries to each open series (a full snapshot, or base, and the log that follows it).
-    /// Before that, closes broken series, and begins a new one if it is due.
+    /// Appends a batch of log entries to each open backup series (a snapshot and the log that follows it). Before that,
+    /// closes any series that is broken, and begins a new one if a snapshot is due.
     async fn save(&mut self, batch: LogRead) -> anyhow::Result<()> {
-        if let Some(last) = &self.progress.last_batch
-            && !batch.continues(last)
-        {
-            notify("warning: the cluster no longer has the next entries, so the backup has a gap");
-            self.progress.end_series().await;
+        self.close_series_on_gap(&batch).await;
+        self.check_stored_files().await?;
+        self.handle_finished_pruning().await;
+        self.handle_finished_snapshot().await;
+
+        let reaches_end_of_log = batch.is_whole();
+        if reaches_end_of_log {
+            self.progress.record_log_position(position_of(&batch));
+            self.begin_series_if_due(&batch).await;
         }
 
-        match self.end_damaged_series().await {
-            Ok(()) => self.problems.clear(Work::ReadBack),
-            // A second process writes to the same backup, so this one must stop. Other errors may be temporary.
-            Err(error) if FailureKind::of(&error) == FailureKind::Conflict => return Err(error),
-            Err(error) => {
-                let problem = format!("cannot read the backup back: {error:#}");
-                self.problems.set(Work::ReadBack, problem);
-            }
-        }
-        self.handle_finished_snapshot_and_pruning().await;
-
-        // A series can begin only with a batch that reaches the end of every group's log.
-        if batch.is_whole() {
-            self.progress.advance_to(position_of(&batch));
-            if self.needs_snapshot(&batch)
-                && let Err(error) = self.begin_series(&batch).await
-            {
-                let problem = format!("cannot begin a base; retrying: {error:#}");
-                self.problems.set(Work::Snapshot, problem);
-            }
-        }
-
-        // While a new snapshot is being written, both series get the batch: only the old one can be restored so far.
+        // Until a new series has its snapshot, only the old series can be restored, so both get the batch.
         if let Some(series) = &mut self.progress.restorable {
             series.append(&batch, &self.client, &mut self.problems).await?;
         }
-        if let Some((series, _)) = &mut self.progress.awaiting_snapshot {
-            series.append(&batch, &self.client, &mut self.problems).await?;
+        if let Some(pending) = &mut self.progress.awaiting_snapshot {
+            pending.series.append(&batch, &self.client, &mut self.problems).await?;
         }
 
-        if batch.is_whole() {
+        if reaches_end_of_log {
+            // No write that was acknowledged before this time is left to fetch.
             self.progress.saved_ms = Some(batch.began_ms);
         }
         let has_open_series = self.progress.restorable.is_some() || self.progress.awaiting_snapshot.is_some();
@@ -381,8 +368,47 @@ impl Follower {
         Ok(())
     }
 
-    /// Whether a new full snapshot should be started now: there is none, or it is a day old, or the release or
-    /// the encryption key has changed. After a failed snapshot, the next one waits for `SNAPSHOT_RETRY_DELAY`.
+    /// Closes all open backup series if log entries are missing between the last saved batch and `batch`.
+    async fn close_series_on_gap(&mut self, batch: &LogRead) {
+        if let Some(last) = &self.progress.last_batch
+            && !batch.continues(last)
+        {
+            notify("warning: the cluster no longer has the next entries, so the backup has a gap");
+            self.progress.close_all_series().await;
+        }
+    }
+
+    /// Checks the stored files of the open backup series, and closes any series that is damaged. Fails only if a second
+    /// process writes to the same backup. Other errors may be temporary, so they are only reported.
+    async fn check_stored_files(&mut self) -> anyhow::Result<()> {
+        let mut result = self.abandon_pending_series_if_damaged().await;
+        if result.is_ok() {
+            result = self.close_restorable_series_if_damaged().await;
+        }
+
+        match result {
+            Ok(()) => self.problems.clear(Work::ReadBack),
+            Err(error) if FailureKind::of(&error) == FailureKind::Conflict => return Err(error),
+            Err(error) => {
+                let problem = format!("cannot read the backup back: {error:#}");
+                self.problems.set(Work::ReadBack, problem);
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins a new backup series with `batch` if a snapshot is due. A failure is reported, and a later batch retries.
+    async fn begin_series_if_due(&mut self, batch: &LogRead) {
+        if self.needs_snapshot(batch)
+            && let Err(error) = self.begin_series(batch).await
+        {
+            let problem = format!("cannot begin a base; retrying: {error:#}");
+            self.problems.set(Work::Snapshot, problem);
+        }
+    }
+
+    /// Whether to start a new full snapshot now. One is needed if there is none, if the current one is a day old, if
+    /// the cluster was upgraded, or if the encryption key has changed.
     fn needs_snapshot(&self, batch: &LogRead) -> bool {
         // Take one snapshot at a time, and none while old ones are being pruned, which could delete the new one too.
         if self.progress.awaiting_snapshot.is_some() || self.progress.pruning.is_some() {
@@ -399,23 +425,24 @@ impl Follower {
             }
         }
 
-        self.is_due(self.progress.snapshot_failed_at, SNAPSHOT_RETRY_DELAY)
+        // A snapshot is needed. If the previous attempt failed, wait before trying again.
+        self.has_elapsed_since(self.progress.snapshot_failed_at, SNAPSHOT_RETRY_DELAY)
     }
 
-    /// Whether work that was `last` done at that time, or never, is due again.
-    fn is_due(&self, last: Option<Duration>, interval: Duration) -> bool {
+    /// Whether `interval` has passed since the monotonic time `last`. True if `last` is `None`.
+    fn has_elapsed_since(&self, last: Option<Duration>, interval: Duration) -> bool {
         last.is_none_or(|last| self.clock.monotonic() >= last + interval)
     }
 
-    /// Creates the directory of a new series: a log that starts with `first_batch`, and a full snapshot (the base),
-    /// which is written in the background.
+    /// Begins a new backup series: creates its directory, and starts writing its snapshot in the background. The caller
+    /// then appends `first_batch` to the series' empty log.
     async fn begin_series(&mut self, first_batch: &LogRead) -> anyhow::Result<()> {
-        let mut location = self
-            .root
-            .child(&(rotation::name_at(first_batch.began_ms) + CONTINUOUS))?;
+        let directory_name = rotation::name_at(first_batch.began_ms) + CONTINUOUS;
+        let mut location = self.root.child(&directory_name)?;
         location.key = self.keys.first().cloned();
 
-        // Series are ordered by Raft log position, within an epoch that rises whenever positions go backwards.
+        // Write `series.json`. Its log position lets a restore order the series without trusting clocks. The epoch
+        // counts how often the cluster's log was rolled back.
         let (epoch, position) = self.progress.epoch_and_position;
         let start = SeriesStart {
             cluster: first_batch.cluster.clone(),
@@ -427,8 +454,8 @@ impl Follower {
 
         // A failure wakes the polling loop, so that it is reported at once.
         let saving = save_snapshot(self.client.clone(), location.clone(), start.clone());
-        let wake = self.wake.clone();
-        let snapshot_task = spawn_local(async move { saving.await.inspect_err(|_| wake.notify_one()) });
+        let snapshot_failure = self.snapshot_failure.clone();
+        let snapshot_task = spawn_local(async move { saving.await.inspect_err(|_| snapshot_failure.notify_one()) });
 
         let series = OpenSeries {
             location,
@@ -438,36 +465,43 @@ impl Follower {
             // Each log file includes its predecessor's checksum, which is all zeros for the first.
             last_checksum: ChainLink::default(),
         };
-        self.progress.awaiting_snapshot = Some((series, snapshot_task));
+        self.progress.awaiting_snapshot = Some(PendingSeries { series, snapshot_task });
         Ok(())
     }
 
-    /// Handles finished background tasks. When a new full snapshot is complete, it replaces the previous one as the
-    /// backup that receives log entries, and the deletion of old backups starts.
-    async fn handle_finished_snapshot_and_pruning(&mut self) {
-        if let Some(pruning) = self.progress.pruning.take_if(|task| task.is_finished()) {
-            match result_of(pruning).await {
-                Ok(()) => self.problems.clear(Work::Prune),
-                Err(error) => {
-                    let problem = format!("old backups could not be removed: {error:#}");
-                    self.problems.set(Work::Prune, problem);
-                }
+    /// Reports the result of the background task that deletes old backups, if it has finished.
+    async fn handle_finished_pruning(&mut self) {
+        let Some(pruning) = self.progress.pruning.take_if(|task| task.is_finished()) else {
+            return;
+        };
+
+        match result_of(pruning).await {
+            Ok(()) => self.problems.clear(Work::Prune),
+            Err(error) => {
+                let problem = format!("old backups could not be removed: {error:#}");
+                self.problems.set(Work::Prune, problem);
             }
         }
+    }
 
-        if let Some((series, snapshot_task)) = self
+    /// Handles the result of the background task that writes a snapshot, if it has finished. On success, the new backup
+    /// series replaces the previous one, and the deletion of old backups starts.
+    async fn handle_finished_snapshot(&mut self) {
+        let finished = self
             .progress
             .awaiting_snapshot
-            .take_if(|(_, snapshot_task)| snapshot_task.is_finished())
-        {
-            match result_of(snapshot_task).await {
-                Ok(()) => {
-                    self.problems.clear(Work::Snapshot);
-                    self.progress.pruning = Some(self.spawn_pruning(series.start.clone()));
-                    self.progress.restorable = Some(series);
-                }
-                Err(error) => self.abandon_snapshot(series, &format!("{error:#}")),
+            .take_if(|pending| pending.snapshot_task.is_finished());
+        let Some(PendingSeries { series, snapshot_task }) = finished else {
+            return;
+        };
+
+        match result_of(snapshot_task).await {
+            Ok(()) => {
+                self.problems.clear(Work::Snapshot);
+                self.progress.pruning = Some(self.spawn_pruning(series.start.clone()));
+                self.progress.restorable = Some(series);
             }
+            Err(error) => self.abandon_snapshot(series, &format!("{error:#}")),
         }
     }
 
@@ -487,26 +521,31 @@ impl Follower {
         series.discard();
     }
 
-    /// Stops appending to any series (a full snapshot, or base, and its log) whose files are missing or damaged, so
-    /// that a new snapshot is taken. Reads back the last log file on every call, and lists all files once per
-    /// `CHECK_INTERVAL`.
-    ///
-    /// Two series can be open at once: a new one whose snapshot is still being written, and the previous, restorable
-    /// one.
-    async fn end_damaged_series(&mut self) -> anyhow::Result<()> {
-        if let Some((series, _)) = &self.progress.awaiting_snapshot
-            && !series.is_last_log_file_intact().await?
-            && let Some((series, snapshot_task)) = self.progress.awaiting_snapshot.take()
-        {
-            snapshot_task.abort();
-            self.abandon_snapshot(series, "its log cannot be read back");
+    /// Cancels the snapshot that is being written, and deletes its backup series, if the series' last log file is
+    /// missing or damaged.
+    async fn abandon_pending_series_if_damaged(&mut self) -> anyhow::Result<()> {
+        let Some(pending) = &self.progress.awaiting_snapshot else {
+            return Ok(());
+        };
+        if pending.series.is_last_log_file_intact().await? {
+            return Ok(());
         }
 
+        if let Some(damaged) = self.progress.awaiting_snapshot.take() {
+            damaged.snapshot_task.abort();
+            self.abandon_snapshot(damaged.series, "its log cannot be read back");
+        }
+        Ok(())
+    }
+
+    /// Stops appending to the current backup series if its files are missing or damaged, which causes a new snapshot.
+    /// Reads the last log file on every call, but lists all files only once per `FILE_LISTING_INTERVAL`.
+    async fn close_restorable_series_if_damaged(&mut self) -> anyhow::Result<()> {
         let Some(series) = &self.progress.restorable else {
             return Ok(());
         };
         let mut is_intact = series.is_last_log_file_intact().await?;
-        if is_intact && self.is_due(self.progress.files_checked_at, CHECK_INTERVAL) {
+        if is_intact && self.has_elapsed_since(self.progress.files_checked_at, FILE_LISTING_INTERVAL) {
             is_intact = !series.location.lacks_files(series.log_file_count).await?;
             self.progress.files_checked_at = Some(self.clock.monotonic());
         }
@@ -536,54 +575,19 @@ async fn save_snapshot(client: Client, location: Location, start: SeriesStart) -
     manifest.began_at = rfc3339_ms(start.began_ms);
     manifest.details.ended_ms = Some(end.ended_ms);
 
-    // The manifest makes the snapshot usable, so write it only after the parts are verified.
+    // Writing the manifest (`finish`) makes the snapshot usable, so verify the parts before that. Afterwards, check
+    // that the manifest can be read too.
     verify::read_parts(&location, &manifest, async |_| Ok(()))
         .await
         .context(UNREADABLE)?;
     location.finish(&manifest).await?;
     location.manifest().await.context(UNREADABLE)?;
 
-    // Tell the cluster that a backup has finished, for its metric of the last backup's time.
+    // Update the cluster's metric that shows when the last backup finished.
     create::record(&client).await;
     notify(&format!(
         "saved a base of {} tasks in {}",
         manifest.tasks, location.text
     ));
     Ok(())
-}
-
-impl Progress {
-    fn has_accepted_cluster(&self) -> bool {
-        !self.cluster.is_empty()
-    }
-
-    /// Stops appending log entries to any series (a full snapshot and its log). A series whose snapshot is still
-    /// unfinished is deleted.
-    async fn end_series(&mut self) {
-        self.restorable = None;
-        if let Some((series, snapshot_task)) = self.awaiting_snapshot.take() {
-            snapshot_task.abort();
-            if result_of(snapshot_task).await.is_err() {
-                series.discard();
-            }
-        }
-    }
-
-    /// Records the cluster's latest log position. A position that has gone backwards starts a new epoch.
-    fn advance_to(&mut self, position: u64) {
-        let (mut epoch, previous_position) = self.epoch_and_position;
-        if position < previous_position {
-            epoch += 1;
-        }
-        self.epoch_and_position = (epoch, position);
-    }
-
-    fn request(&self) -> BackupLogRequest {
-        let mut request = BackupLogRequest::default();
-        request.cluster.clone_from(&self.cluster);
-        request.positions = self.last_batch.as_ref().map(LogRead::positions).unwrap_or_default();
-        request.saved_at = self.saved_ms.map(Timestamp::from_millis);
-        request.restorable = self.restorable.is_some();
-        request
-    }
 }

@@ -22,7 +22,7 @@ use xcron_types::instant::rfc3339_ms;
 /// of log files, as in [`Lineage::seen`].
 pub type Tip = (String, u64, u64);
 
-/// The facts about one cluster's backups that decide whether another cluster's backups supersede them.
+/// The facts about one cluster's backups that decide whether another cluster's backups replace them.
 #[derive(Clone, Default)]
 struct Summary {
     cluster: String,
@@ -42,82 +42,71 @@ struct Summary {
 }
 
 impl Summary {
-    /// Summarises one cluster's backups: when they begin and end, and which clusters it was restored from. `histories`
-    /// lists each cluster's backup series (a snapshot and its log), latest first.
-    ///
-    /// The `*_stored_ms` times are by the backup store's clock. `last_write_ms` prefers the cluster's own.
+    /// Summarises one cluster's backups: when they were written, and which clusters it was restored from.
     async fn read(cluster: &str, histories: &Histories) -> anyhow::Result<Self> {
         let history = &histories[cluster];
-        let latest = &history[0];
-
-        // Log files are numbered from 1, so their count is the number of the last one.
-        let last_log_file = log_name(latest.length);
-        let last_log_stored_ms = latest.location.stored_ms(&last_log_file).await?;
-        let last_stored_ms = last_log_stored_ms.unwrap_or(latest.start.began_ms);
-        let first_stored_ms = history.iter().filter_map(|series| series.finished_ms).min();
-
-        let mut summary = Self {
-            cluster: cluster.to_owned(),
-            // While a new snapshot is being written, both its log and the previous one grow.
-            open_log_ends: tips(history).collect(),
-            last_write_ms: latest.end.map_or(last_stored_ms, |end| end.at_ms),
-            first_stored_ms: first_stored_ms.unwrap_or(0),
-            last_stored_ms,
-            ..Self::default()
-        };
+        let mut summary = Self::read_write_times(cluster, history).await?;
 
         let Some((series, manifest)) = readable_snapshots(history).next() else {
             return Ok(summary);
         };
         summary.tasks = Some(manifest.tasks);
 
-        // Find out which clusters this one was restored from. That is recorded in the directory (the replicated
-        // cluster settings), which is in the last part of a snapshot.
-        let last_part = manifest.parts.last().context("a base has no parts")?;
-        match series.location.part(last_part).await {
-            Ok(part) => {
-                let directory = directory_in(&part)?;
-                summary.lineage = lineage_of(&directory, cluster, series.start.began_ms, histories);
-                summary.are_runs_on_hold = directory.firing_held_ms.is_some();
-            }
-            // The backup store itself has failed.
-            Err(error) if error.is::<BackupError>() => return Err(error),
-            // The base snapshot is damaged or cannot be decrypted, so it is unknown which cluster this one was
-            // restored from. Its backups then supersede no other cluster's.
-            Err(_) => {}
+        // If the settings are unreadable, the cluster's origin stays unknown, so it replaces no other cluster.
+        if let Some(settings) = read_cluster_settings(series, manifest).await? {
+            summary.lineage = lineage_of(&settings, cluster, series.start.began_ms, histories);
+            summary.are_runs_on_hold = settings.firing_held_ms.is_some();
         }
-
         Ok(summary)
     }
 
-    /// Whether this cluster's backups supersede those of `other`, because it was restored after `other` stopped
-    /// writing.
-    fn replaces(&self, other: &Self) -> bool {
-        let Lineage {
-            seen,
-            ancestors,
-            since_ms: restored_at_ms,
-            ..
-        } = &self.lineage;
+    /// Starts a summary with when the cluster's backups were written and where their logs end. `history` holds the
+    /// cluster's backup series, latest first, and must not be empty.
+    async fn read_write_times(cluster: &str, history: &[BackupSeries]) -> anyhow::Result<Self> {
+        let latest = &history[0];
 
-        // A cluster that was restored to an earlier point in time may exist only for inspection, as long as no operator
-        // has let it run its tasks. Its backups must not supersede those of the original cluster, which contain later
-        // writes.
+        // Ask the store when it received the latest log file. If there is none, use the start of the series.
+        let last_log_file = log_name(latest.length);
+        let last_log_stored_ms = latest.location.stored_ms(&last_log_file).await?;
+        let last_stored_ms = last_log_stored_ms.unwrap_or(latest.start.began_ms);
+        let oldest_snapshot_stored_ms = history.iter().filter_map(|series| series.finished_ms).min();
+
+        Ok(Self {
+            cluster: cluster.to_owned(),
+            open_log_ends: tips(history).collect(),
+            // Prefer the time that the cluster itself recorded in that log file.
+            last_write_ms: latest.end.map_or(last_stored_ms, |end| end.at_ms),
+            first_stored_ms: oldest_snapshot_stored_ms.unwrap_or(0),
+            last_stored_ms,
+            ..Self::default()
+        })
+    }
+
+    /// Whether this cluster replaces `other`, because it was restored after `other` stopped writing backups.
+    fn replaces(&self, other: &Self) -> bool {
+        // A cluster that was restored to an earlier time, and may not run its tasks yet, may exist only for inspection.
+        // It must not replace the original cluster, whose backups contain later writes.
         if self.lineage.is_rewound && self.are_runs_on_hold {
             return false;
         }
 
-        // If the restore recorded where the backups of `other` ended (`seen`), they must still end there.
-        if seen.iter().any(|(cluster, ..)| *cluster == other.cluster) {
-            return other.open_log_ends.iter().all(|end| seen.contains(end));
+        // A restore normally records where each backup's log ended. `other` has stopped if its logs still end there.
+        let log_ends_at_restore = &self.lineage.seen;
+        if log_ends_at_restore
+            .iter()
+            .any(|(cluster, ..)| *cluster == other.cluster)
+        {
+            return other.open_log_ends.iter().all(|end| log_ends_at_restore.contains(end));
         }
 
-        // This cluster has no record of where the backups of `other` ended: it was rebuilt from a surviving node's
-        // disk, restored from a single backup, or restored by release 0.3.0. Compare times instead: both the clusters'
-        // clocks and the backup store's clock must show that `other` stopped first.
-        ancestors.contains(&other.cluster)
-            && other.last_write_ms <= *restored_at_ms
-            && other.last_stored_ms <= self.first_stored_ms
+        // There is no such record if this cluster was rebuilt from a node's disk, restored from a one-off backup, or
+        // restored by release 0.3.0. Compare times instead, and require two independent clocks to agree.
+        let restored_at_ms = self.lineage.since_ms;
+        let stopped_first_by_cluster_clocks = other.last_write_ms <= restored_at_ms;
+        let stopped_first_by_store_clock = other.last_stored_ms <= self.first_stored_ms;
+        self.lineage.ancestors.contains(&other.cluster)
+            && stopped_first_by_cluster_clocks
+            && stopped_first_by_store_clock
     }
 
     /// Whether this cluster already existed at `at_ms`, judging by the time of its restore or by any of its snapshots.
@@ -164,23 +153,33 @@ pub fn directory_in(part: &BackupPart) -> anyhow::Result<Directory> {
     }
 }
 
-/// Determines which clusters `cluster` was restored or recovered from. `directory` is that cluster's replicated
-/// settings as of `at_ms`, which record its origin.
-pub(crate) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histories: &Histories) -> Lineage {
-    // A cluster that was rebuilt from a surviving node's disk has a new id, but its record still has the old one.
-    // `held_by` returns the record with `cluster` as its owner, and any previous owner as the nearest ancestor.
-    let recorded_lineage = directory.lineage();
-    let mut lineage = recorded_lineage.held_by(cluster, at_ms);
+/// Reads the cluster's replicated settings, which are in the last part of the series' snapshot. Returns `None` if that
+/// part is missing, damaged or cannot be decrypted.
+async fn read_cluster_settings(series: &BackupSeries, manifest: &Manifest) -> anyhow::Result<Option<Directory>> {
+    let last_part = manifest.parts.last().context("a base has no parts")?;
+    match series.location.part(last_part).await {
+        Ok(part) => Ok(Some(directory_in(&part)?)),
+        // A `BackupError` means that the request to the store failed, which says nothing about the file.
+        Err(error) if error.is::<BackupError>() => Err(error),
+        Err(_) => Ok(None),
+    }
+}
 
-    // A restore by release 0.3.0 recorded only fingerprints of the old cluster's secret, so find ancestors by those.
-    if let Some(restored) = directory.restored()
+/// Determines which clusters `cluster` was restored or rebuilt from. `settings` are its replicated settings as of
+/// `at_ms`, which record its origin.
+pub(crate) fn lineage_of(settings: &Directory, cluster: &str, at_ms: u64, histories: &Histories) -> Lineage {
+    // A cluster that was rebuilt from a node's disk has a new id, but its settings still have the old one. In that
+    // case, `held_by` adds the old id to the ancestors.
+    let mut lineage = settings.lineage().held_by(cluster, at_ms);
+
+    // A restore by release 0.3.0 recorded no ancestors, only fingerprints of the old cluster's secret.
+    if let Some(restore) = settings.restored()
         && lineage.ancestors.is_empty()
     {
-        lineage.since_ms = restored.at_ms;
-        for (other, history) in histories {
-            let mut secrets = readable_snapshots(history).flat_map(|(_, manifest)| &manifest.details.secrets);
-            if other != cluster && secrets.any(|secret| restored.secrets.contains(secret)) {
-                lineage.ancestors.push(other.clone());
+        lineage.since_ms = restore.at_ms;
+        for (other_cluster, history) in histories {
+            if other_cluster != cluster && has_any_fingerprint(history, &restore.secrets) {
+                lineage.ancestors.push(other_cluster.clone());
             }
         }
     }
@@ -188,15 +187,25 @@ pub(crate) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histo
     lineage
 }
 
-/// Returns the clusters whose backups are not superseded by those of another cluster in `all`.
-fn not_superseded(all: &[Summary]) -> Vec<&Summary> {
+/// Whether any snapshot in `history` was taken of a cluster whose secret has one of these `fingerprints`.
+fn has_any_fingerprint(history: &[BackupSeries], fingerprints: &[String]) -> bool {
+    readable_snapshots(history)
+        .flat_map(|(_, manifest)| &manifest.details.secrets)
+        .any(|fingerprint| fingerprints.contains(fingerprint))
+}
+
+/// Returns the clusters whose backups are not replaced by those of another cluster in `all`.
+fn not_replaced(all: &[Summary]) -> Vec<&Summary> {
     all.iter()
         .filter(|own| !all.iter().any(|other| other.replaces(own)))
         .collect()
 }
 
-/// Chooses the cluster whose backups a restore to `until_ms` reads, and returns its id. `wanted` is the value of
-/// `--history`. If the choice is ambiguous, the error lists the candidates.
+/// Chooses which cluster's backups to restore from, and returns that cluster's id. A location has the backups of
+/// several clusters after a restore, because each restore creates a new cluster.
+///
+/// `wanted` is the cluster that the user named with `--history`, and `until_ms` is the time to restore to. If the
+/// choice is ambiguous, the error lists the candidates.
 pub async fn choose(
     histories: &Histories,
     wanted: Option<&String>,
@@ -214,17 +223,18 @@ pub async fn choose(
     for cluster in histories.keys() {
         candidates.push(Summary::read(cluster, histories).await?);
     }
+    // Messages list an original cluster before those that were restored from it.
     candidates.sort_by_key(|summary| summary.lineage.ancestors.len());
     let candidate_list: String = candidates.iter().map(Summary::line).collect();
 
     if let Some(wanted) = wanted {
-        check_wanted(wanted, &candidates, &candidate_list)?;
+        check_requested_cluster(wanted, &candidates, &candidate_list)?;
         return Ok(wanted.clone());
     }
 
-    // A restore creates a new cluster, whose backups supersede those of the old one. Walk back along that chain for as
-    // long as exactly one cluster is the latest.
-    while let [latest] = not_superseded(&candidates)[..] {
+    // Start with the cluster that no other has replaced, and go back to the one that existed at `until_ms`. Give up if
+    // there is no single latest cluster.
+    while let [latest] = not_replaced(&candidates)[..] {
         let cluster = latest.cluster.clone();
         if latest.existed_at(until_ms, histories) || candidates.len() == 1 {
             return Ok(cluster);
@@ -235,7 +245,7 @@ pub async fn choose(
     }
 
     // The record of which cluster replaced which is encrypted, so a missing key may be the real cause.
-    check_any_key(&candidates, histories, keys)?;
+    check_can_decrypt_any(&candidates, histories, keys)?;
 
     let text = format!("several clusters have written here, and none of them replaces all others:{candidate_list}");
     let advice = "choose the cluster that served your users with --history ID, or with the Helm value restore.history";
@@ -243,7 +253,7 @@ pub async fn choose(
 }
 
 /// Fails if the `wanted` cluster has no backups here, and warns if another cluster has replaced it.
-fn check_wanted(wanted: &str, candidates: &[Summary], list: &str) -> anyhow::Result<()> {
+fn check_requested_cluster(wanted: &str, candidates: &[Summary], list: &str) -> anyhow::Result<()> {
     let Some(chosen) = candidates.iter().find(|summary| summary.cluster == wanted) else {
         let text = format!("there is no history of cluster {wanted:?}, only of:{list}");
         return Err(BackupError::new(FailureKind::NotFound, text).into());
@@ -259,7 +269,7 @@ fn check_wanted(wanted: &str, candidates: &[Summary], list: &str) -> anyhow::Res
 }
 
 /// Fails if the candidates have base snapshots, but `keys` can decrypt the latest one of none of them.
-fn check_any_key(candidates: &[Summary], histories: &Histories, keys: &Keys) -> anyhow::Result<()> {
+fn check_can_decrypt_any(candidates: &[Summary], histories: &Histories, keys: &Keys) -> anyhow::Result<()> {
     let mut result = Ok(());
     for candidate in candidates {
         let Some((_, manifest)) = readable_snapshots(&histories[&candidate.cluster]).next() else {
@@ -324,7 +334,7 @@ mod tests {
     #[test]
     fn two_restores_that_did_not_see_each_other_both_remain() {
         let [first, second] = ["b", "c"].map(|cluster| restored(cluster, &original(5).open_log_ends, 200, 200));
-        assert_eq!(not_superseded(&[original(5), first, second]).len(), 2);
+        assert_eq!(not_replaced(&[original(5), first, second]).len(), 2);
     }
 
     #[test]

@@ -70,6 +70,8 @@ impl<'a> KeySource<'a> {
     /// Reads the keys for decrypting a backup. An unreadable key file is reported only when a key is actually needed.
     pub fn for_reading(&self) -> Keys {
         let keys = self.read();
+
+        // Prepare the error that `Keys::find` returns later, if a backup needs a key that is not among these.
         let missing_key_error = match (&keys, self.path) {
             (Err(error), _) => BackupError::new(FailureKind::of(error), format!("{error:#}")),
             (Ok(_), Some(path)) => BackupError::new(
@@ -92,26 +94,27 @@ pub fn pem_refusal() -> anyhow::Error {
 
 /// Reads the backup encryption keys from a file that has one key on each line.
 ///
-/// A PEM or SSH key file is a mistake, because its boilerplate lines become keys that anybody can guess. Existing
-/// backups may be encrypted with such a key, so it is only flagged here, for the caller to refuse or to warn about.
+/// A user may pass a PEM or SSH key file by mistake. Lines such as `-----BEGIN PRIVATE KEY-----` then become keys that
+/// anybody can guess. Such keys are flagged but still returned, because existing backups may be encrypted with them.
 fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
     let name = path.display();
-    let (text, _) = read_key_file(path).with_context(|| format!("cannot read {name}"))?;
+    let (text, _has_bom) = read_key_file(path).with_context(|| format!("cannot read {name}"))?;
     let is_pem_or_ssh_file = has_public_key(&text);
 
     let without_bom = text.trim_start_matches('\u{feff}');
     let lines = match key_lines(without_bom) {
         Ok(lines) => lines,
-        // Naming the wrong kind of file helps more than a complaint about one of its lines.
+        // Tell the user that this is the wrong kind of file, rather than which of its lines is invalid.
         Err(_) if is_pem_or_ssh_file => return Err(usage(format!("{name}: {PEM_REFUSAL}"))),
         Err(error) => return Err(usage(format!("{name}: {error}"))),
     };
 
     let mut keys = Vec::new();
     for line in lines {
-        // A PEM file may have a description above its BEGIN line. Generated keys contain no spaces.
+        // A PEM file may start with descriptive text, which is guessable too. Spaces tell it from key material.
         let is_description = is_pem_or_ssh_file && line.contains(' ');
-        let is_guessable = has_public_key(line) || is_description;
+        let is_well_known_line = has_public_key(line);
+        let is_guessable = is_well_known_line || is_description;
         keys.push(BackupKey::of(line, is_guessable));
     }
     Ok(keys)

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use object_store::aws::AmazonS3;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
@@ -50,11 +51,16 @@ pub struct Location {
 struct Backend {
     store: Arc<dyn ObjectStore>,
     /// `None` for a directory.
-    bucket: Option<(String, Credentials)>,
+    bucket: Option<Bucket>,
     /// Replaces `store` once the bucket has asked for checksums.
     checksumming_store: OnceLock<Arc<dyn ObjectStore>>,
     /// A conditional write has failed where a plain one worked. In a directory, a conditional write is a hard link.
     lacks_conditional_writes: AtomicBool,
+}
+
+struct Bucket {
+    name: String,
+    credentials: Credentials,
 }
 
 impl Location {
@@ -73,9 +79,9 @@ impl Location {
     }
 
     /// Creates an unencrypted location at the root of `store`. `text` is the location as the user wrote it. `bucket` is
-    /// the name and the source of credentials of an S3 bucket, or `None` for a local directory.
-    fn new(text: &str, store: Arc<dyn ObjectStore>, bucket: Option<(String, Credentials)>) -> Self {
-        // Whether the store demands checksums, or lacks conditional writes, is learned when a write fails.
+    /// `None` for a local directory.
+    fn new(text: &str, store: Arc<dyn ObjectStore>, bucket: Option<Bucket>) -> Self {
+        // Assume that the store needs no checksums and supports conditional writes, until a write shows otherwise.
         let backend = Backend {
             store,
             bucket,
@@ -97,15 +103,20 @@ impl Location {
         s3::install_tls_provider();
         let (bucket_name, path) = bucket_and_path.split_once('/').unwrap_or((bucket_and_path, ""));
         let variables = Variables::new(std::env::vars_os())?;
-        let bucket = (bucket_name.to_owned(), variables.credentials());
+        let bucket = Bucket {
+            name: bucket_name.to_owned(),
+            credentials: variables.credentials(),
+        };
         let mut location = Self::new(text, Arc::new(variables.open(bucket_name)?), Some(bucket));
 
-        // Release 0.1.0 percent-encoded some characters, so a path can have a second key prefix. Use that one only if
-        // it has a backup and the normal one has none.
+        // Release 0.1.0 percent-encoded some characters of the path, so its backups may be under a different key
+        // prefix. Switch to that legacy prefix only if it has a backup and the normal prefix has none.
         let mut prefixes = s3::prefixes(path)?.into_iter();
         location.prefix = prefixes.next().expect("a path has a prefix");
         if let Some(legacy_prefix) = prefixes.next() {
-            if location.shows_manifest(&legacy_prefix).await? && !location.shows_manifest(&location.prefix).await? {
+            if location.has_visible_manifest(&legacy_prefix).await?
+                && !location.has_visible_manifest(&location.prefix).await?
+            {
                 location.prefix = legacy_prefix;
             } else {
                 location.legacy_prefix = Some(legacy_prefix);
@@ -115,7 +126,7 @@ impl Location {
     }
 
     /// Whether these credentials see a manifest under `prefix`. S3 denies access to a missing key to those who may not list it.
-    async fn shows_manifest(&self, prefix: &Path) -> anyhow::Result<bool> {
+    async fn has_visible_manifest(&self, prefix: &Path) -> anyhow::Result<bool> {
         match self.store_at(prefix).head(&MANIFEST.into()).await {
             Ok(_) => Ok(true),
             Err(object_store::Error::NotFound { .. } | object_store::Error::PermissionDenied { .. }) => Ok(false),
@@ -207,7 +218,8 @@ impl Location {
         }
     }
 
-    /// Writes a file, and switches to checksums if the bucket asks for them.
+    /// Writes a file. If the bucket rejects the write for lack of a checksum, repeats it with one, and sends checksums
+    /// with all later writes too.
     async fn put(&self, name: &str, file: &Bytes, mode: PutMode) -> object_store::Result<()> {
         let try_put = async || {
             self.store()
@@ -218,15 +230,20 @@ impl Location {
 
         let result = try_put().await;
         if result.as_ref().is_err_and(s3::wants_checksum)
-            && let Some((bucket_name, _)) = &self.backend.bucket
-            && let Ok(bucket) =
-                Variables::new(std::env::vars_os()).and_then(|variables| variables.with_checksums().open(bucket_name))
+            && let Some(client) = self.open_bucket_with_checksums()
         {
             // From now on, `store()` returns this client.
-            self.backend.checksumming_store.get_or_init(|| Arc::new(bucket));
+            self.backend.checksumming_store.get_or_init(|| Arc::new(client));
             return try_put().await;
         }
         result
+    }
+
+    /// Builds an S3 client that sends a checksum with each write. `None` for a local directory, or if building fails.
+    fn open_bucket_with_checksums(&self) -> Option<AmazonS3> {
+        let bucket = self.backend.bucket.as_ref()?;
+        let variables = Variables::new(std::env::vars_os()).ok()?;
+        variables.with_checksums().open(&bucket.name).ok()
     }
 
     /// Creates a file, and fails if one with other content exists. Repeating the call with the same bytes succeeds.
@@ -239,12 +256,18 @@ impl Location {
             return Ok(());
         }
 
-        let mut is_plain = self.backend.lacks_conditional_writes.load(Ordering::Relaxed);
+        let mut is_conditional = !self.backend.lacks_conditional_writes.load(Ordering::Relaxed);
         let mut tries = 0;
         loop {
-            let mode = if is_plain { PutMode::Overwrite } else { PutMode::Create };
+            let mode = if is_conditional {
+                PutMode::Create
+            } else {
+                PutMode::Overwrite
+            };
             let Err(error) = self.put(name, file, mode).await else {
-                self.backend.lacks_conditional_writes.store(is_plain, Ordering::Relaxed);
+                self.backend
+                    .lacks_conditional_writes
+                    .store(!is_conditional, Ordering::Relaxed);
                 return Ok(());
             };
 
@@ -255,21 +278,26 @@ impl Location {
 
             tries += 1;
             match error {
-                // The file is not there, so another write of it is still under way.
+                // The read above found no file, so the conflict is with a write that is still in progress. Wait for it.
                 object_store::Error::AlreadyExists { .. } if tries < TRIES_MAX => tokio::time::sleep(PAUSE).await,
-                object_store::Error::NotImplemented { .. } if !is_plain => is_plain = true,
-                // Missing support can also show as a generic error. In a local directory, where a conditional write is
-                // a hard link, that needs no warning.
-                object_store::Error::Generic { .. } if !is_plain && self.backend.bucket.is_none() => is_plain = true,
-                object_store::Error::Generic { .. } if !is_plain => {
-                    notify(&format!(
-                        "warning: a conditional write of {name} failed; trying a plain write; \
-                         if the store does not support them, set AWS_CONDITIONAL_PUT=disabled"
-                    ));
-                    is_plain = true;
+                object_store::Error::NotImplemented { .. } if is_conditional => is_conditional = false,
+                // Some stores report missing support only as a generic error.
+                object_store::Error::Generic { .. } if is_conditional => {
+                    self.warn_of_failed_conditional_write(name);
+                    is_conditional = false;
                 }
                 _ => return Err(self.failed(&error)),
             }
+        }
+    }
+
+    /// Suggests turning conditional writes off. Says nothing for a local directory, because the setting is for S3 only.
+    fn warn_of_failed_conditional_write(&self, name: &str) {
+        if self.backend.bucket.is_some() {
+            notify(&format!(
+                "warning: a conditional write of {name} failed; trying a plain write; \
+                 if the store does not support them, set AWS_CONDITIONAL_PUT=disabled"
+            ));
         }
     }
 
@@ -289,23 +317,30 @@ impl Location {
 
     /// Reads the backup's manifest. If there is none, the error suggests the newest backup in a subdirectory, if any.
     pub async fn manifest(&self) -> anyhow::Result<Manifest> {
-        let Some(file) = self.read(MANIFEST).await? else {
-            // `backup create --keep` puts each backup into a directory that is named by its time.
-            let subdirectories = self.children().await.unwrap_or_default().into_iter();
-            let newest = subdirectories
-                .filter(|name| name.starts_with(|first: char| first.is_ascii_digit()))
-                .max();
+        match self.read(MANIFEST).await? {
+            Some(file) => Manifest::decode(&file),
+            None => Err(self.missing_manifest_error().await.into()),
+        }
+    }
 
-            let mut backup_error = no_backup(&self.text);
-            backup_error.next = newest.map(|name| {
-                format!(
-                    "choose one of the backups inside it; the newest is {}",
-                    name.escape_debug()
-                )
-            });
-            return Err(backup_error.into());
+    /// Builds the error for a location that has no manifest. The user may have named the parent directory of several
+    /// backups, so the error suggests the newest of them.
+    async fn missing_manifest_error(&self) -> BackupError {
+        // `backup create --keep` names each backup's directory by its start time, so the greatest name is the newest.
+        let subdirectories = self.children().await.unwrap_or_default().into_iter();
+        let newest = subdirectories
+            .filter(|name| name.starts_with(|first: char| first.is_ascii_digit()))
+            .max();
+
+        let error = no_backup(&self.text);
+        let Some(newest) = newest else {
+            return error;
         };
-        Manifest::decode(&file)
+        let advice = format!(
+            "choose one of the backups inside it; the newest is {}",
+            newest.escape_debug()
+        );
+        error.next(advice)
     }
 
     pub(crate) async fn part(&self, name: &str) -> anyhow::Result<BackupPart> {
@@ -374,14 +409,16 @@ impl Location {
     pub(crate) async fn children(&self) -> anyhow::Result<BTreeSet<String>> {
         if let Some(directory) = self.local_directory() {
             let mut names = directory_entries(directory)?;
+            // Exclude only what is known to be a file. An entry that cannot be inspected may be the newest backup.
             names.retain(|name| !std::path::Path::new(&join_path(directory, name)).is_file());
             return Ok(names);
         }
 
+        // S3 has no directories. The common prefixes of its keys take their place.
         let listed = self.store().list_with_delimiter(None).await;
         let mut children = listed.map_err(|error| self.failed(&error))?.common_prefixes;
 
-        // Release 0.1.0 wrote under another key prefix. The credentials need not cover it, so ignore a denial.
+        // Also list the key prefix that release 0.1.0 used. The credentials may lack access to it, which is no error.
         if let Some(legacy_prefix) = &self.legacy_prefix {
             let legacy_listing = self.store_at(legacy_prefix).list_with_delimiter(None).await;
             match legacy_listing.map_err(|error| self.failed(&error)) {
@@ -396,14 +433,16 @@ impl Location {
 
     /// Deletes the files of a backup, and no others.
     pub(crate) async fn remove(&self) -> anyhow::Result<()> {
-        remove_from(&self.store()).await.map_err(|error| self.failed(&error))?;
+        delete_backup_files(&self.store())
+            .await
+            .map_err(|error| self.failed(&error))?;
 
         // Release 0.1.0 wrote under another key prefix. Files there without a manifest are leftovers, and are deleted
         // too. With a manifest, they are a separate, complete backup, which must stay.
         if let Some(legacy_prefix) = &self.legacy_prefix
             && let Err(object_store::Error::NotFound { .. }) = self.store_at(legacy_prefix).head(&MANIFEST.into()).await
         {
-            let _ = remove_from(&self.store_at(legacy_prefix)).await;
+            let _ = delete_backup_files(&self.store_at(legacy_prefix)).await;
         }
 
         // On a local disk, remove the directories too. That fails, as it should, if they hold somebody else's files.
@@ -436,7 +475,7 @@ impl Location {
     /// The library's text has all causes already.
     fn backup_error(&self, kind: FailureKind, error: &object_store::Error) -> BackupError {
         let (text, next) = match &self.backend.bucket {
-            Some((bucket, credentials)) => s3::explain(error, bucket, *credentials),
+            Some(bucket) => s3::explain(error, &bucket.name, bucket.credentials),
             None => (error.to_string(), CHECK_DIRECTORY.to_owned()),
         };
         BackupError::new(kind, format!("{}: {text}", self.text)).next(next)
@@ -448,8 +487,10 @@ pub fn log_name(number: u64) -> String {
 }
 
 /// Deletes a backup's manifest, snapshot parts, numbered log files and `series.json`.
-async fn remove_from(store: &impl ObjectStore) -> object_store::Result<()> {
+async fn delete_backup_files(store: &impl ObjectStore) -> object_store::Result<()> {
     let mut files = store.list_with_delimiter(Some(&"parts".into())).await?.objects;
+
+    // A file in `log/` whose name is not a number is not ours, and stays.
     let log_files = store.list_with_delimiter(Some(&"log".into())).await?.objects;
     files.extend(
         log_files
@@ -471,6 +512,7 @@ async fn remove_from(store: &impl ObjectStore) -> object_store::Result<()> {
         result?;
     }
 
+    // Delete `series.json` last, so that after an interruption it still says which cluster the leftovers belong to.
     delete_if_present(SERIES.into()).await
 }
 

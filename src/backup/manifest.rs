@@ -150,7 +150,8 @@ impl fmt::Display for Manifest {
             ..
         } = self;
 
-        // Prefer the content digest, which older manifests lack.
+        // Show the content digest, because a restored cluster has the same one, so users can compare the two. Manifests
+        // of older releases have only `digest`, which a restore changes.
         let digest = self.details.content.as_ref().unwrap_or(digest);
         write!(
             f,

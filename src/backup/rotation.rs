@@ -40,24 +40,24 @@ pub async fn list(location: &str) -> anyhow::Result<Vec<(u64, String)>> {
     Ok(backups)
 }
 
-/// Deletes old backups of `cluster` until `keep` remain, always including the one that began at `current_ms`. Returns a
-/// line of output for each deleted backup.
+/// Deletes the oldest backups of `cluster` until `keep` remain, and any unfinished backup that was abandoned. The
+/// backup that began at `current_ms` is never deleted. Returns a report with one line for each deleted backup.
 pub async fn prune(location: &str, current_ms: u64, cluster: &str, keep: NonZeroUsize) -> anyhow::Result<String> {
-    // The backup of `current_ms` is the first of those that are kept.
-    let mut kept = 1;
+    // The number of complete backups of `cluster` seen so far, starting with the current one.
+    let mut complete_backups = 1;
     let mut report = String::new();
 
     // The list is newest first, so the oldest backups exceed the limit.
-    for (at_ms, path) in list(location).await? {
-        if at_ms == current_ms {
+    for (began_ms, path) in list(location).await? {
+        if began_ms == current_ms {
             continue;
         }
 
         let backup = Location::open(&path).await?;
-        let is_surplus = match backup.manifest().await {
+        let should_delete = match backup.manifest().await {
             Ok(manifest) if manifest.cluster == cluster => {
-                kept += 1;
-                kept > keep.get()
+                complete_backups += 1;
+                complete_backups > keep.get()
             }
             Ok(manifest) => {
                 notify(&format!(
@@ -66,15 +66,15 @@ pub async fn prune(location: &str, current_ms: u64, cluster: &str, keep: NonZero
                 ));
                 false
             }
-            // A backup without a manifest is unfinished. A recent one may still be being written.
-            Err(error) if FailureKind::of(&error) == FailureKind::NotFound => at_ms + ABANDONED_MS < current_ms,
+            // A backup without a manifest is unfinished. Delete it only once it is too old to be still running.
+            Err(error) if FailureKind::of(&error) == FailureKind::NotFound => began_ms + ABANDONED_MS < current_ms,
             Err(error) => {
                 notify(&format!("warning: {path} is kept, and not counted: {error:#}"));
                 false
             }
         };
 
-        if is_surplus {
+        if should_delete {
             backup.remove().await?;
             // Writing to a `String` cannot fail.
             let _ = writeln!(report, "removed {path}");

@@ -46,7 +46,8 @@ impl Variables {
             let Some(name) = name.to_str().filter(|name| name.starts_with("AWS_")) else {
                 continue;
             };
-            let Ok(key) = name.to_ascii_lowercase().parse() else {
+            // `object_store` knows its settings by the variables' names in lower case.
+            let Ok(key) = name.to_ascii_lowercase().parse::<Key>() else {
                 continue;
             };
             let value = value
@@ -56,7 +57,7 @@ impl Variables {
             // An empty variable counts as unset. An empty endpoint is an error, though: ignoring it would send the
             // backup to AWS instead of the intended server.
             if !value.is_empty() || matches!(key, Key::Endpoint | Key::S3Endpoint) {
-                check(key, &value).map_err(|reason| variable_error(name, reason))?;
+                validate_value(key, &value).map_err(|reason| variable_error(name, reason))?;
                 let name = name.to_owned();
                 variables.push(Variable { name, key, value });
             }
@@ -101,22 +102,43 @@ impl Variables {
 
     /// Validates the settings and builds a client for `bucket`, without sending a request.
     pub(crate) fn open(&self, bucket: &str) -> Result<AmazonS3, BackupError> {
-        let has_endpoint = self.get(Key::Endpoint).or(self.get(Key::S3Endpoint)).is_some();
+        self.validate_bucket_name(bucket)?;
+        self.validate_region()?;
+        self.validate_token_file()?;
+
+        build(bucket, self.0.iter()).map_err(|error| self.explain_build_error(bucket, &error))
+    }
+
+    fn has_custom_endpoint(&self) -> bool {
+        self.get(Key::Endpoint).or(self.get(Key::S3Endpoint)).is_some()
+    }
+
+    /// Checks that the bucket's name can be part of a URL.
+    fn validate_bucket_name(&self, bucket: &str) -> Result<(), BackupError> {
         // Allow colons with a custom endpoint, because Ceph has bucket names such as `tenant:name`.
-        let is_valid_name = is_host_part(bucket) || (has_endpoint && bucket.split(':').all(is_host_part));
-        if !is_valid_name {
+        let is_valid = is_host_part(bucket) || (self.has_custom_endpoint() && bucket.split(':').all(is_host_part));
+        if !is_valid {
             let text = format!("{bucket:?} is not a valid bucket name");
             return Err(BackupError::new(FailureKind::Usage, text).next("write s3://BUCKET/PATH"));
         }
+        Ok(())
+    }
 
-        let is_region_in_url = !has_endpoint || self.credentials() == Credentials::WebIdentity;
+    /// Checks that the region can be part of a host name, if the client will use it in one.
+    fn validate_region(&self) -> Result<(), BackupError> {
+        // The region is in the host name of AWS's own S3 endpoint, and of the token service for web identities.
+        let is_region_in_url = !self.has_custom_endpoint() || self.credentials() == Credentials::WebIdentity;
         if let Some(region) = self.get(Key::Region).or(self.get(Key::DefaultRegion))
             && is_region_in_url
             && !is_host_part(&region.value)
         {
             return Err(variable_error(&region.name, "must be a region such as eu-central-1"));
         }
+        Ok(())
+    }
 
+    /// Checks that the token of an EKS pod identity can be sent as an HTTP header. `object_store` panics otherwise.
+    fn validate_token_file(&self) -> Result<(), BackupError> {
         if let Some(file) = self.get(Key::ContainerAuthorizationTokenFile)
             && self.credentials() == Credentials::PodIdentity
             && std::fs::read_to_string(&file.value).is_ok_and(|token| token.contains(char::is_control))
@@ -126,8 +148,7 @@ impl Variables {
                 "the token in this file has a line break or another control character",
             ));
         }
-
-        build(bucket, self.0.iter()).map_err(|error| self.explain_build_error(bucket, &error))
+        Ok(())
     }
 
     /// The library's error does not name the invalid variable, so this finds it by leaving out one variable at a time.
@@ -170,8 +191,8 @@ fn variable_error(variable: &str, reason: &str) -> BackupError {
 }
 
 /// Validates the value of one `AWS_*` setting. Only a certificate may have several lines.
-fn check(key: Key, value: &str) -> Result<(), &'static str> {
-    const URL: &str = "must be a URL such as https://host:9000";
+fn validate_value(key: Key, value: &str) -> Result<(), &'static str> {
+    const NOT_A_URL: &str = "must be a URL such as https://host:9000";
     if key != Key::Client(ClientConfigKey::ProxyCaCertificate) && value.contains(char::is_control) {
         return Err("it has a line break or another control character");
     }
@@ -179,9 +200,10 @@ fn check(key: Key, value: &str) -> Result<(), &'static str> {
     match key {
         // Paths are appended to these endpoints, so they cannot have a query or a fragment.
         Key::Endpoint | Key::S3Endpoint | Key::MetadataEndpoint if !is_url(value) || value.contains(['?', '#']) => {
-            Err(URL)
+            Err(NOT_A_URL)
         }
-        Key::StsEndpoint | Key::ContainerCredentialsFullUri if !is_url(value) => Err(URL),
+        Key::StsEndpoint | Key::ContainerCredentialsFullUri if !is_url(value) => Err(NOT_A_URL),
+        // The client appends this path to a fixed host, so test it with a placeholder host.
         Key::ContainerCredentialsRelativeUri if !value.starts_with('/') || !is_url(&format!("http://host{value}")) => {
             Err("must be a URL path that starts with a slash")
         }
@@ -223,23 +245,23 @@ pub(crate) fn prefixes(path: &str) -> Result<Vec<Path>, BackupError> {
 
 /// Extracts the content of an XML element from an error's text, the only place where `object_store` keeps S3's
 /// response.
-fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+fn xml_element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     Some(rest.split_once('<')?.0)
 }
 
 pub(crate) fn lacks_bucket(error: &object_store::Error) -> bool {
-    element(&error.to_string(), "Code") == Some("NoSuchBucket")
+    xml_element(&error.to_string(), "Code") == Some("NoSuchBucket")
 }
 
 /// Whether S3 has refused a request for lack of a permission. The library has no variant for a refused listing.
 pub(crate) fn is_denied(error: &object_store::Error) -> bool {
-    element(&error.to_string(), "Code").is_some_and(|code| code.ends_with("AccessDenied"))
+    xml_element(&error.to_string(), "Code").is_some_and(|code| code.ends_with("AccessDenied"))
 }
 
 /// Whether the store refused a write for lack of a checksum, as buckets with Object Lock do.
 pub(crate) fn wants_checksum(error: &object_store::Error) -> bool {
-    let message = element(&error.to_string(), "Message")
+    let message = xml_element(&error.to_string(), "Message")
         .unwrap_or_default()
         .to_ascii_lowercase();
     message.contains("content-md5") || message.contains("x-amz-checksum")
@@ -252,7 +274,7 @@ pub(crate) fn explain(error: &object_store::Error, bucket: &str, credentials: Cr
         return (format!("there is no bucket {bucket}"), advice.to_owned());
     }
 
-    let source = match credentials {
+    let credential_source = match credentials {
         Credentials::Keys => "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY",
         Credentials::WebIdentity => "AWS_ROLE_ARN, AWS_WEB_IDENTITY_TOKEN_FILE",
         Credentials::Container | Credentials::PodIdentity => "the role of the container",
@@ -260,12 +282,12 @@ pub(crate) fn explain(error: &object_store::Error, bucket: &str, credentials: Cr
     };
     let advice = if matches!(error, object_store::Error::PermissionDenied { .. }) {
         format!(
-            "check {source}, AWS_REGION, and the permissions on {bucket}: s3:GetObject, s3:ListBucket, s3:PutObject to \
-             create a backup, and s3:DeleteObject for --keep"
+            "check {credential_source}, AWS_REGION, and the permissions on {bucket}: s3:GetObject, s3:ListBucket, \
+             s3:PutObject to create a backup, and s3:DeleteObject for --keep"
         )
     } else {
         format!(
-            "check the bucket, {source}, AWS_REGION and AWS_ENDPOINT; http needs AWS_ALLOW_HTTP=true, and a private CA needs SSL_CERT_FILE"
+            "check the bucket, {credential_source}, AWS_REGION and AWS_ENDPOINT; http needs AWS_ALLOW_HTTP=true, and a private CA needs SSL_CERT_FILE"
         )
     };
 
@@ -278,9 +300,9 @@ fn describe(error: &object_store::Error) -> String {
 
     // Show only the code and message: the rest of the response may echo the request, including its session token.
     if let Some((before_xml, _)) = text.split_once('<')
-        && let Some(code) = element(&text, "Code")
+        && let Some(code) = xml_element(&text, "Code")
     {
-        let message = element(&text, "Message").unwrap_or_default();
+        let message = xml_element(&text, "Message").unwrap_or_default();
         return format!("{before_xml}{code}: {message}");
     }
 

@@ -66,15 +66,16 @@ impl BackupSeries {
     /// Reads the metadata of the series (a full snapshot and its log) in the directory `location`. A damaged file only
     /// leaves fields unset, but a failed request to the backup store is an error.
     pub async fn inspect(mut location: Location, keys: &[BackupKey]) -> anyhow::Result<Self> {
-        // A manifest that appears between these two requests is ignored, so that the two results agree.
+        // The snapshot may finish between these two requests. Its manifest is then ignored, so that a series never has
+        // a manifest without a finish time.
         let finished_ms = location.stored_ms(MANIFEST).await?;
         let manifest = match location.read(MANIFEST).await? {
             Some(file) if finished_ms.is_some() => Manifest::decode(&file).ok(),
             _ => None,
         };
 
-        let length = location.log_length().await?;
-        let last_log_file = select_key_and_read_log(&mut location, length, manifest.as_ref(), keys).await?;
+        let log_file_count = location.log_length().await?;
+        let last_log_file = select_key_and_read_log(&mut location, log_file_count, manifest.as_ref(), keys).await?;
         let end = last_log_file.map(|LogObject { read: batch, .. }| SeriesEnd {
             position: position_of(&batch),
             at_ms: batch.ended_ms,
@@ -87,7 +88,7 @@ impl BackupSeries {
             start_source,
             finished_ms,
             manifest,
-            length,
+            length: log_file_count,
             end,
         })
     }
@@ -152,14 +153,17 @@ impl BackupSeries {
     }
 }
 
-/// Sets the key of `location`, and returns its log object `number` if that can be decoded. The manifest names the key.
-/// Without a manifest, each key is tried, and finally no encryption.
+/// Reads log file `number`, and sets `location.key` to the key that decrypts it. Returns `None` if the file is missing
+/// or no key can decode it.
+///
+/// If there is a manifest, only the key that it names is tried, and that key stays set even if the file is unreadable.
 async fn select_key_and_read_log(
     location: &mut Location,
     number: u64,
     manifest: Option<&Manifest>,
     keys: &[BackupKey],
 ) -> anyhow::Result<Option<LogObject>> {
+    // The last candidate, `None`, stands for an unencrypted backup.
     for key in keys.iter().map(Some).chain([None]) {
         let key_id = key.map(|key| &key.id);
         if let Some(manifest) = manifest
@@ -176,8 +180,10 @@ async fn select_key_and_read_log(
     Ok(None)
 }
 
-/// Reads the cluster, time and log position at which a backup series began, from the most reliable of its files that is
-/// intact. The `StartSource` says which source that was.
+/// Reads the cluster, time and log position at which a backup series began, and also returns where they came from.
+///
+/// They are normally in `series.json`. If that is missing or damaged, the first log file, the manifest and the
+/// directory's name are tried in that order, each of which gives less information than the one before.
 async fn read_start(location: &Location, manifest: Option<&Manifest>) -> anyhow::Result<(SeriesStart, StartSource)> {
     if let Some(file) = location.read(SERIES).await?
         && let Some(start) = SeriesStart::decode(&file)
@@ -231,16 +237,18 @@ pub async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Result<Histo
 
     let mut histories = group_by_cluster(all_series);
     for history in histories.values_mut() {
-        put_latest_first(history);
+        sort_latest_first(history);
     }
     Ok(histories)
 }
 
-/// Groups series by cluster, oldest first. A series whose files name no cluster is assigned to the cluster of the series
-/// before it, or else to the first cluster that is known.
+/// Groups backup series by cluster, oldest first, and estimates what a damaged series no longer records about itself.
+///
+/// A series whose files name no cluster is assigned to the cluster of the series before it. If there is none before it,
+/// it is assigned to the cluster of the oldest series that names one.
 fn group_by_cluster(mut all_series: Vec<BackupSeries>) -> Histories {
     all_series.sort_by_key(|series| series.start.began_ms);
-    let mut owner = match all_series.iter().find(|series| series.names_its_cluster()) {
+    let mut current_cluster = match all_series.iter().find(|series| series.names_its_cluster()) {
         Some(series) => series.start.cluster.clone(),
         None => "unknown".to_owned(),
     };
@@ -248,12 +256,12 @@ fn group_by_cluster(mut all_series: Vec<BackupSeries>) -> Histories {
     let mut histories = Histories::new();
     for mut series in all_series {
         if series.names_its_cluster() {
-            owner.clone_from(&series.start.cluster);
+            current_cluster.clone_from(&series.start.cluster);
         } else {
-            series.start.cluster.clone_from(&owner);
+            series.start.cluster.clone_from(&current_cluster);
         }
 
-        let history = histories.entry(owner.clone()).or_default();
+        let history = histories.entry(current_cluster.clone()).or_default();
         if let Some(previous) = history.last() {
             series.fill_in_missing_log_position(previous);
         }
@@ -262,33 +270,39 @@ fn group_by_cluster(mut all_series: Vec<BackupSeries>) -> Histories {
     histories
 }
 
-/// Sorts one cluster's backup series, latest first. Log positions count before start times, because clocks can be
-/// wrong. The epoch rises whenever the positions have gone backwards.
-fn put_latest_first(history: &mut [BackupSeries]) {
+/// Sorts one cluster's backup series, so that the one with the most recent data comes first.
+fn sort_latest_first(history: &mut [BackupSeries]) {
+    // Clocks can be wrong, so the log position decides before the time does. The epoch comes first, because it counts
+    // how often the cluster's log was rolled back to a lower position.
     history.sort_by_key(|BackupSeries { start, .. }| Reverse((start.epoch, start.position, start.began_ms)));
+    promote_series_with_longest_log(history);
+}
 
-    // A restore needs a finished snapshot, so newer series without one do not compete below.
-    let Some(newest_finished) = history.iter().position(BackupSeries::has_finished_snapshot) else {
+/// Moves an older backup series in front of the newest restorable one if its log extends further. `history` must be
+/// sorted by start, latest first.
+///
+/// This happens if a second `xcron backup follow` process began a new series and then stopped, while the first process
+/// kept appending to the older one.
+fn promote_series_with_longest_log(history: &mut [BackupSeries]) {
+    // A series is restorable only once its snapshot is finished.
+    let Some(best) = history.iter().position(BackupSeries::has_finished_snapshot) else {
         return;
     };
-    // If its last log file cannot be decoded, it is unknown how far this series extends.
-    if history[newest_finished].end.is_none() {
+    // Without a readable last log file, there is no end to compare with.
+    if history[best].end.is_none() {
         return;
     }
 
-    // Prefer an older series (a snapshot and its log) if its log extends further than the newest one's. That happens if
-    // a second `xcron backup follow` process started a series and stopped, while the first kept appending to its own.
-    for older in newest_finished + 1..history.len() {
-        if history[older].has_readable_snapshot() && history[older].log_extends_beyond(&history[newest_finished]) {
-            // Move the older series in front, and keep the order of the others.
-            history[newest_finished..=older].rotate_right(1);
+    for older in best + 1..history.len() {
+        if history[older].has_readable_snapshot() && history[older].log_extends_beyond(&history[best]) {
+            // Move the older series to the index `best`, and keep the order of the others.
+            history[best..=older].rotate_right(1);
         }
     }
 }
 
-/// Deletes a cluster's oldest series (each a full snapshot and its log) until `keep` remain. `current` identifies the
-/// cluster and the series that is being written, which is always among those kept. Series of other clusters are never
-/// deleted.
+/// Deletes a cluster's oldest backup series until `keep` remain, and any unfinished series that was abandoned.
+/// `current` identifies the cluster, and the series that is being written, which is never deleted.
 pub(crate) async fn prune(
     root: &Location,
     keys: &[BackupKey],
@@ -300,17 +314,18 @@ pub(crate) async fn prune(
         return Ok(());
     };
 
-    // The count starts with the current series. The others come latest first.
-    let mut kept = 1;
+    // Count the restorable series, starting with the current one. `history` is latest first, so the oldest ones exceed
+    // the limit.
+    let mut restorable_count = 1;
     for series in history {
         // A directory that a person has renamed is left alone.
         if series.start == *current || !series.has_generated_name() {
             continue;
         }
 
-        let is_surplus = if series.has_readable_snapshot() {
-            kept += 1;
-            kept > keep.get()
+        let should_delete = if series.has_readable_snapshot() {
+            restorable_count += 1;
+            restorable_count > keep.get()
         } else if series.has_finished_snapshot() {
             notify(&format!(
                 "warning: {} is kept, and not counted: its {MANIFEST} cannot be read",
@@ -318,13 +333,14 @@ pub(crate) async fn prune(
             ));
             false
         } else {
-            // The snapshot is unfinished, so delete it once it is abandoned. If its files name no cluster, `survey` has
-            // only guessed the owner, which is trusted only if no other cluster has backups here.
-            let belongs_to_this_cluster = series.names_its_cluster() || histories.len() == 1;
-            belongs_to_this_cluster && series.start.began_ms.abs_diff(current.began_ms) > ABANDONED_MS
+            // An unfinished series may not say which cluster wrote it. It is then taken to be ours only if no other
+            // cluster has backups here.
+            let is_ours = series.names_its_cluster() || histories.len() == 1;
+            let is_abandoned = series.start.began_ms.abs_diff(current.began_ms) > ABANDONED_MS;
+            is_ours && is_abandoned
         };
 
-        if is_surplus {
+        if should_delete {
             series.location.remove().await?;
             notify(&format!("removed {}", series.location.text));
         }

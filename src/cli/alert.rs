@@ -13,7 +13,7 @@ use xcron_types::alerts::{
     AlertConditions, AlertMatch, AlertRule, AlertRuleDefinition, AlertWhen, Removed, WhenFailed,
 };
 use xcron_types::common::{Label, Page};
-use xcron_types::json::{Duration, is_default};
+use xcron_types::json::Duration;
 use xcron_types::problem::Code;
 use xcron_types::tasks::Filter;
 use xcron_types::v1::TaskPage;
@@ -26,6 +26,8 @@ Examples:
   xcron alert list
   xcron alert delete billing";
 const NAME: &str = "The rule's name";
+/// The field of a rule that `-o id` prints.
+const ID_FIELD: &str = "name";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -132,10 +134,10 @@ impl Fields {
         };
         let mut conditions = AlertConditions::new(when, self.lost);
 
-        // The server's default is to report failed, lost and overdue runs. By itself, `--overdue=false` must keep the
-        // first two.
-        let is_empty = is_default::<AlertConditions>;
-        if is_empty(&conditions) && self.overdue == Some(false) {
+        // A rule without conditions reports failed, lost and overdue runs. If `--overdue=false` is the only condition,
+        // the user still wants the other two, so set them explicitly.
+        let no_conditions = AlertConditions::default();
+        if conditions == no_conditions && self.overdue == Some(false) {
             conditions.failed = Some(WhenFailed::default());
             conditions.lost = true;
         }
@@ -143,7 +145,11 @@ impl Fields {
         conditions.overdue = self.overdue;
         conditions.cluster = self.cluster;
         conditions.incidents = self.incidents;
-        if is_empty(&conditions) { None } else { Some(conditions) }
+        if conditions == no_conditions {
+            None
+        } else {
+            Some(conditions)
+        }
     }
 }
 
@@ -159,12 +165,13 @@ fn watched(alert: &AlertRule) -> String {
 }
 
 /// Summarises a rule's conditions for a table cell.
-fn conditions(alert: &AlertRule) -> String {
+fn describe_conditions(alert: &AlertRule) -> String {
     let when = alert.definition.when.unwrap_or_default();
 
     let mut parts = Vec::new();
     if let Some(failed) = when.failed {
-        parts.push(match failed.after.map(|after| after.0) {
+        let failures_in_a_row = failed.after.map(|count| count.0);
+        parts.push(match failures_in_a_row {
             Some(count @ 2..) => format!("failed {count} times"),
             _ => "failed".to_owned(),
         });
@@ -191,7 +198,7 @@ const ALERTS: Table<AlertRule> = Table {
     columns: &[
         Column::id("name", |alert: &AlertRule| alert.name.clone()),
         Column::text("tasks", watched),
-        Column::text("when", conditions),
+        Column::text("when", describe_conditions),
         Column::text("channels", |alert: &AlertRule| alert.definition.channels.join(", ")),
         Column::text("digest", |alert: &AlertRule| optional(alert.definition.digest)).minor(),
     ],
@@ -209,45 +216,47 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
         }
         Command::Show { name } => {
             let response = client.get_alert_rule(checked_name(&name)?).raw().await?;
-            show.one(&response.body, "name")
+            show.one(&response.body, ID_FIELD)
         }
         Command::Set { name, fields } => set_rule(api, show, &name, &fields.definition()?).await,
         Command::Delete { name } => {
             let response = client.delete_alert(checked_name(&name)?).raw().await?;
             let removed: Removed = serde_json::from_slice(&response.body)?;
 
-            warn_of_unconfirmed(&removed.unconfirmed_groups);
+            warn_if_groups_use_old_rules(&removed.unconfirmed_groups);
             show.done(&name, &response.body, &format!("deleted {name}"))
         }
     }
 }
 
-/// Stores an alert rule, and warns if it watches less than the user may expect.
+/// Creates or replaces an alert rule, and prints it. Warns if the rule used to cover all tasks and no longer does, or
+/// if it names tasks or labels that do not exist.
 async fn set_rule(api: &Api, show: Show, name: &str, definition: &AlertRuleDefinition) -> anyhow::Result<()> {
     let name = checked_name(name)?;
-    let is_narrowing = definition.matches != AlertMatch::default() && matches_all(api, name).await;
+    let has_task_filter = definition.matches != AlertMatch::default();
+    let is_narrowing = has_task_filter && stored_rule_covers_all_tasks(api, name).await;
 
     let response = api.sdk().put_alert_rule(name, definition).raw().await?;
     let alert: AlertRule = serde_json::from_slice(&response.body)?;
 
-    warn_of_unconfirmed(&alert.unconfirmed_groups);
+    warn_if_groups_use_old_rules(&alert.unconfirmed_groups);
     if is_narrowing {
         complain("warning: this rule covered all tasks; nobody hears of the others unless another rule covers them");
     }
-    warn_of_no_match(api, alert.definition.matches).await;
+    warn_of_unknown_tasks_or_labels(api, alert.definition.matches).await;
 
-    show.one(&response.body, "name")
+    show.one(&response.body, ID_FIELD)
 }
 
 /// Whether the rule is known to exist, and to match every task of its namespace.
-async fn matches_all(api: &Api, name: &str) -> bool {
+async fn stored_rule_covers_all_tasks(api: &Api, name: &str) -> bool {
     let rule = api.lookup().get_alert_rule(name).await;
     rule.is_ok_and(|rule| rule.definition.matches == AlertMatch::default())
 }
 
 /// Warns if an alert rule names tasks or labels that do not exist. Creating a rule before its tasks is allowed, but a
 /// typo would keep the rule silent forever.
-async fn warn_of_no_match(api: &Api, matches: AlertMatch) {
+async fn warn_of_unknown_tasks_or_labels(api: &Api, matches: AlertMatch) {
     for id in matches.tasks.iter().flatten() {
         let task = api.lookup().tasks().get(id).await;
         if task.is_err_and(|error| error.code() == Some(&Code::TaskNotFound)) {
@@ -264,6 +273,7 @@ async fn warn_of_no_match(api: &Api, matches: AlertMatch) {
         ..Filter::default()
     };
 
+    // A page can be empty although more pages follow, so an empty page proves nothing unless it is the last.
     let first_page = api.lookup().tasks().list().query(&filter).page_size(1).await;
     let is_empty = |page: TaskPage| page.next_page_token().is_none() && page.into_items().is_empty();
     if first_page.is_ok_and(is_empty) {
@@ -271,7 +281,7 @@ async fn warn_of_no_match(api: &Api, matches: AlertMatch) {
     }
 }
 
-fn warn_of_unconfirmed(unconfirmed_groups: &[u16]) {
+fn warn_if_groups_use_old_rules(unconfirmed_groups: &[u16]) {
     if let count @ 1.. = unconfirmed_groups.len() {
         complain(&format!(
             "warning: the change is stored, but {count} groups use the old rules until they have a leader; see 'xcron cluster status'"

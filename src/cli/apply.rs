@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use compare::Options;
 use planner::Plan;
 
-use crate::apply::manifest::RequiredTargets;
+use crate::apply::manifest::{Item, RequiredTargets};
 use crate::exit::{Exit, usage};
 use crate::online::{Api, Online};
 use crate::task::selection::confirm;
@@ -122,6 +122,8 @@ pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
     } else {
         print(&report::text(&plan))?;
     }
+
+    // `xcron apply` refuses a plan with objections, unless it gets `--force-rename`.
     for objection in &plan.objections {
         complain(&format!("warning: apply will stop: {objection}"));
     }
@@ -142,7 +144,8 @@ pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     let (client, mut plan) = runtime.block_on(args.sources.plan())?;
     print(&report::text(&plan))?;
 
-    // An objection means that a new task looks like a renamed one, and could repeat or miss the old one's work.
+    // The planner objects if a new task looks like an existing task under a new id, because the new task could then
+    // repeat or miss the old one's work.
     if !plan.objections.is_empty() && !args.force_rename {
         return Err(manifest::refusal(&plan.objections));
     }
@@ -162,11 +165,13 @@ pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
 }
 
 impl Sources {
-    /// Reads the files, and plans their changes. Also returns a client for the namespace that the plan is for.
+    /// Reads the files, and plans the changes that make the cluster match them. Prints the target and the plan's notes
+    /// to stderr. Also returns a client for the target namespace.
     async fn plan(&self) -> anyhow::Result<(Client, Plan)> {
         if self.files.is_empty() {
             return Err(usage("pass a file with -f; 'xcron export --as yaml' writes one"));
         }
+        // The files may use environment variables, and may restrict which namespace and cluster they are applied to.
         let (items, required_targets) = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
 
         let api = self.online.api()?;
@@ -191,12 +196,8 @@ impl Sources {
         let node_supports_periods = caller.cluster.is_some();
         let mut plan = planner::plan(&client, &items, options, node_supports_periods).await?;
         prune::add_deletes(&client, &items, options, &mut plan).await?;
+        check_and_annotate(&client, &items, options, &mut plan).await?;
 
-        // The steps are now complete. Check them as a whole, and describe their effects.
-        ended::check_parents_exist(&client, &plan).await?;
-        renames::flag_likely_renames(&client, &items, options.prunes, &mut plan).await?;
-        losses::note_effects_of_deletes(&client, &items, &mut plan).await?;
-        planner::preview_affected_runs(&client, &mut plan, now).await?;
         let token_namespace = caller.identity.namespace.as_deref();
         limits::check_plan_fits(&client, &items, &plan.steps, namespace.as_str(), token_namespace).await?;
 
@@ -209,8 +210,25 @@ impl Sources {
     }
 }
 
-/// Chooses the namespace to apply the files to. Fails if the files name a different namespace or cluster than the one
-/// that the flags or the token select.
+/// Checks the dependencies of a plan whose steps are complete, and adds what the user should know before confirming it:
+/// likely renames, the effects of deletes, and the runs that would change.
+async fn check_and_annotate(
+    client: &Client,
+    items: &[Item],
+    options: Options<'_>,
+    plan: &mut Plan,
+) -> anyhow::Result<()> {
+    ended::check_parents_exist(client, plan).await?;
+    renames::flag_likely_renames(client, items, options.prunes, plan).await?;
+    losses::note_effects_of_deletes(client, items, plan).await?;
+    planner::preview_affected_runs(client, plan, options.now).await?;
+    Ok(())
+}
+
+/// Chooses the namespace to apply the files to: the one that the files name, else the one that a flag, the environment
+/// or the token selects, else `default`.
+///
+/// Fails if the files name a different namespace than the selected one, or a different cluster than the caller's.
 fn target_namespace(
     api: &Api,
     caller: &IdentityInCluster,
@@ -229,7 +247,7 @@ fn target_namespace(
     let cluster = caller.cluster.as_deref().unwrap_or(UNKNOWN_CLUSTER);
     check_required_target(required_targets, "cluster", cluster)?;
 
-    // Only a name from the files has a file and line for the error to point to.
+    // The error for an invalid name starts with its file and line. That position is empty if the name is not in a file.
     let (name, file_position) = match required_targets.get("namespace") {
         Some((name, file_position)) => (name.as_str(), file_position.as_str()),
         None => (selected.unwrap_or(DEFAULT), ""),

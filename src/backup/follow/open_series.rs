@@ -26,9 +26,10 @@ pub(super) struct OpenSeries {
 }
 
 impl OpenSeries {
-    /// Appends a batch of log entries, retrying for as long as the backup store is down. The nodes retain their logs
-    /// meanwhile, so this process buffers nothing. Fails if another `xcron backup follow` process writes to the same
-    /// log.
+    /// Writes a batch of log entries as the next log file, and retries for as long as the backup store is down. Fails
+    /// only if encryption fails, or if another `xcron backup follow` process has written that file.
+    ///
+    /// Newer entries need no buffer during an outage, because the nodes keep them until they are fetched.
     pub(super) async fn append(
         &mut self,
         batch: &LogRead,
@@ -45,7 +46,7 @@ impl OpenSeries {
             if let Ok(Some(existing)) = self.location.read(&name).await
                 && existing != file
             {
-                return Err(self.conflict());
+                return Err(self.other_writer_error());
             }
 
             let problem = format!("cannot write {name}; retrying: {}", error.root_cause());
@@ -64,12 +65,12 @@ impl OpenSeries {
     /// process has overwritten it, which is possible on stores without conditional writes.
     pub(super) async fn is_last_log_file_intact(&self) -> anyhow::Result<bool> {
         match self.location.intact_log_object(self.log_file_count).await? {
-            Some(last) if last.checksum != self.last_checksum => Err(self.conflict()),
+            Some(last) if last.checksum != self.last_checksum => Err(self.other_writer_error()),
             last => Ok(last.is_some()),
         }
     }
 
-    fn conflict(&self) -> anyhow::Error {
+    fn other_writer_error(&self) -> anyhow::Error {
         BackupError::new(
             FailureKind::Conflict,
             format!("another follower writes to {}", self.location.text),

@@ -80,6 +80,16 @@ impl Comparison {
     }
 }
 
+/// Whether the owner of a stored task lets this apply change it.
+enum OwnerCheck {
+    MayChange,
+    /// Leave the task as it is, and show this note.
+    Skip(String),
+}
+
+/// The node's response to a dry run: what the write would do, or why the request failed.
+type DryRunResponse = Result<Explanation, Error>;
+
 pub(super) struct Comparer<'a> {
     pub(super) client: &'a Client,
     pub(super) items: &'a [Item],
@@ -96,6 +106,7 @@ pub(super) fn put(
     node_supports_periods: bool,
 ) -> serde_json::Result<Request<TaskRevision>> {
     let mut task = task.clone();
+    // `paused` in a file applies only to a new task, so that an apply never undoes a manual pause or resume.
     if !is_new {
         task.paused = Patch::Keep;
     }
@@ -105,7 +116,8 @@ pub(super) fn put(
         return Ok(request);
     }
 
-    // The client sends `"period": null` to remove that field, which release 0.2.0 refuses.
+    // For a task without a period, the client's body has `"period": null`, which release 0.2.0 rejects as an unknown
+    // field. Replace the body with the task's plain JSON, which omits it.
     Ok(request.json(serde_json::to_string(&task)?))
 }
 
@@ -115,7 +127,8 @@ impl Comparer<'_> {
         resources.any(|item| item.kind.word() == word && item.name == name)
     }
 
-    /// The definition to write for `item`. A task gets its owner from `--owner`.
+    /// Returns the definition to write for `item`. A task gets its owner from `--owner`, and loses settings that have
+    /// no effect. Other kinds of item are returned unchanged.
     pub(super) fn body_of(&self, item: &Item) -> Body {
         let mut body = item.body.clone();
         let Body::Task(task) = &mut body else {
@@ -123,7 +136,7 @@ impl Comparer<'_> {
         };
         task.owner = self.options.owner.map(str::to_owned);
 
-        // Nodes omit this default, so it must not count as a difference.
+        // A stored task omits `fixed_delay` if it is false. Do the same, or the two would compare as different.
         if task.schedule.fixed_delay == Some(false) {
             task.schedule.fixed_delay = None;
         }
@@ -145,22 +158,15 @@ impl Comparer<'_> {
         }
     }
 
-    /// Compares a calendar, flow, channel or alert rule with its stored version. `changes` is `None` in the result if
-    /// the resource must be created.
+    /// Compares a calendar, flow, channel or alert rule with its stored version. If there is no stored version, the
+    /// result's `changes` is `None`, which means that the resource must be created.
     async fn compare_resource(
         &self,
         kind: &ResourceKind,
         name: &str,
         definition: &str,
     ) -> Result<Comparison, ComparisonError> {
-        // Calendars and channels need a dry run, because only a node knows the affected runs and the stored secrets.
-        // Other kinds are compared locally, because a dry run requires write permission.
-        let (preview, new_definition) = if ["calendar", "channel"].contains(&kind.word) {
-            let dry_run = resource::put(self.client, kind.word, name, definition).param("dry_run", true);
-            resource::split(kind, dry_run.await?.as_str())?
-        } else {
-            (Stored::default(), (kind.normalize)(definition)?)
-        };
+        let (preview, new_definition) = self.preview_resource(kind, name, definition).await?;
         self.check_channels(&new_definition).await?;
 
         let mut comparison = Comparison {
@@ -169,6 +175,7 @@ impl Comparer<'_> {
             owner: self.options.owner.map(str::to_owned),
             ..Comparison::default()
         };
+        // Fetch the affected tasks' time zones, so that their runs are shown in local time.
         comparison.runs.add_zones(self.client).await;
 
         let Some(response) = found(resource::get(self.client, kind.word, name).await)? else {
@@ -177,13 +184,12 @@ impl Comparer<'_> {
         let (stored, old_definition) = resource::split(kind, response.as_str())?;
         comparison.stored_name = Some(stored.name);
 
-        // The API returns an unknown flow as one without limits, so setting a limit counts as a create.
+        // The API never responds 404 for a flow: it returns an unknown flow as one without limits. Such a flow is
+        // unchanged if the file sets no limits either, and must be created otherwise.
         if old_definition.as_str() == NO_LIMITS {
-            comparison.changes = if old_definition == new_definition {
-                Some(Vec::new())
-            } else {
-                None
-            };
+            if old_definition == new_definition {
+                comparison.changes = Some(Vec::new());
+            }
             return Ok(comparison);
         }
 
@@ -192,10 +198,29 @@ impl Comparer<'_> {
         if differences.is_empty() && preview.changed == Some(true) {
             differences.push(text_change("url or secret", Some(HIDDEN), Some(HIDDEN)));
         }
-        comparison.changes = Some(differences);
 
-        self.decide_owner(&mut comparison, stored.owner.as_deref());
+        comparison.owner = self.plan_owner_change(stored.owner.as_deref(), &mut differences, &mut comparison.notes);
+        comparison.changes = Some(differences);
         Ok(comparison)
+    }
+
+    /// Validates a resource's definition without storing it. Returns what the node reports about the write, which is
+    /// empty if the node was not asked, and the definition in the form in which it would be stored.
+    async fn preview_resource(
+        &self,
+        kind: &ResourceKind,
+        name: &str,
+        definition: &str,
+    ) -> Result<(Stored, RawJson), ComparisonError> {
+        // Only a node knows which runs a calendar affects, and whether a channel's secrets have changed. Other kinds
+        // are validated locally, because a dry run requires write permission.
+        if !["calendar", "channel"].contains(&kind.word) {
+            return Ok((Stored::default(), (kind.normalize)(definition)?));
+        }
+
+        let dry_run = resource::put(self.client, kind.word, name, definition).param("dry_run", true);
+        let response = dry_run.await?;
+        Ok(resource::split(kind, response.as_str())?)
     }
 
     /// Fails if an alert rule sends to a channel that neither the files nor the cluster have.
@@ -209,47 +234,59 @@ impl Comparer<'_> {
         Ok(())
     }
 
-    /// Decides whether a stored resource passes to `--owner`. Several owners' files may define the same resource, so an
-    /// owner that differs or is missing is not a change by itself.
+    /// Decides whether an existing resource gets `--owner` as its new owner. If so, adds that to `changes` and returns
+    /// the owner to write. `None` keeps the stored owner.
     ///
-    /// Sets `comparison.owner` to the owner to write, or to `None` to keep the stored one.
-    fn decide_owner(&self, comparison: &mut Comparison, stored_owner: Option<&str>) {
+    /// The files of several owners may define the same resource, so a different owner alone does not cause a write.
+    fn plan_owner_change(
+        &self,
+        stored_owner: Option<&str>,
+        changes: &mut Vec<FieldChange>,
+        notes: &mut Vec<String>,
+    ) -> Option<String> {
         let new_owner = self.options.owner;
-        comparison.owner = None;
         if stored_owner == new_owner {
-            return;
+            return None;
         }
 
-        let changes = comparison.changes.get_or_insert_default();
+        // Adopt a resource without an owner if it is written anyway, or so that `--prune-all` can delete it later.
         let adopts_unowned = stored_owner.is_none() && (self.options.prunes_all || !changes.is_empty());
         if self.options.takes_over || adopts_unowned {
             changes.push(text_change("owner", stored_owner, new_owner));
-            // An empty name removes the owner.
-            comparison.owner = Some(new_owner.unwrap_or_default().to_owned());
-        } else if let Some(owner) = stored_owner {
-            let note = format!("it belongs to the owner {owner:?}, whose files can change or prune it");
-            comparison.notes.push(note);
+            // Without `--owner`, write an empty name, which removes the owner.
+            return Some(new_owner.unwrap_or_default().to_owned());
         }
+
+        if let Some(owner) = stored_owner {
+            notes.push(format!(
+                "it belongs to the owner {owner:?}, whose files can change or prune it"
+            ));
+        }
+        None
     }
 
-    /// Compares a task with its stored version, through a dry run on the node. A new task has no diff. If the
-    /// callback's body is unchanged, `task` may get the stored body's exact bytes.
+    /// Compares a task in the files with its stored version, by a dry run on the node. The result's `changes` is `None`
+    /// if the task is new. May replace the callback body in `task` with the stored one, if the two are equivalent.
     async fn compare_task(&self, id: &str, task: &mut TaskSpec) -> Result<Comparison, ComparisonError> {
         let calendar = task.schedule.calendar.as_ref().and_then(|rule| rule.name.as_deref());
         let is_calendar_in_files = calendar.is_some_and(|name| self.files_define("calendar", name));
 
         let (diff, mut notes) = match self.dry_run(id, task).await? {
             Ok(explanation) => (explanation.diff, explanation.notes),
+            // The task's calendar does not exist yet, but this apply will create it.
             Err(error) if is_calendar_in_files && error.code() == Some(&Code::UnknownCalendar) => {
-                let diff = self.diff_before_calendar(id, task).await?;
-                let note = if diff.is_none() { unlisted_periods(task) } else { None };
+                let diff = self.diff_without_new_calendar(id, task).await?;
+                let note = if diff.is_none() { past_periods_note(task) } else { None };
                 (diff, Vec::from_iter(note))
             }
-            Err(error) if has_ended(&error) && has_begun(task, self.options.now) => return self.skip_past(id).await,
+            // The schedule has expired, as when a one-shot's time has passed since the file was written.
+            Err(error) if has_ended(&error) && has_begun(task, self.options.now) => {
+                return self.skip_expired_task(id).await;
+            }
             Err(error) => return Err(error.into()),
         };
 
-        // The node notes that a flow has no limits, but this apply is about to set them.
+        // Drop the node's note that the task's flow has no limits, if this apply is about to set them.
         if let Some(flow) = &task.flow
             && self.files_define("flow", flow)
         {
@@ -259,14 +296,14 @@ impl Comparer<'_> {
         let revision = diff.as_ref().map(|diff| diff.revision);
         let changes: Option<Vec<FieldChange>> = diff.map(|diff| diff.changes.into_iter().map(Into::into).collect());
         if let Some(changes) = &changes {
-            if let Some(note) = self.check_task_owner(changes)? {
+            if let OwnerCheck::Skip(note) = self.check_task_owner(changes)? {
                 return Ok(Comparison::skipped(note));
             }
             // The node's notes describe a write, and an unchanged task is not written.
             if changes.is_empty() {
                 notes.clear();
             }
-            notes.extend(self.keep_stored(id, task, changes).await?);
+            self.reconcile_with_stored_task(id, task, changes, &mut notes).await?;
         }
 
         if task.schedule.max_runs.is_some() {
@@ -282,60 +319,59 @@ impl Comparer<'_> {
         })
     }
 
-    /// Refuses to change another owner's task without `--take-over`. If the only difference is a missing `--owner`,
-    /// returns the note with which the task is skipped.
-    ///
-    /// `Ok(None)` means that the task may be changed.
-    fn check_task_owner(&self, changes: &[FieldChange]) -> Result<Option<String>, ComparisonError> {
+    /// Checks that `changes` do not take a task away from its owner, which requires `--take-over`.
+    fn check_task_owner(&self, changes: &[FieldChange]) -> Result<OwnerCheck, ComparisonError> {
         let owner_change = changes.iter().find(|change| change.field == "owner");
-        let owner = match owner_change.and_then(|change| change.from.as_ref()) {
+        let previous_owner = owner_change.and_then(|change| change.from.as_ref());
+        let owner = match previous_owner {
             Some(owner) if !self.options.takes_over => owner.as_str(),
-            _ => return Ok(None),
+            _ => return Ok(OwnerCheck::MayChange),
         };
 
-        if self.options.owner.is_none() && changes.len() == 1 {
+        // If the user merely left out `--owner`, and the task otherwise matches its file, there is no reason to fail.
+        let only_owner_differs = changes.len() == 1;
+        if self.options.owner.is_none() && only_owner_differs {
             let note = format!("it belongs to the owner {owner}, and a change needs that as --owner");
-            return Ok(Some(note));
+            return Ok(OwnerCheck::Skip(note));
         }
 
         let reason = format!("it belongs to the owner {owner}: pass that as --owner, or add --take-over");
         Err(ComparisonError::Invalid(None, reason))
     }
 
-    /// Reuses the stored body's exact bytes in `task` if the body's JSON value is unchanged. Returns a note if `paused`
-    /// in the file differs from the stored state, because an update never pauses or resumes a task.
-    async fn keep_stored(
+    /// Handles the two parts of an existing task that a dry run does not cover, and fetches the task only if needed:
+    ///
+    /// - If an update leaves the callback body's JSON value unchanged, `task` gets the stored body. The receiver then
+    ///   keeps getting the same bytes, however the file formats them.
+    /// - If `paused` in the file differs from the task's state, `notes` gets a note that the setting is ignored.
+    async fn reconcile_with_stored_task(
         &self,
         id: &str,
         task: &mut TaskSpec,
         changes: &[FieldChange],
-    ) -> Result<Option<String>, ComparisonError> {
-        let changes_body = changes.iter().any(|change| change.field.starts_with("callback.body"));
-        let keeps_body = task.callback.body.is_some() && !changes.is_empty() && !changes_body;
-        let sets_paused = !task.paused.is_keep();
-        if !keeps_body && !sets_paused {
-            return Ok(None);
+        notes: &mut Vec<String>,
+    ) -> Result<(), ComparisonError> {
+        let is_updated = !changes.is_empty();
+        let is_body_changed = changes.iter().any(|change| change.field.starts_with("callback.body"));
+        let reuses_stored_body = task.callback.body.is_some() && is_updated && !is_body_changed;
+        let file_sets_paused = !task.paused.is_keep();
+        if !reuses_stored_body && !file_sets_paused {
+            return Ok(());
         }
 
         let stored = self.client.tasks().get(id).await?;
-        if keeps_body {
+        if reuses_stored_body {
             task.callback.body = stored.definition.callback.body;
         }
-
-        let wants_pause = matches!(&task.paused, Patch::Set(pause) if pause.as_str() != "false");
-        if !sets_paused || wants_pause == stored.paused.is_some() {
-            return Ok(None);
+        if file_sets_paused {
+            let is_paused = stored.paused.is_some();
+            notes.extend(ignored_pause_note(id, task, is_paused));
         }
-
-        let state = if wants_pause { "is not paused" } else { "stays paused" };
-        let verb = if wants_pause { "pause" } else { "resume" };
-        Ok(Some(format!(
-            "it {state}, because `paused` applies only to a new task: run 'xcron task {verb} {id}'"
-        )))
+        Ok(())
     }
 
     /// Skips a task whose schedule in the file has no future run. Fails instead if the stored version would still run.
-    async fn skip_past(&self, id: &str) -> Result<Comparison, ComparisonError> {
+    async fn skip_expired_task(&self, id: &str) -> Result<Comparison, ComparisonError> {
         let stored = found(self.client.tasks().get(id).await)?;
         if let Some(next) = stored.and_then(|task| task.next_due_at)
             && next > self.options.now
@@ -349,21 +385,21 @@ impl Comparer<'_> {
         Ok(Comparison::skipped(SKIPPED.to_owned()))
     }
 
-    /// Dry-runs the write of a task, and repeats it without `needs` if the node refuses that field. The parents may be
-    /// created by this same apply, and `needs.rs` has already checked them.
+    /// Asks the node what writing `task` would do. Fails only if the task cannot be serialised.
     ///
-    /// The outer error means that the task cannot be serialised. The inner result is that of the request.
-    async fn dry_run(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
-        match self.dry_run_with_pause(id, task).await? {
+    /// The node rejects `needs` if it lists tasks that this apply has yet to create. The dry run is then repeated
+    /// without that field, which is safe because `needs.rs` has already validated it.
+    async fn dry_run(&self, id: &str, task: &TaskSpec) -> serde_json::Result<DryRunResponse> {
+        match self.dry_run_put(id, task).await? {
             Err(error) if error.code() == Some(&Code::BadNeeds) => {}
             result => return Ok(result),
         }
 
         let mut without_needs = task.clone();
         let needs = without_needs.needs.take();
-        let mut result = self.dry_run_with_pause(id, &without_needs).await?;
+        let mut result = self.dry_run_put(id, &without_needs).await?;
 
-        // This dry run reports that `needs` is removed. Replace that with the real change.
+        // The diff now wrongly shows `needs` as removed. Replace that with the real change to the file's value.
         if let Ok(Explanation { diff: Some(diff), .. }) = &mut result {
             let removal = diff
                 .changes
@@ -380,7 +416,7 @@ impl Comparer<'_> {
     }
 
     /// Dry-runs the write without `paused`, and again with it if the task is new: `paused` applies only on creation.
-    async fn dry_run_with_pause(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
+    async fn dry_run_put(&self, id: &str, task: &TaskSpec) -> serde_json::Result<DryRunResponse> {
         let update = put(self.client, id, task, false, self.node_supports_periods)?;
         let result = update.revive().dry_run().await;
 
@@ -393,16 +429,18 @@ impl Comparer<'_> {
         Ok(create.revive().dry_run().await)
     }
 
-    /// Compares a task in the files with its stored version, for the case that the node's dry run has failed only
-    /// because the task's calendar does not exist until this apply creates it. Returns `None` if the task is new.
-    async fn diff_before_calendar(&self, id: &str, task: &TaskSpec) -> Result<Option<TaskDiff>, ComparisonError> {
+    /// Compares a task with its stored version when the task's calendar does not exist yet, so that the node rejects a
+    /// normal dry run. Returns `None` if the task is new.
+    async fn diff_without_new_calendar(&self, id: &str, task: &TaskSpec) -> Result<Option<TaskDiff>, ComparisonError> {
         let Some(old) = found(self.client.tasks().get(id).await)? else {
             return Ok(None);
         };
+
+        // Compare the schedule and the owner locally. This is the whole result if the dry run below fails.
         let mut differences = changes(&schedule_and_owner(&old.definition), &schedule_and_owner(task))?;
 
-        // The new calendar does not exist yet, so dry-run the task with its old one. If it had none, the node refuses
-        // business-day placeholders such as `{{due-1bd}}`, and only the schedule and the owner can be compared.
+        // Let the node compare the other fields, in a dry run with the old calendar. That can fail: for example, a
+        // placeholder for business days, such as `{{due-1bd}}`, is rejected if the task had no calendar.
         let mut with_old_calendar = task.clone();
         with_old_calendar
             .schedule
@@ -411,6 +449,7 @@ impl Comparer<'_> {
         let is_new = false;
         let request = put(self.client, id, &with_old_calendar, is_new, self.node_supports_periods)?;
         if let Ok(Explanation { diff: Some(diff), .. }) = request.dry_run().await {
+            // The node's diff covers everything but the calendar, so keep only that from the local comparison.
             differences.retain(|change| change.field.starts_with("schedule.calendar"));
             differences.extend(diff.changes.into_iter().map(Into::into));
         }
@@ -422,9 +461,25 @@ impl Comparer<'_> {
     }
 }
 
+/// Returns a note that `paused` in the file is ignored for an existing task, with the command to run instead. `None` if
+/// the task is already in the state that the file asks for.
+fn ignored_pause_note(id: &str, task: &TaskSpec, is_paused: bool) -> Option<String> {
+    // The value is raw JSON: `true`, `false`, or an object with the details of the pause.
+    let wants_pause = matches!(&task.paused, Patch::Set(pause) if pause.as_str() != "false");
+    if wants_pause == is_paused {
+        return None;
+    }
+
+    let state = if wants_pause { "is not paused" } else { "stays paused" };
+    let verb = if wants_pause { "pause" } else { "resume" };
+    Some(format!(
+        "it {state}, because `paused` applies only to a new task: run 'xcron task {verb} {id}'"
+    ))
+}
+
 /// Returns a note that a new task will also run all its past periods from `period.first` on. The plan cannot list those
 /// periods, because the task's calendar does not exist yet. `None` if `period.first` is not set.
-fn unlisted_periods(task: &TaskSpec) -> Option<String> {
+fn past_periods_note(task: &TaskSpec) -> Option<String> {
     let first = task.period.as_ref()?.first.as_ref()?;
     Some(format!(
         "every period from {first} on is owed, including past ones; they cannot be listed before its calendar exists"

@@ -14,6 +14,8 @@ const DEPTH_MAX: usize = 100;
 /// its text plus a fixed overhead of `NODE_BYTES`.
 const COPIED_BYTES_MAX: usize = 256 << 20;
 const NODE_BYTES: usize = 64;
+/// The anchor id that the YAML parser reports for a value without an `&anchor`.
+const NO_ANCHOR: usize = 0;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
@@ -50,6 +52,7 @@ impl Node {
         path.last().map_or(self.line, |node| node.line)
     }
 
+    /// Serialises the tree as compact JSON. Map members keep their order, and numbers keep their exact digits.
     pub(super) fn json(&self) -> String {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
         match &self.value {
@@ -102,9 +105,10 @@ pub(super) fn of_json(text: &str) -> Result<Node, ParseError> {
     json_node(raw, text, &LineIndex::of(text), 0)
 }
 
-/// Converts a JSON value to a tree. `raw` must be a slice of `source`, because its address gives its line.
+/// Converts a JSON value to a tree with line numbers. `raw` must borrow from `source`, the text of the whole file.
 fn json_node(raw: &RawValue, source: &str, lines: &LineIndex, depth: usize) -> Result<Node, ParseError> {
     let json = raw.get();
+    // `serde_json` reports no positions. But `json` is a slice of `source`, so their addresses give its offset.
     let offset = json.as_ptr().addr() - source.as_ptr().addr();
     let line = lines.at(offset);
     check_depth(line, depth)?;
@@ -148,11 +152,13 @@ fn toml_node(value: &DeValue<'_>, line: usize, lines: &LineIndex) -> Result<Node
         DeValue::String(text) => Value::Text(text.to_string()),
         DeValue::Datetime(time) => Value::Text(time.to_string()),
         DeValue::Boolean(value) => Value::Literal(value.to_string()),
+        // TOML also has hexadecimal, octal and binary integers, and JSON has only decimal ones.
         DeValue::Integer(number) => match i128::from_str_radix(number.as_str(), number.radix()) {
             Ok(number) => Value::Literal(number.to_string()),
             Err(error) => return Err((line, error.to_string())),
         },
         DeValue::Float(number) => {
+            // JSON has no leading `+`, and no `inf` or `nan`.
             let digits = number.as_str().trim_start_matches('+');
             json_number(digits).ok_or((line, format!("JSON has no number {number}")))?
         }
@@ -188,6 +194,7 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, ParseError> {
 
     check_alias_expansion_size(text)?;
 
+    // Pair each event with its line. Syntax errors get advice, because missing quotes are a common cause.
     let events = Parser::new_from_str(text).map(|event| match event {
         Ok((event, span)) => Ok((event, span.start.line())),
         Err(error) => Err((error.marker().line(), format!("{}; {ADVICE}", error.info()))),
@@ -208,41 +215,49 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, ParseError> {
     Ok(documents)
 }
 
-/// Fails if expanding the YAML aliases would need too much memory, without expanding them. Syntax errors are ignored
-/// here, because `of_yaml` reports them.
+/// The start of a YAML value, for measuring the value's size once its end is reached.
+#[derive(Clone, Copy)]
+struct ValueStart {
+    anchor: usize,
+    /// The size of everything before the value, with all aliases expanded.
+    offset: usize,
+}
+
+/// Fails if expanding the YAML aliases would need too much memory. Aliases can nest, so a small file can expand to
+/// gigabytes. Syntax errors are ignored here, because `of_yaml` reports them.
 fn check_alias_expansion_size(text: &str) -> Result<(), ParseError> {
-    let mut anchor_sizes = BTreeMap::new();
-    // The anchor of each enclosing list or map, with the value of `expanded_bytes` at its start.
+    let mut size_by_anchor = BTreeMap::new();
     let mut open_collections = Vec::new();
-    let mut expanded_bytes = 0;
+    // The size of the text so far, with all aliases expanded.
+    let mut offset = 0;
+    // The size of the copies that reading it would make: one for each `&anchor`, and one for each `*alias`.
     let mut copied_bytes = 0;
 
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
-        let mut completed_node = None;
+        let mut completed_value = None;
         match event {
             Event::Scalar(text, _, anchor, _) => {
-                completed_node = Some((anchor, expanded_bytes));
-                expanded_bytes += NODE_BYTES + text.len();
+                completed_value = Some(ValueStart { anchor, offset });
+                offset += NODE_BYTES + text.len();
             }
             Event::SequenceStart(anchor, _) | Event::MappingStart(anchor, _) => {
-                open_collections.push((anchor, expanded_bytes));
-                expanded_bytes += NODE_BYTES;
+                open_collections.push(ValueStart { anchor, offset });
+                offset += NODE_BYTES;
             }
-            Event::SequenceEnd | Event::MappingEnd => completed_node = open_collections.pop(),
+            Event::SequenceEnd | Event::MappingEnd => completed_value = open_collections.pop(),
             Event::Alias(anchor) => {
-                let size = anchor_sizes.get(&anchor).copied().unwrap_or(0);
-                expanded_bytes += size;
+                let size = size_by_anchor.get(&anchor).copied().unwrap_or(0);
+                offset += size;
                 copied_bytes += size;
             }
             _ => continue,
         }
 
-        // The reader keeps a copy of each node that has an anchor. The id 0 means that it has none.
-        if let Some((anchor, bytes_before)) = completed_node
-            && anchor != 0
+        if let Some(start) = completed_value
+            && start.anchor != NO_ANCHOR
         {
-            let size = expanded_bytes - bytes_before;
-            anchor_sizes.insert(anchor, size);
+            let size = offset - start.offset;
+            size_by_anchor.insert(start.anchor, size);
             copied_bytes += size;
         }
 
@@ -287,8 +302,6 @@ struct YamlReader<I> {
 impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<I> {
     /// Reads the next value with all its children. Returns `None` at the end of the enclosing list or map.
     fn read_node(&mut self, depth: usize) -> Result<Option<Node>, ParseError> {
-        const NO_ANCHOR: usize = 0;
-
         let Some((event, line)) = self.events.next().transpose()? else {
             return Ok(None);
         };
@@ -304,15 +317,10 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
                 return Err((line, message));
             }
             Event::Scalar(text, style, anchor, None) => (scalar(&text, style), anchor),
-            Event::SequenceStart(anchor, None) => {
-                let mut items = Vec::new();
-                while let Some(item) = self.read_node(depth + 1)? {
-                    items.push(item);
-                }
-                (Value::List(items), anchor)
-            }
+            Event::SequenceStart(anchor, None) => (self.read_list(depth + 1)?, anchor),
             Event::MappingStart(anchor, None) => (self.read_map(depth + 1)?, anchor),
             Event::Alias(anchor) => {
+                // An anchor is stored only once its value is complete, so a missing one is still being read.
                 let Some(value) = self.anchors.get(&anchor) else {
                     return Err((line, "an alias cannot be inside its own anchor".to_owned()));
                 };
@@ -326,6 +334,15 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
             self.anchors.insert(anchor, value.clone());
         }
         Ok(Some(Node { line, value }))
+    }
+
+    /// Reads the items of a list, up to its end.
+    fn read_list(&mut self, depth: usize) -> Result<Value, ParseError> {
+        let mut items = Vec::new();
+        while let Some(item) = self.read_node(depth)? {
+            items.push(item);
+        }
+        Ok(Value::List(items))
     }
 
     /// Reads the members of a map. The merge key `<<` adds the members of other maps, without overriding this map's
@@ -351,20 +368,25 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
             }
         }
 
-        let mut names: BTreeSet<String> = members.iter().map(|(name, _)| name.clone()).collect();
-        for Node { line, value } in maps_to_merge {
-            let Value::Map(inherited) = value else {
-                return Err((line, "`<<` needs a map, or a list of maps".to_owned()));
-            };
-            for (name, node) in inherited {
-                if names.insert(name.clone()) {
-                    members.push((name, node));
-                }
-            }
-        }
-
+        add_merged_members(&mut members, maps_to_merge)?;
         map_without_duplicates(members)
     }
+}
+
+/// Adds the members of `maps`, the values of YAML's merge key `<<`, to `members`. The first member with a name wins.
+fn add_merged_members(members: &mut Vec<(String, Node)>, maps: Vec<Node>) -> Result<(), ParseError> {
+    let mut names: BTreeSet<String> = members.iter().map(|(name, _)| name.clone()).collect();
+    for Node { line, value } in maps {
+        let Value::Map(inherited) = value else {
+            return Err((line, "`<<` needs a map, or a list of maps".to_owned()));
+        };
+        for (name, node) in inherited {
+            if names.insert(name.clone()) {
+                members.push((name, node));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn height(value: &Value) -> usize {
