@@ -119,6 +119,7 @@ impl Directory {
 ///
 /// The result is a compare-and-set, which applies only while the task has its present revision and next due time.
 pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_ms: u64) -> Option<Move> {
+    // Only a schedule of business days depends on a calendar.
     let business = timetable.business()?;
 
     // A calendar's version is the time of its last change.
@@ -128,7 +129,7 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
         return None;
     }
 
-    // Even an update that changes no due time records that the task is up to date.
+    // Start with an update that moves nothing. Applying it still records that the task is up to date.
     let mut update = Move {
         key,
         revision: state.revision,
@@ -142,10 +143,11 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
     };
 
     if state.moved_from_ms != 0 {
-        // A client has rescheduled the next run, so that run keeps its time. Only the regular due time that it replaces
-        // follows the calendar, or the replaced run would reappear on its new day.
+        // A client has moved the next run away from its regular time, `moved_from_ms`. The run keeps its chosen time.
+        // If the calendar shifts the regular time, shift `moved_from_ms` too, or the task would also run then.
         update.moved_from_ms = business.moved_ms(state.moved_from_ms);
     } else if can_affect_next_run(state, change_ms) {
+        // Find the first due time after the change that a client has neither skipped nor run early.
         let latest_due_ms = state.latest_due_ms().unwrap_or(0);
         let task_created_ms = business.created_ms;
         let after_ms = change_ms.max(task_created_ms).max(latest_due_ms);
@@ -165,8 +167,8 @@ fn can_affect_next_run(state: &TaskState, change_ms: u64) -> bool {
 
 /// A warning that the calendar will expire or has expired. `None` until [`CALENDAR_WARNING_DAYS`] before `valid_until`.
 pub fn expiry_warning(name: &str, days: &BusinessDays, now_ms: u64, language: Language) -> Option<String> {
-    let last = days.valid_until?;
-    let days_left = last.0 - Day::at(now_ms).0;
+    let valid_until = days.valid_until?;
+    let days_left = days_between(Day::at(now_ms), valid_until);
     if days_left > CALENDAR_WARNING_DAYS.into() {
         return None;
     }
@@ -178,33 +180,53 @@ pub fn expiry_warning(name: &str, days: &BusinessDays, now_ms: u64, language: La
     } else {
         language.t("Calendar {} is valid until {}: after that only its weekend counts. Add the holidays, and a later valid_until.")
     };
-    Some(warning.with(name).with(last).into())
+    Some(warning.with(name).with(valid_until).into())
 }
 
 /// The last date that the calendar covers, if that date is past or within [`CALENDAR_WARNING_DAYS`].
 ///
-/// The date is `valid_until`, or else the 31 December before a year for which the calendar lists no holidays. Such a
-/// year counts only if an earlier year has holidays, so a calendar without any never runs out.
+/// That date is `valid_until` if it is set. Otherwise it is the 31 December before a year whose holidays have not been
+/// entered.
 pub fn runs_out_after(days: &BusinessDays, now_ms: u64) -> Option<Day> {
     let today = Day::at(now_ms);
-    let horizon = Day(today.0 + i64::from(CALENDAR_WARNING_DAYS));
-    if let Some(last) = days.valid_until {
-        return (last <= horizon).then_some(last);
+    let horizon = add_days(today, i64::from(CALENDAR_WARNING_DAYS));
+    if let Some(valid_until) = days.valid_until {
+        return (valid_until <= horizon).then_some(valid_until);
     }
 
-    // Check this year, and the next one if it begins soon.
-    for day in [today, Day(horizon.0 + 1)] {
-        let date = day.date().0;
-        let year_start = Day::of(date.first_of_year());
-        let year_end = Day::of(date.last_of_year());
-
-        let latest_holiday = days.holidays.iter().rfind(|holiday| **holiday <= year_end);
-        if latest_holiday.is_some_and(|holiday| *holiday < year_start) {
-            return Some(Day(year_start.0 - 1));
+    // Check this year. The day after the horizon is in the next year if this year ends within the warning time.
+    let day_after_horizon = add_days(horizon, 1);
+    for day in [today, day_after_horizon] {
+        let (year_start, year_end) = year_bounds(day);
+        if are_holidays_missing(days, year_start, year_end) {
+            return Some(add_days(year_start, -1));
         }
     }
 
     None
+}
+
+/// Whether the calendar lists no holiday in a year, although it has some in earlier years. A calendar without any
+/// holidays lacks nothing.
+fn are_holidays_missing(days: &BusinessDays, year_start: Day, year_end: Day) -> bool {
+    // The holidays are sorted.
+    let latest_holiday = days.holidays.iter().rfind(|holiday| **holiday <= year_end);
+    latest_holiday.is_some_and(|holiday| *holiday < year_start)
+}
+
+/// The first and the last day of the year that contains `day`.
+fn year_bounds(day: Day) -> (Day, Day) {
+    let date = day.date().0;
+    (Day::of(date.first_of_year()), Day::of(date.last_of_year()))
+}
+
+fn add_days(Day(day): Day, count: i64) -> Day {
+    Day(day + count)
+}
+
+/// The number of days from `start` to `end`, which is negative if `end` is earlier.
+fn days_between(Day(start): Day, Day(end): Day) -> i64 {
+    end - start
 }
 
 /// Like [`expiry_warning`], but also warns of a year without holidays in a calendar that has no `valid_until`.

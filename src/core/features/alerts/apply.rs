@@ -1,7 +1,11 @@
 //! Applies alert operations. This file raises events, and `apply/relay.rs` moves them towards a channel.
 
 use crate::apply::{Batch, View};
-use crate::features::alerts::conditions::{self, Finding};
+use crate::auxiliary::AuxKey;
+use crate::features::alerts::apply::alerted::{
+    forget_failure_alerts, mark_alerted, mark_reported, update_alerted_rules,
+};
+use crate::features::alerts::conditions::{self, Finding, Look};
 use crate::features::alerts::event;
 use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind, EventRun};
 use crate::features::alerts::rows::{Outbox, OutboxId};
@@ -16,6 +20,7 @@ use crate::task::{Alerted, FireKey, GONE, Lasting, Life, Outcome, RuleId, Task, 
 use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
 
+mod alerted;
 mod incidents;
 mod relay;
 mod rules;
@@ -26,33 +31,28 @@ mod tests;
 impl<V: View> Batch<'_, V> {
     /// Applies an alert operation from the Raft log.
     ///
-    /// Events start in an *outbox* of the Raft group that raised them. `Seal` turns them into a batch, `Collect` copies
-    /// that to a *mailbox* for each channel, and `Acknowledge` removes it from the outbox. `Compose` then turns a
-    /// mailbox's events into a message.
+    /// An alert event waits in an outbox of the Raft group that raised it. It is then forwarded to a mailbox for each
+    /// channel of its rule, and there becomes part of a message.
     ///
     /// [`Reply::Changed`] means that the operation had no effect, because the stored state has changed since the leader
     /// proposed it.
     pub(crate) fn alert(&mut self, op: &AlertOp) -> Result<Reply, V::Error> {
         let is_applied = match op {
+            // Update this group's copy of the rules.
             AlertOp::SetRules { rules, replaces } => self.set_rules(rules, *replaces)?,
-            AlertOp::Inspect(key, check) => {
-                self.raise_time_based_alerts(*key, check.at_ms, |rule, state, created_ms| {
-                    rule.overdue(*key, state, *check, created_ms)
-                })?
-            }
-            AlertOp::ReportOverdue(report) => self.report_overdue(report)?,
-            AlertOp::ResolveExpired(row, seen_count) => self.resolve_failures_of_expired_tasks(row, *seen_count)?,
-            AlertOp::Shared(op) => self.apply_shared_outbox_or_incident_op(op)?,
             AlertOp::EditRules { base, changed, removed } => self.edit_rules(*base, changed, removed)?,
-            AlertOp::Close {
-                mailbox,
-                message,
-                at_ms,
-                ending,
-            } => self.close_message(mailbox, *message, *at_ms, ending)?,
+
+            // Raise events.
+            AlertOp::Inspect(key, check) => self.check_time_limits(*key, *check)?,
+            AlertOp::ReportOverdue(report) => self.report_overdue(report)?,
+
+            // Forward events from an outbox to the mailboxes.
             AlertOp::Seal(outbox) => self.seal_events(*outbox)?,
             AlertOp::Collect(outbox, batch) => self.collect_events(*outbox, batch)?,
             AlertOp::Acknowledge(outbox, number) => self.acknowledge_events(*outbox, *number)?,
+            AlertOp::Shared(op) => self.apply_shared_outbox_or_incident_op(op)?,
+
+            // Build a message, and record the attempts to send it.
             AlertOp::Compose { mailbox, at_ms } => self.compose_message(mailbox, *at_ms)?,
             AlertOp::Sent {
                 mailbox,
@@ -64,12 +64,36 @@ impl<V: View> Batch<'_, V> {
                 message,
                 failure,
             } => self.record_send_result(mailbox, *message, Err(failure))?,
-            AlertOp::Discard { row, version } => {
-                self.alert_rules()?.version == *version && self.remove_row(row.clone())?
-            }
+            AlertOp::Close {
+                mailbox,
+                message,
+                at_ms,
+                ending,
+            } => self.close_message(mailbox, *message, *at_ms, ending)?,
+
+            // Clean up.
+            AlertOp::ResolveExpired(row, seen_count) => self.resolve_failures_of_expired_tasks(row, *seen_count)?,
+            AlertOp::Discard { row, version } => self.discard_unused_alert_row(row, *version)?,
         };
 
         Ok(if is_applied { Reply::Done } else { Reply::Changed })
+    }
+
+    /// Raises an event for each rule's time limit that the task exceeds, such as the limit for a late start. Returns
+    /// whether there was any.
+    fn check_time_limits(&mut self, key: TaskKey, check: Look) -> Result<bool, V::Error> {
+        self.raise_time_based_alerts(key, check.at_ms, |rule, state, created_ms| {
+            rule.overdue(key, state, check, created_ms)
+        })
+    }
+
+    /// Removes a row that no rule needed when the rules had `rules_version`. Returns false if the row does not exist,
+    /// or if the rules have changed since and so may need it again.
+    fn discard_unused_alert_row(&mut self, row: &AuxKey, rules_version: u64) -> Result<bool, V::Error> {
+        if self.alert_rules()?.version != rules_version {
+            return Ok(false);
+        }
+        self.remove_row(row.clone())
     }
 
     /// Queues alert events about a run's new outcome, for each alert rule that matches the task.
@@ -81,6 +105,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
         if state.life == Life::Deleted {
+            // A deleted task will never report a recovery, so forget its earlier alerts.
             state.alerted = Alerted::default();
             return Ok(());
         }
@@ -92,24 +117,9 @@ impl<V: View> Batch<'_, V> {
         let must_report_http_410 = self.must_report_http_410(outcome)?;
 
         let met_conditions = |rule: &GroupRule, state: &TaskState, task_created_ms| {
-            // A rule that no longer matches the task must still report the recovery from an earlier alert.
-            let mut alert_on = if rule.matches(key, state) {
-                rule.when
-            } else {
-                Conditions::default()
-            };
-            let earlier_alerts = state.alerted.by(rule.id);
-
-            if is_sdk_timer_retry && earlier_alerts.is_some() {
-                // An SDK retries its timer until it succeeds, so only the first failure is worth an alert.
-                alert_on.failed_after = None;
-            } else if alert_on.failed_after.is_some()
-                && bypasses_failure_threshold(outcome, state, must_report_http_410)
-            {
-                alert_on.failed_after = Some(1);
-            }
-
-            conditions::at_outcome(&alert_on, earlier_alerts, state, outcome, task_created_ms)
+            let alert_on = effective_conditions(rule, key, state, outcome, is_sdk_timer_retry, must_report_http_410);
+            let already_reported = state.alerted.by(rule.id);
+            conditions::at_outcome(&alert_on, already_reported, state, outcome, task_created_ms)
         };
         let raised = self.raise_events(key, outcome, ExcerptSource::ReceiverResponse, met_conditions)?;
 
@@ -139,7 +149,7 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
         reason: Reason,
     ) -> Result<(), V::Error> {
-        // The copied verdict is outdated, but events do not include it.
+        // `success.verdict` stays that of the failure, which is harmless because events do not include the verdict.
         let success = Outcome {
             reason,
             at_ms,
@@ -148,16 +158,7 @@ impl<V: View> Batch<'_, V> {
         let text = "This run has succeeded after all. Do not repeat it.";
 
         self.raise_events(key, &success, ExcerptSource::Text(text), |rule, state, _| {
-            // A later success may have cleared `state.alerted`, the record of which rules alerted. So also notify the
-            // rules that report every failure, because they must have reported this one.
-            let reports_every_failure =
-                rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rule.matches(key, state);
-            let was_notified = reports_every_failure || state.alerted.by(rule.id).is_some();
-            if was_notified {
-                vec![Finding::at_once(EventKind::Recovered)]
-            } else {
-                Vec::new()
-            }
+            finding_if(has_reported_failure(rule, key, state, failure), EventKind::Recovered)
         })?;
 
         if let Some(state) = self.state_mut(key)
@@ -180,8 +181,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Alerts that `count` periods have waited too long for a parent task. Such a wait counts as a failure, so each
-    /// rule that reports the task's failures gets one event, which quotes `text`.
+    /// Raises a failure event because `count` of the task's periods have waited too long for a task that they depend
+    /// on. Each rule that reports the task's failures gets the event, which quotes `text`.
     pub(crate) fn raise_overdue(&mut self, key: TaskKey, text: &str, count: u64, at_ms: u64) -> Result<(), V::Error> {
         let rules = self.alert_rules()?;
         let matched = self.evaluate_alert_rules(key, &rules, |rule, state, _| failure_finding(rule, key, state))?;
@@ -202,36 +203,29 @@ impl<V: View> Batch<'_, V> {
         };
 
         // Remember which rules alerted, so that they report the recovery later.
-        state.alerted.edit(|marks| {
-            for (rule, _) in &findings {
-                marks.rules.entry(*rule).or_default();
-            }
-        });
+        mark_alerted(state, findings.iter().map(|(rule, _)| *rule));
 
         let events = findings.into_iter().map(|(rule, _)| (rule, event.clone())).collect();
         self.add_events(task.id.namespace(), events)
     }
 
-    /// Queues an alert event about `outcome` for each met condition that `find` returns for a rule, and returns the
-    /// rule and kind of each event.
+    /// Queues an alert event about `outcome` for each condition that the task meets under each rule. Returns the rule
+    /// and the kind of each event.
     ///
-    /// `find` gets a rule, the task's state and the task's creation time.
-    ///
-    /// `excerpt_source` says where the events' text comes from.
+    /// `met_conditions` evaluates one rule, given the task's state and creation time.
     fn raise_events(
         &mut self,
         key: TaskKey,
         outcome: &Outcome,
         excerpt_source: ExcerptSource<'_>,
-        find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<Finding>,
+        met_conditions: impl Fn(&GroupRule, &TaskState, u64) -> Vec<Finding>,
     ) -> Result<Vec<(RuleId, EventKind)>, V::Error> {
         let rules = self.alert_rules()?;
-        let Some(TaskFindings { task, mut findings }) = self.evaluate_alert_rules(key, &rules, find)? else {
+        let Some(TaskFindings { task, mut findings }) = self.evaluate_alert_rules(key, &rules, met_conditions)? else {
             return Ok(Vec::new());
         };
 
-        // `Lost` reports a run that was dropped against the user's wishes, so it excludes skips that the task's own
-        // policy asks for. `Skipped` reports those too.
+        // A run does not count as lost if the task's own misfire or overlap policy asked to skip it.
         if conditions::is_by_policy(outcome, &task.definition) {
             findings.retain(|(_, finding)| finding.kind != EventKind::Lost);
         }
@@ -247,14 +241,8 @@ impl<V: View> Batch<'_, V> {
         let mut events = Vec::new();
         for &(rule, finding) in &findings {
             let Some(state) = self.state_mut(key) else { break };
-            // One outcome can stand for several skipped runs or failed periods.
-            let count = match finding.kind {
-                EventKind::Skipped | EventKind::Lost => outcome.count,
-                EventKind::Failed if outcome.fire.trigger.period().is_some() => outcome.count,
-                _ => 1,
-            };
             let event = AlertEvent {
-                count,
+                count: runs_covered(finding.kind, outcome),
                 excerpt: excerpt.clone(),
                 ..event::describe(finding, outcome.at_ms, &task, state, Some(run))
             };
@@ -266,11 +254,8 @@ impl<V: View> Batch<'_, V> {
         Ok(raised.collect())
     }
 
-    /// Builds the text of an alert event about `outcome`, taking its main part from `source`.
-    ///
-    /// The text begins with the run's period or, for a timer that an SDK has created, with the application's key. For
-    /// example: `Timer order-7. Out of stock`. The key is left out until every replica's release adds it, because
-    /// replicas must store identical text.
+    /// Builds the text of an alert event about `outcome`. `source` provides the main part, and a prefix names the run's
+    /// period or SDK timer, if it has one. For example: `Timer order-7. Out of stock`.
     fn event_excerpt(
         &mut self,
         key: TaskKey,
@@ -278,12 +263,13 @@ impl<V: View> Batch<'_, V> {
         outcome: &Outcome,
         source: ExcerptSource<'_>,
     ) -> Result<String, V::Error> {
-        let detail = self.detail(key, outcome.fire, outcome.attempts)?;
+        let last_attempt = self.detail(key, outcome.fire, outcome.attempts)?;
         let mut excerpt = match source {
             ExcerptSource::Text(text) => text.to_owned(),
-            ExcerptSource::ReceiverResponse => detail.as_ref().map(event::excerpt).unwrap_or_default(),
+            ExcerptSource::ReceiverResponse => last_attempt.as_ref().map(event::excerpt).unwrap_or_default(),
         };
 
+        // Replicas must store identical text, so a timer is named only once every replica's release does that.
         if let Some(period) = outcome.fire.trigger.period() {
             excerpt = period_excerpt(&period.label(), outcome, &excerpt);
         } else if let Some(state) = self.state_mut(key)
@@ -294,7 +280,7 @@ impl<V: View> Batch<'_, V> {
             excerpt.truncate(excerpt.trim_end().len());
         }
 
-        // If the period was marked as missed or in doubt without an attempt, say why.
+        // If the leader marked the period as missed or in doubt without attempting it, append its explanation.
         if let Some(state) = self.state_mut(key)
             && let Some(ledger) = &state.ledger
             && let Some(note) = ledger.review_note(outcome)
@@ -315,9 +301,8 @@ impl<V: View> Batch<'_, V> {
     ) -> Result<(), V::Error> {
         let mut unwarned_rules = RuleSet::clone(&*self.alert_rules()?);
 
-        // Replicas must store identical text. They do, because this alert is raised only for a calendar with
-        // `valid_until`, and every release words that warning alike.
-        let (_, name) = parts_of(&copy.key);
+        // Every replica must store identical text, so the language is fixed and the wording must not change.
+        let (_namespace, name) = parts_of(&copy.key);
         let warning = running_out_warning(name, &copy.calendar.days, at_ms, Language::English);
 
         for &key in tasks {
@@ -342,19 +327,20 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Raises an event for each time-based condition ([`Lasting`]), such as a late run, that `find` returns for a rule.
-    /// Returns whether there was any.
+    /// Raises an event for each time-based condition, such as a late run, that the task meets under each rule. Returns
+    /// whether there was any.
     ///
-    /// `find` gets a rule, the task's state and the task's creation time, and returns each condition with its duration.
+    /// `met_conditions` evaluates one rule, given the task's state and creation time. It returns each met condition
+    /// with how long it has lasted, in milliseconds.
     fn raise_time_based_alerts(
         &mut self,
         key: TaskKey,
         at_ms: u64,
-        find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<(Lasting, u64)>,
+        met_conditions: impl Fn(&GroupRule, &TaskState, u64) -> Vec<(Lasting, u64)>,
     ) -> Result<bool, V::Error> {
         self.load_task_for_alerts(key)?;
         let rules = self.alert_rules()?;
-        let Some(TaskFindings { task, findings }) = self.evaluate_alert_rules(key, &rules, find)? else {
+        let Some(TaskFindings { task, findings }) = self.evaluate_alert_rules(key, &rules, met_conditions)? else {
             return Ok(false);
         };
         let has_findings = !findings.is_empty();
@@ -381,21 +367,24 @@ impl<V: View> Batch<'_, V> {
 
     /// Collects the conditions that a task meets under each rule. `None` means that there is nothing to report.
     ///
-    /// `find` gets a rule, the task's state and the task's creation time. Given the time 0, it must find everything
-    /// that it would with the real time, and may find more.
+    /// `met_conditions` evaluates one rule, given the task's state and creation time. It is first called with a
+    /// creation time of 0, for which it may return too much but must miss nothing.
     fn evaluate_alert_rules<F>(
         &self,
         key: TaskKey,
         rules: &RuleSet,
-        find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
+        met_conditions: impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
     ) -> Result<Option<TaskFindings<F>>, V::Error> {
         let current_state = self.loaded_tasks.get(&key).and_then(|task| task.state.as_ref());
         let Some(state) = current_state else {
             return Ok(None);
         };
 
-        // The creation time costs a read of the definition, so first rule out most tasks with the time 0.
-        let Some(first_match) = rules.rules.iter().position(|rule| !find(rule, state, 0).is_empty()) else {
+        // The creation time is in the task's definition, which costs a read. Most tasks meet no condition, so check
+        // with a placeholder first.
+        let unknown_created_ms = 0;
+        let may_alert = |rule: &GroupRule| !met_conditions(rule, state, unknown_created_ms).is_empty();
+        let Some(first_match) = rules.rules.iter().position(may_alert) else {
             return Ok(None);
         };
         let Some(task) = self.definition(key)? else {
@@ -404,7 +393,7 @@ impl<V: View> Batch<'_, V> {
 
         let mut findings = Vec::new();
         for rule in &rules.rules[first_match..] {
-            for finding in find(rule, state, task.created_ms) {
+            for finding in met_conditions(rule, state, task.created_ms) {
                 findings.push((rule.id, finding));
             }
         }
@@ -443,6 +432,50 @@ enum ExcerptSource<'t> {
     Text(&'t str),
 }
 
+/// The conditions on which `rule` alerts for this outcome. They are the rule's own, except that the number of
+/// consecutive failures that it requires (`failed_after`) is overridden for some failures.
+fn effective_conditions(
+    rule: &GroupRule,
+    key: TaskKey,
+    state: &TaskState,
+    outcome: &Outcome,
+    is_sdk_timer_retry: bool,
+    is_receiver_gone: bool,
+) -> Conditions {
+    // A rule that does not match the task has no conditions. It can still report the recovery from an earlier alert.
+    if !rule.matches(key, state) {
+        return Conditions::default();
+    }
+
+    let mut alert_on = rule.when;
+    if is_sdk_timer_retry && state.alerted.by(rule.id).is_some() {
+        // The rule has alerted already. An SDK retries its timer until it succeeds, so do not alert on each retry.
+        alert_on.failed_after = None;
+    } else if alert_on.failed_after.is_some() && bypasses_failure_threshold(outcome, state, is_receiver_gone) {
+        alert_on.failed_after = Some(1);
+    }
+    alert_on
+}
+
+/// Whether `rule` is known to have alerted on `failure`.
+fn has_reported_failure(rule: &GroupRule, key: TaskKey, state: &TaskState, failure: &Outcome) -> bool {
+    // `state.alerted` lists the rules that have alerted, but a later success may have cleared it. A rule that alerts
+    // on every failure must have reported this one, even if it is no longer listed.
+    let must_have_reported =
+        rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rule.matches(key, state);
+    must_have_reported || state.alerted.by(rule.id).is_some()
+}
+
+/// The number of runs that an event of this `kind` covers. One outcome can stand for several skipped runs, or for
+/// several failed periods.
+fn runs_covered(kind: EventKind, outcome: &Outcome) -> u64 {
+    match kind {
+        EventKind::Skipped | EventKind::Lost => outcome.count,
+        EventKind::Failed if outcome.fire.trigger.period().is_some() => outcome.count,
+        _ => 1,
+    }
+}
+
 /// Whether a failure alerts even if the rule asks for several in a row, because further failures might never follow.
 fn bypasses_failure_threshold(outcome: &Outcome, state: &TaskState, is_receiver_gone: bool) -> bool {
     let has_ended_schedule = is_receiver_gone && state.is_recurring();
@@ -458,70 +491,6 @@ fn unfinished_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
         attempts: live.map_or(0, |live| live.attempts),
         reason: None,
     }
-}
-
-/// Updates the task's record of which rules have alerted, after `outcome` has raised the events in `raised`.
-///
-/// For each such rule, the record lists the ongoing conditions ([`Lasting`]) that it has reported, such as a late run,
-/// so that none is reported twice.
-fn update_alerted_rules(
-    key: TaskKey,
-    state: &mut TaskState,
-    outcome: &Outcome,
-    rules: &RuleSet,
-    raised: &[(RuleId, EventKind)],
-) {
-    let is_success = outcome.verdict == Verdict::Delivered;
-
-    // Later outcomes evict the last success from the state, so save its time if a rule will need it.
-    let awaits_success = |rule: &GroupRule| rule.when.no_success_for_ms.is_some() && rule.matches(key, state);
-    let no_success_since_ms = if !is_success && state.is_recurring() && rules.rules.iter().any(awaits_success) {
-        Some(conditions::no_success_since_ms(state))
-    } else {
-        None
-    };
-
-    state.alerted.edit(|record| {
-        record.no_success_since_ms = no_success_since_ms;
-
-        // Forget deleted rules, and the conditions that this outcome ends.
-        record.rules.retain(|rule, _| rules.get(*rule).is_some());
-        for reported in record.rules.values_mut() {
-            reported.retain(|condition| match condition {
-                Lasting::Late(fire) | Lasting::Running(fire) => *fire != outcome.fire,
-                Lasting::NoSuccess => !is_success,
-            });
-        }
-
-        // A rule stays on record from its first alert until it has reported the recovery.
-        for (rule, kind) in raised {
-            if *kind == EventKind::Recovered {
-                record.rules.remove(rule);
-            } else {
-                record.rules.entry(*rule).or_default();
-            }
-        }
-    });
-}
-
-/// Forgets the rules that have alerted for this task, except those that reported a time-based condition, such as a late
-/// run. Those have yet to report the recovery.
-fn forget_failure_alerts(state: &mut TaskState) {
-    state
-        .alerted
-        .edit(|record| record.rules.retain(|_, time_based| !time_based.is_empty()));
-}
-
-/// Records that `rule` has reported `condition`, so that it does not report it again.
-fn mark_reported(state: &mut TaskState, rule: RuleId, condition: Lasting) {
-    // Forget the runs that are no longer pending, for example because a client moved the due time.
-    let mut reported = state.alerted.by(rule).unwrap_or_default().to_vec();
-    reported.retain(|earlier| earlier.fire().is_none_or(|fire| conditions::is_open(state, fire)));
-    reported.push(condition);
-
-    state.alerted.edit(|marks| {
-        marks.rules.insert(rule, reported);
-    });
 }
 
 /// The conditions that a task meets, each with its rule.

@@ -12,6 +12,9 @@ use crate::task::{
 };
 use xcron_types::limits::ALERT_DURATION_MS_MIN;
 
+/// The number of a run's first attempt.
+const FIRST_ATTEMPT: u16 = 1;
+
 /// A condition of an alert rule that a task has met.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Finding {
@@ -53,10 +56,11 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
     }
 }
 
-/// Returns the conditions of an alert rule that a run's new outcome meets, in order.
+/// Returns those of an alert rule's conditions (`when`) that a run's new outcome meets: first exceeded time limits,
+/// and then a failure, skip, loss or recovery.
 ///
-/// `reported` has the time-based conditions ([`Lasting`]), such as a late start, that the rule has already reported for
-/// the task. It is `Some` from the rule's first alert for the task until the recovery.
+/// `reported` is `None` if the rule has not alerted since the task last recovered. Otherwise it lists the time-based
+/// conditions, such as a late start, that the rule has already reported.
 pub fn at_outcome(
     when: &Conditions,
     reported: Option<&[Lasting]>,
@@ -75,28 +79,23 @@ pub fn at_outcome(
         }
     }
 
-    let (kind, is_met) = match outcome.verdict {
-        Verdict::Failed => {
-            let reaches_threshold = when
-                .failed_after
-                .is_some_and(|threshold| state.consecutive_failures() >= threshold);
-            (EventKind::Failed, reaches_threshold)
-        }
-        Verdict::Delivered => {
-            let has_alerted = reported.is_some() || !findings.is_empty();
-            (
-                EventKind::Recovered,
-                has_alerted && has_recovered(state, reported_conditions),
-            )
-        }
-        Verdict::Skipped if when.skipped => (EventKind::Skipped, !is_requested(outcome)),
+    let has_alerted = reported.is_some() || !findings.is_empty();
+    let kind = match outcome.verdict {
+        Verdict::Failed if reaches_failure_threshold(when, state) => EventKind::Failed,
+        Verdict::Delivered if has_alerted && has_recovered(state, reported_conditions) => EventKind::Recovered,
+        Verdict::Skipped if when.skipped && !is_requested(outcome) => EventKind::Skipped,
         // A run is lost if it was dropped although no client asked for that, as after an outage.
-        Verdict::Skipped | Verdict::Cancelled => (EventKind::Lost, when.lost && is_lost(state, outcome)),
+        Verdict::Skipped | Verdict::Cancelled if when.lost && is_lost(state, outcome) => EventKind::Lost,
+        Verdict::Failed | Verdict::Delivered | Verdict::Skipped | Verdict::Cancelled => return findings,
     };
-    if is_met {
-        findings.push(Finding::at_once(kind));
-    }
+    findings.push(Finding::at_once(kind));
     findings
+}
+
+/// Whether the rule alerts on failures, and the task has had as many in a row as the rule requires.
+fn reaches_failure_threshold(when: &Conditions, state: &TaskState) -> bool {
+    when.failed_after
+        .is_some_and(|threshold| state.consecutive_failures() >= threshold)
 }
 
 /// Whether every run that was reported as late, slow or overdue has ended.
@@ -150,7 +149,8 @@ pub fn overdue(
         }
     };
 
-    // A run whose request is in flight has started, although the stored state does not show that.
+    // Runs that are late and have not started. The stored state does not show that a request is in flight, so skip
+    // this while one is.
     if !check.is_sending {
         for fire in unstarted(state) {
             if let Some(late_ms) = lateness_ms(state, fire, check.at_ms, created_ms) {
@@ -159,18 +159,22 @@ pub fn overdue(
         }
     }
 
-    // A running job may have had its first attempt too late, and may be taking too long.
+    // Running jobs that started late.
     for job in state.jobs.running() {
-        if let Some(start_ms) = attempt_start_ms(state, job.fire, 1)
+        if let Some(start_ms) = attempt_start_ms(state, job.fire, FIRST_ATTEMPT)
             && let Some(late_ms) = lateness_ms(state, job.fire, start_ms, created_ms)
         {
             add_if_breached(Lasting::Late(job.fire), late_ms);
         }
     }
+
+    // Jobs that have been running for too long.
     for job in state.jobs.running() {
-        add_if_breached(Lasting::Running(job.fire), check.at_ms.saturating_sub(job.accepted_ms));
+        let running_ms = check.at_ms.saturating_sub(job.accepted_ms);
+        add_if_breached(Lasting::Running(job.fire), running_ms);
     }
 
+    // Too long without a success.
     if let Some(limit_ms) = when.no_success_for_ms {
         let since_ms = no_success_since_ms(state).max(created_ms);
         if is_success_overdue(state, since_ms, limit_ms, check.at_ms) {
@@ -260,7 +264,8 @@ fn runs(state: &TaskState) -> impl Iterator<Item = &Outcome> {
 /// Measures an ended run for the time-based alert conditions, in milliseconds: how late it started ([`Lasting::Late`]),
 /// and how long its last attempt or job took ([`Lasting::Running`]).
 ///
-/// Time before the task's creation at `created_ms` does not count as lateness.
+/// A measure that does not apply is left out. Time before the task's creation at `created_ms` does not count as
+/// lateness.
 fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterator<Item = (Lasting, u64)> + use<> {
     let fire = outcome.fire;
     let (first_start_ms, last_start_ms) = match (outcome.verdict, outcome.reason) {
@@ -268,7 +273,7 @@ fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterat
         // A run that was too late to start counts as late until the moment at which it was skipped.
         (Verdict::Skipped, Reason::Misfire | Reason::Grace) => (Some(outcome.at_ms), None),
         _ => (
-            attempt_start_ms(state, fire, 1),
+            attempt_start_ms(state, fire, FIRST_ATTEMPT),
             attempt_start_ms(state, fire, outcome.attempts),
         ),
     };
@@ -314,25 +319,21 @@ fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
 
 /// Whether a recurring task has gone longer than `limit_ms` without a success, counted from `since_ms`.
 ///
-/// A monthly task must not trigger a one-day limit between its runs. So if the next run is due after the limit and no
-/// run has been unsuccessful, the limit counts from that due time.
-///
-/// `since_ms` is the time of the last success, or else of the task's creation. To save reading the creation time, a
-/// caller may pass 0 first, and must then confirm a true result with the real time.
+/// `since_ms` is the time of the last success, or else of the task's creation. It is 0 if the caller has not read the
+/// creation time yet. A true result is then provisional, and the caller must check again with the real time.
 fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u64) -> bool {
     if !state.is_recurring() {
         return false;
     }
 
-    // Backfills, requested retries and `on_result` calls run aside from the schedule, and do not count.
-    let open_runs = state.live.iter().filter(|live| !live.fire.trigger.is_aside());
-    let starts_ms = open_runs.map(|live| state.start_ms(live.fire));
-    let next_start_ms = starts_ms.chain(state.next_start_ms()).min();
-
-    let is_start_known = since_ms > 0;
-    let may_extend = is_start_known && !has_failure_or_skip_since_success(state);
+    let next_start_ms = earliest_unfinished_start_ms(state);
     let mut deadline_ms = since_ms.saturating_add(limit_ms);
-    if may_extend
+
+    // A healthy monthly task must not exceed a one-day limit between its runs. So if nothing has gone wrong, and the
+    // next run starts after the deadline, the limit counts from that start.
+    let is_since_known = since_ms > 0;
+    if is_since_known
+        && !has_failure_or_skip_since_success(state)
         && let Some(start_ms) = next_start_ms
         && start_ms > deadline_ms
     {
@@ -340,6 +341,14 @@ fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u
     }
 
     now_ms > deadline_ms
+}
+
+/// The planned start of the task's earliest run that is in progress or still to come. Backfills, requested retries and
+/// `on_result` calls do not count.
+fn earliest_unfinished_start_ms(state: &TaskState) -> Option<u64> {
+    let open_runs = state.live.iter().filter(|live| !live.fire.trigger.is_aside());
+    let starts_ms = open_runs.map(|live| state.start_ms(live.fire));
+    starts_ms.chain(state.next_start_ms()).min()
 }
 
 /// Whether a wanted run has failed or was skipped since the last success.

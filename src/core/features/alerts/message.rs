@@ -112,12 +112,12 @@ type StoredEvent = (
 );
 
 impl From<AlertEvent> for StoredEvent {
-    /// Encodes an event. The stored tuple cannot gain fields, so three share one `u64`: the count
-    /// `consecutive_failures` in bits 0 to 31, the flag `is_prominent` in bit 32, and the count `open_failures` from
-    /// bit 33 on.
+    /// Encodes an event. The stored tuple cannot gain fields, so three of the event's fields share one `u64`.
     fn from(event: AlertEvent) -> Self {
+        // Bits 0 to 31 hold `consecutive_failures`, bit 32 `is_prominent`, and the higher bits `open_failures`.
         let upper_half = u32::from(event.open_failures) << 1 | u32::from(event.is_prominent);
         let packed = widened::join(event.consecutive_failures, upper_half);
+
         (
             event.kind,
             event.at_ms,
@@ -134,11 +134,11 @@ impl From<AlertEvent> for StoredEvent {
 }
 
 impl From<StoredEvent> for AlertEvent {
-    /// Decodes an event. The stored tuple cannot gain fields, so three share one `u64`: the count
-    /// `consecutive_failures` in bits 0 to 31, the flag `is_prominent` in bit 32, and the count `open_failures` from
-    /// bit 33 on.
+    /// Decodes an event. The stored tuple cannot gain fields, so three of the event's fields share `packed`.
     fn from((kind, at_ms, task, timezone, target, run, count, packed, elapsed_ms, excerpt): StoredEvent) -> Self {
+        // Bits 0 to 31 hold `consecutive_failures`, bit 32 `is_prominent`, and the higher bits `open_failures`.
         let (consecutive_failures, upper_half) = widened::split(packed);
+
         Self {
             kind,
             at_ms,
@@ -267,11 +267,8 @@ impl EventDigest {
 }
 
 /// Returns the index of the sample to drop from a full digest.
-///
-/// The first choice is a sample followed by another of the same task and kind, so that a task's latest event stays.
-/// Otherwise the newest sample of the most frequent kind is dropped, so that failures do not crowd out a recovery.
-/// Samples with `is_prominent` are dropped last.
 fn sample_to_drop(samples: &[AlertEvent]) -> usize {
+    // Prefer a sample for which there is a later one of the same task and kind.
     for (index, sample) in samples.iter().enumerate() {
         let is_superseded = samples[index + 1..]
             .iter()
@@ -281,6 +278,8 @@ fn sample_to_drop(samples: &[AlertEvent]) -> usize {
         }
     }
 
+    // Otherwise drop from the most frequent kind, so that many failures do not crowd out one recovery. Prominent
+    // samples (of recurring tasks and long jobs) go last. Among equals, `max_by_key` picks the last.
     let least_useful = samples.iter().enumerate().max_by_key(|(_, sample)| {
         let frequency = samples.iter().filter(|other| other.kind == sample.kind).count();
         (!sample.is_prominent, frequency)

@@ -78,11 +78,13 @@ impl GroupRule {
     fn new(key: &str, rule: &Rule) -> Self {
         let (namespace, name) = parts_of(key);
 
+        // A task's key is the hash of `namespace/id`, or of the bare id in the default namespace.
         let task_key = |id: &String| match namespace {
             DEFAULT => TaskKey::of(id.as_bytes()),
             _ => TaskKey::of(format!("{namespace}/{id}").as_bytes()),
         };
         let mut tasks: Vec<TaskKey> = rule.tasks.iter().map(task_key).collect();
+        // `matches` does a binary search.
         tasks.sort_unstable();
 
         let labels = rule.task_labels();

@@ -35,6 +35,7 @@ pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64
             && !is_retry_due(failure, now_ms)
         {
             if failure.is_throttled {
+                // The service has asked for a delay, which applies to the messages of all rules.
                 return None;
             }
             continue;
@@ -61,10 +62,13 @@ fn is_retry_due(failure: &SendFailure, now_ms: u64) -> bool {
 /// the previous record. See also [`after_failure`].
 pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, now_ms: u64) -> SendFailure {
     let attempts = before.map_or(0, |failure| failure.attempts);
+
+    // The backoff doubles with each attempt. Even a permanent error is retried, but only at the longest interval.
     let backoff_ms = if error.is_permanent {
         ALERT_RETRY_MS_MAX
     } else {
-        ALERT_RETRY_MS_MAX.min(ALERT_RETRY_MS_MIN.saturating_mul(2_u64.saturating_pow(attempts)))
+        let factor = 2_u64.saturating_pow(attempts);
+        ALERT_RETRY_MS_MIN.saturating_mul(factor).min(ALERT_RETRY_MS_MAX)
     };
     let retry_after_ms = error.retry_after_ms.map_or(0, |ms| ms.min(ALERT_RETRY_AFTER_MS_MAX));
 
@@ -105,10 +109,8 @@ pub enum MessageEnd {
 /// Handles a failed attempt to send the mailbox's message. Returns the failure to record, and how the message ends, or
 /// `None` if it will be retried.
 ///
-/// An attempt is *unconfirmed* if the message was transmitted, but no reply accepted or refused it. A chat or mail
-/// message is given up after two of those, because its readers may have got both.
-///
-/// A stored failure has no field for its kind, so markers in the text of its `cause` encode that.
+/// An attempt is *unconfirmed* if no reply said whether the message arrived. A chat or mail message is given up after
+/// two such attempts, because people may have seen it twice already.
 pub fn after_failure(
     mailbox: &Mailbox,
     channel: &Channel,
@@ -119,25 +121,17 @@ pub fn after_failure(
     // Count the attempt, and schedule the usual retry.
     let mut failure = failed(mailbox.failure.as_ref(), channel, error, now_ms);
 
-    // A failure under other settings of the channel says nothing about this attempt.
-    let previous = match &mailbox.failure {
-        Some(previous) if previous.settings == failure.settings => Some(previous.kind_from_cause()),
-        _ => None,
-    };
-    // If the previous failure removed its message, this is the first failure of a new one.
-    let has_failed_before = previous.is_some_and(FailureKind::leaves_message_in_mailbox);
+    let previous = previous_failure_kind(mailbox, failure.settings);
 
-    // Webhook messages can be repeated without limit, because the receiver drops duplicates by id.
+    // Unconfirmed attempts do not matter for a webhook, because its receiver drops duplicates by id.
     let shows_duplicates = channel.kind != ChannelKind::Webhook;
-    let was_unconfirmed = shows_duplicates
-        && matches!(
-            previous,
-            Some(FailureKind::Unconfirmed | FailureKind::EarlierAttemptUnconfirmed)
-        );
+    let was_unconfirmed = shows_duplicates && previous.is_some_and(FailureKind::has_unconfirmed_attempt);
     let is_unconfirmed = shows_duplicates && failure.kind_from_cause() == FailureKind::Unconfirmed;
 
-    // A message that keeps failing must not block later events, so it is folded into the next message.
-    let is_stuck = has_failed_before && (is_permanent || has_old_message(mailbox, now_ms));
+    // A message that keeps failing must not block later events, so it is merged ("folded") into the next message.
+    let has_message_failed_before = previous.is_some_and(FailureKind::leaves_message_in_mailbox);
+    let is_stuck = has_message_failed_before && (is_permanent || has_old_message(mailbox, now_ms));
+
     let ending = if was_unconfirmed && is_unconfirmed {
         Some(MessageEnd::GivenUp(failure.with_prefix(GIVEN_UP)))
     } else if is_stuck && !mailbox.pending.is_empty() {
@@ -147,12 +141,22 @@ pub fn after_failure(
     };
 
     if was_unconfirmed {
+        // Remember the unconfirmed attempt for the next call. A stored failure has no field for it, so mark its text.
         failure.cause += EARLIER_ATTEMPT_UNCONFIRMED;
     } else if is_unconfirmed {
         // Another unconfirmed attempt would be the last, so wait long enough to outlast a short outage.
         failure.retry_ms = failure.retry_ms.max(now_ms + FINAL_RESEND_DELAY_MS);
     }
     (failure, ending)
+}
+
+/// The kind of the mailbox's last failure. `None` if there is none, or if it happened under other channel `settings`
+/// (a hash) and so says nothing about the present ones.
+fn previous_failure_kind(mailbox: &Mailbox, settings: u64) -> Option<FailureKind> {
+    match &mailbox.failure {
+        Some(previous) if previous.settings == settings => Some(previous.kind_from_cause()),
+        _ => None,
+    }
 }
 
 fn has_old_message(mailbox: &Mailbox, now_ms: u64) -> bool {
@@ -176,6 +180,10 @@ enum FailureKind {
 }
 
 impl FailureKind {
+    fn has_unconfirmed_attempt(self) -> bool {
+        matches!(self, Self::Unconfirmed | Self::EarlierAttemptUnconfirmed)
+    }
+
     fn leaves_message_in_mailbox(self) -> bool {
         !matches!(self, Self::Closed | Self::Folded)
     }

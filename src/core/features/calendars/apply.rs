@@ -14,41 +14,51 @@ impl<V: View> Batch<'_, V> {
     ///
     /// In an operation, `seen` is the id and version of the calendar that the leader read.
     pub(crate) fn apply_calendar_op(&mut self, op: &CalendarOp) -> Result<Reply, V::Error> {
-        let group_key = self.group_key();
-
         match op {
             CalendarOp::Set { update, at_ms } => self.set_calendar(update, *at_ms)?,
-            CalendarOp::Remove { id, version } => {
-                let copy: Option<CalendarCopy> = self.row(&id.row(group_key))?;
-                if copy.is_some_and(|copy| copy.is_deleted && copy.calendar.version == *version) {
-                    self.remove_row(id.row(group_key))?;
-                }
-            }
+            CalendarOp::Remove { id, version } => self.remove_deleted_calendar(*id, *version)?,
             CalendarOp::Move { seen, moves } => {
                 if self.calendar_if_unchanged(*seen)?.is_some() {
                     for due_time_update in moves {
-                        self.move_due(*seen, due_time_update)?;
+                        self.move_next_due_time(*seen, due_time_update)?;
                     }
                 }
 
-                // The leader may have proposed this move in place of a client's write, to bring the task up to date
-                // with its calendar first. `Reply::Changed` makes the leader process that write again.
+                // Before a client's write, the leader may have to bring the task up to date with this operation.
+                // `Reply::Changed` tells the leader to read the task again, and then retry the write.
                 return Ok(Reply::Changed);
             }
-            // The calendar is running out of dates: its `valid_until` is near or past, or it lacks a year's holidays.
-            // The alert's text is derived from the calendar, so one path serves both.
+            // These differ only in the text of the alert, which is derived from the calendar.
             CalendarOp::Warn { seen, tasks, at_ms } | CalendarOp::WarnOfMissingYear { seen, tasks, at_ms } => {
-                if let Some(mut copy) = self.calendar_if_unchanged(*seen)?
-                    && copy.warned_ms < *at_ms
-                {
-                    self.warn_of_expiry(&copy, tasks, *at_ms)?;
-                    copy.warned_ms = *at_ms;
-                    self.put_row(seen.id.row(group_key), &copy)?;
-                }
+                self.warn_of_expiry_once(*seen, tasks, *at_ms)?;
             }
         }
 
         Ok(Reply::Done)
+    }
+
+    /// Removes the group's copy of a calendar, if it is still marked as deleted and still has this `version`.
+    fn remove_deleted_calendar(&mut self, id: CalendarId, version: u64) -> Result<(), V::Error> {
+        let group_key = self.group_key();
+        let copy: Option<CalendarCopy> = self.row(&id.row(group_key))?;
+        if copy.is_some_and(|copy| copy.is_deleted && copy.calendar.version == version) {
+            self.remove_row(id.row(group_key))?;
+        }
+        Ok(())
+    }
+
+    /// Alerts that the calendar which `tasks` use is running out of dates. Does nothing if the calendar has changed
+    /// since the leader read it, or if a warning was already raised at `at_ms` or later.
+    fn warn_of_expiry_once(&mut self, seen: SeenCalendar, tasks: &[TaskKey], at_ms: u64) -> Result<(), V::Error> {
+        let group_key = self.group_key();
+        if let Some(mut copy) = self.calendar_if_unchanged(seen)?
+            && copy.warned_ms < at_ms
+        {
+            self.warn_of_expiry(&copy, tasks, at_ms)?;
+            copy.warned_ms = at_ms;
+            self.put_row(seen.id.row(group_key), &copy)?;
+        }
+        Ok(())
     }
 
     /// The group's copy of a calendar, if it still has the version that the leader saw.
@@ -57,7 +67,8 @@ impl<V: View> Batch<'_, V> {
         Ok(copy.filter(|copy| copy.calendar.since_ms == seen.since_ms))
     }
 
-    /// Updates the group's copy of a calendar, unless the copy is as new. An update without `days` is a delete.
+    /// Creates or updates the group's copy of a calendar, unless the copy already has this version or a later one. An
+    /// update without `days` marks the calendar as deleted.
     fn set_calendar(&mut self, update: &CalendarUpdate, at_ms: u64) -> Result<(), V::Error> {
         let CalendarUpdate { key, version, days } = update.clone();
         let row = CalendarId::of_key(&key).row(self.group_key());
@@ -79,14 +90,14 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Moves a task's next due time after a calendar change, unless the task has changed since the leader read it.
-    fn move_due(&mut self, calendar: SeenCalendar, update: &Move) -> Result<(), V::Error> {
-        let (loaded, _) = self.load_task(update.key)?;
+    fn move_next_due_time(&mut self, calendar: SeenCalendar, update: &Move) -> Result<(), V::Error> {
+        let (loaded, _tally) = self.load_task(update.key)?;
         let Some(state) = loaded.state_at_revision(update.revision) else {
             return Ok(());
         };
 
-        // A calendar's version is the time of its last change. The task's `calendar_ms` is the version that it follows.
         let is_as_expected = state.life == Life::Pending && state.next_due_ms == update.expected_ms;
+        // `since_ms` identifies a version of the calendar, and `calendar_ms` is the version that the task follows.
         let is_up_to_date = state.calendar_ms == calendar.since_ms;
         if !is_as_expected || is_up_to_date {
             return Ok(());
@@ -95,8 +106,10 @@ impl<V: View> Batch<'_, V> {
         state.calendar_ms = calendar.since_ms;
         state.moved_from_ms = update.moved_from_ms;
 
-        if update.next_due_ms != update.expected_ms {
+        let has_due_time_changed = update.next_due_ms != update.expected_ms;
+        if has_due_time_changed {
             state.next_due_ms = update.next_due_ms;
+            // The new calendar may leave the task without any further run.
             finish_if_done(state, update.expire_ms);
             // The dispatcher may be about to send the run at its old time.
             loaded.refresh_dispatcher();
@@ -104,8 +117,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Applies `op` together with its `terms`: the calendar version that it requires, and the initial state of a new
-    /// task. Both are optional.
+    /// Applies a task operation with the two optional extras in `terms`: a required calendar version, and the initial
+    /// state for a task that the operation creates.
     ///
     /// Rejects `op` with [`Reply::Changed`] if the calendar has changed since the leader read it.
     pub(crate) fn apply_with_terms(&mut self, terms: &Terms, op: &Op<'_>) -> Result<Reply, V::Error> {

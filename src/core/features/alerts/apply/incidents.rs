@@ -31,12 +31,11 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Stores a mailbox's updated incident log, and queues the message that announces the update, if there is one.
+    /// Stores the updated incident log of one rule and channel. If the update has a notice for the channel, puts that
+    /// into their mailbox as the next message to send.
     ///
     /// Returns false and changes nothing if the rule no longer sends to the channel, the log has changed since the
     /// leader read it, or an earlier message is still unsent.
-    ///
-    /// A mailbox is the queue of one alert rule for one channel.
     pub(super) fn update_incidents(&mut self, update: &IncidentUpdate) -> Result<bool, V::Error> {
         let id = &update.mailbox;
         let rules = self.alert_rules()?;
@@ -46,7 +45,8 @@ impl<V: View> Batch<'_, V> {
 
         let stored: IncidentLog = self.row(&IncidentLog::row(id))?.unwrap_or_default();
         let mut mailbox = self.row(&id.row())?.unwrap_or_else(|| Mailbox::new(id.clone()));
-        if stored.version != update.log.version || mailbox.message.is_some() {
+        let is_update_outdated = stored.version != update.log.version;
+        if is_update_outdated || mailbox.message.is_some() {
             return Ok(false);
         }
 
@@ -66,7 +66,7 @@ impl<V: View> Batch<'_, V> {
             mailbox.message = Some(message);
         }
 
-        // The mailbox is stored even if it is empty, because the log is removed together with it.
+        // Store even an empty mailbox. A log is only removed together with its mailbox, so it would leak without one.
         self.put_row(id.row(), &mailbox)?;
         self.put_row(IncidentLog::row(id), &log)?;
         Ok(true)

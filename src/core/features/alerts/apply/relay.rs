@@ -49,15 +49,18 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         };
 
-        // Each Raft group numbers its batches in rising order, and is identified by its first shard.
         let Collected(mut last_batch_by_group) = self.row::<Collected>(&Collected::row(rule))?.unwrap_or_default();
+        // A Raft group is identified by the number of its first shard.
         let source_group = from.source.shard().0;
-        let previous = last_batch_by_group.insert(source_group, batch.number);
-        let is_duplicate = previous.is_some_and(|previous| batch.number <= previous);
+
+        // Each group numbers its batches in rising order.
+        let last_batch = last_batch_by_group.get(&source_group);
+        let is_duplicate = last_batch.is_some_and(|last| batch.number <= *last);
         if is_duplicate {
             return Ok(true);
         }
 
+        last_batch_by_group.insert(source_group, batch.number);
         self.put_row(Collected::row(rule), &Collected(last_batch_by_group))?;
         self.add_to_mailboxes(rule, &batch.events)?;
         Ok(true)
@@ -123,18 +126,17 @@ impl<V: View> Batch<'_, V> {
 
     /// Records an attempt to send a message: `result` is the time of sending, or the failure. Returns false if the
     /// mailbox no longer has this message.
-    ///
-    /// `message` is the message's id. Like a run's id, it serves as a `webhook-id`, so the two share a type.
     pub(super) fn record_send_result(
         &mut self,
         id: &MailboxId,
-        message: FireId,
+        message_id: FireId,
         result: Result<u64, &SendFailure>,
     ) -> Result<bool, V::Error> {
-        let Some(mut mailbox) = self.mailbox_if_current_message_is(id, Some(message))? else {
+        let Some(mut mailbox) = self.mailbox_if_current_message_is(id, Some(message_id))? else {
             return Ok(false);
         };
 
+        // A success clears the earlier failure. After a failure, the message stays in the mailbox for a retry.
         mailbox.failure = result.err().cloned();
         if let Ok(at_ms) = result {
             self.add_to_history(id, &mailbox, Some(at_ms))?;
@@ -146,23 +148,24 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Stops sending a mailbox's message that was not fully delivered, and records why. Returns false if `message` is
-    /// no longer the id of the mailbox's current message.
+    /// Removes a message that was not fully delivered from its mailbox, and records why. Returns false if `message_id`
+    /// is not the id of the mailbox's current message.
     ///
-    /// [`MessageEnd::Forgotten`] is for an empty mailbox, so `message` is `None`. That ending only clears the outdated
-    /// failure of an earlier message, so that the channel stops being shown as failing.
+    /// With [`MessageEnd::Forgotten`], the mailbox has no message and `message_id` is `None`. Only the failure that an
+    /// earlier message left behind is cleared.
     pub(super) fn close_message(
         &mut self,
         id: &MailboxId,
-        message: Option<FireId>,
+        message_id: Option<FireId>,
         at_ms: u64,
         ending: &MessageEnd,
     ) -> Result<bool, V::Error> {
-        let Some(mut mailbox) = self.mailbox_if_current_message_is(id, message)? else {
+        let Some(mut mailbox) = self.mailbox_if_current_message_is(id, message_id)? else {
             return Ok(false);
         };
 
         let (sent_ms, failure) = match ending {
+            // The message reached some of its recipients, so it counts as sent.
             MessageEnd::Partly(failure) => (Some(at_ms), Some(failure)),
             MessageEnd::GivenUp(failure) | MessageEnd::Folded(failure) => (None, Some(failure)),
             MessageEnd::Forgotten => (None, None),
@@ -171,8 +174,8 @@ impl<V: View> Batch<'_, V> {
         mailbox.sent_ms = sent_ms.or(mailbox.sent_ms);
         self.add_to_history(id, &mailbox, sent_ms)?;
 
-        // A folded message is merged into the next one. Only its counts are kept, because the service may have rejected
-        // its texts.
+        // `Folded` carries the message's event counts over to the next message. Its sample events are dropped, because
+        // their text may be what the service rejects.
         let removed = mailbox.message.take();
         if let MessageEnd::Folded(_) = ending
             && let Some(mut folded) = removed

@@ -11,8 +11,8 @@ use crate::task::RuleId;
 use xcron_types::limits::{ALERT_AUDIENCES_MAX, ALERT_INBOX_AUDIENCES_MAX};
 
 impl<V: View> Batch<'_, V> {
-    /// Adds the events that rules have just raised for one task to the outboxes. Where possible, an event that several
-    /// rules report is stored only once.
+    /// Queues the events that rules have just raised for one task. If the namespace's rules share an outbox, an event
+    /// that several rules report is stored once, with the list of those rules (its audience).
     pub(super) fn add_events(&mut self, namespace: &str, events: Vec<(RuleId, AlertEvent)>) -> Result<(), V::Error> {
         if events.is_empty() {
             return Ok(());
@@ -24,26 +24,15 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
-        // Pair each distinct event with its audience: the rules that report it.
-        let mut distinct = Vec::<(Vec<RuleId>, AlertEvent)>::new();
-        for (rule, event) in events {
-            match distinct.iter_mut().find(|(_, known)| *known == event) {
-                Some((audience, _)) => audience.push(rule),
-                None => distinct.push((vec![rule], event)),
-            }
-        }
-        // One outcome can raise both an alert, such as "late", and the recovery, which must be read last.
-        distinct.sort_by_key(|(_, event)| event.kind == EventKind::Recovered);
-
         let row = SharedOutbox::key(namespace, self.view.home());
         let mut outbox: SharedOutbox = self.row(&row)?.unwrap_or_default();
         let next_batch = &mut outbox.open;
-        for (audience, event) in distinct {
+        for (audience, event) in group_identical_events(events) {
             let has_room = audience_count(next_batch) < ALERT_AUDIENCES_MAX || next_batch.has(&audience);
             if has_room {
                 next_batch.add(audience, event.into());
             } else {
-                // Fall back to each rule's own outbox.
+                // The batch cannot take another audience, so fall back to each rule's own outbox.
                 for rule in audience {
                     self.add_event(rule, event.clone())?;
                 }
@@ -57,12 +46,13 @@ impl<V: View> Batch<'_, V> {
         Ok(self.is_tracking()? && self.alert_rules()?.of_namespace(namespace).nth(1).is_some())
     }
 
-    /// Applies one step in forwarding alert events, or a check that raises them. Returns whether it took effect.
+    /// Applies an operation on a shared outbox or on incidents, and returns whether it took effect.
     ///
-    /// The rules of a namespace share one outbox in each Raft group. Its events are sealed into a batch, collected into
-    /// the namespace's inbox, acknowledged, and distributed to each rule's mailboxes, where they may become incidents.
+    /// The rules of a namespace share one outbox in each Raft group. Its events are forwarded in batches to the
+    /// namespace's inbox, and from there to each rule's mailboxes.
     pub(super) fn apply_shared_outbox_or_incident_op(&mut self, op: &SharedOp) -> Result<bool, V::Error> {
         match op {
+            // Forward events.
             SharedOp::Seal(row) => self.seal_shared_outbox(row),
             SharedOp::Collect {
                 namespace,
@@ -76,11 +66,13 @@ impl<V: View> Batch<'_, V> {
             }
             SharedOp::Acknowledge(row, number) => self.acknowledge_shared_batch(row, *number),
             SharedOp::Distribute(namespace) => self.distribute_inbox(namespace),
+
+            // Group the forwarded events into incidents.
             SharedOp::TakeEvents(mailbox) => self.move_events_to_incident_log(mailbox),
             SharedOp::UpdateIncidents(update) => self.update_incidents(update),
-            // Unlike the steps above, this one raises events. The task runs too rarely for its work, such as weekly
-            // although it must process each day. Check how long it has had no success, without waiting for its next
-            // run.
+
+            // The task runs less often than its work requires, for example weekly although it must process each day.
+            // So check the rules' `no_success_for` now, instead of waiting for the next run.
             SharedOp::InspectCoarse { key, at_ms } => {
                 self.raise_time_based_alerts(*key, *at_ms, |rule, state, created_ms| {
                     rule.without_success(*key, state, *at_ms, created_ms)
@@ -136,8 +128,8 @@ impl<V: View> Batch<'_, V> {
                 continue;
             }
 
-            // Put recurring tasks and long jobs (the prominent events) first, and then sort by time. The merge may have
-            // put a recovery before its failure, if the two were stored under different sets of rules.
+            // Merging can put a recovery before its failure, so sort by time again. Prominent events (those of
+            // recurring tasks and long jobs) go before all others.
             digest
                 .samples
                 .sort_by_key(|sample| (!sample.is_prominent, sample.at_ms));
@@ -164,15 +156,18 @@ impl<V: View> Batch<'_, V> {
         let row = EventInbox::row(namespace);
         let mut inbox: EventInbox = self.row(&row)?.unwrap_or_default();
 
-        // Each group numbers its batches in rising order. `inbox` is a copy, so an early return stores nothing.
-        let previous = inbox.last_batch_by_group.insert(source_group, number);
-        let is_duplicate = previous.is_some_and(|previous| number <= previous);
+        // Each group numbers its batches in rising order.
+        let last_batch = inbox.last_batch_by_group.get(&source_group);
+        let is_duplicate = last_batch.is_some_and(|last| number <= *last);
         if events_by_audience.is_empty() || is_duplicate {
             return Ok(true);
         }
 
+        // `inbox` is a local copy, so an early return below discards these changes.
+        inbox.last_batch_by_group.insert(source_group, number);
         for (audience, digest) in events_by_audience {
-            if audience.iter().any(|rule| rules.get(*rule).is_none()) {
+            let has_unknown_rule = audience.iter().any(|rule| rules.get(*rule).is_none());
+            if has_unknown_rule {
                 return Ok(false);
             }
             inbox.events.add(audience.clone(), digest.clone());
@@ -184,6 +179,21 @@ impl<V: View> Batch<'_, V> {
         self.put_row(row, &inbox)?;
         Ok(true)
     }
+}
+
+/// Merges identical events, and returns each distinct event with the rules that report it. Recoveries come last.
+fn group_identical_events(events: Vec<(RuleId, AlertEvent)>) -> Vec<(Vec<RuleId>, AlertEvent)> {
+    let mut distinct = Vec::<(Vec<RuleId>, AlertEvent)>::new();
+    for (rule, event) in events {
+        match distinct.iter_mut().find(|(_, known)| *known == event) {
+            Some((rules, _)) => rules.push(rule),
+            None => distinct.push((vec![rule], event)),
+        }
+    }
+
+    // A run that succeeds late raises both "late" and "recovered". People must see them in that order.
+    distinct.sort_by_key(|(_, event)| event.kind == EventKind::Recovered);
+    distinct
 }
 
 /// The number of different sets of rules under which `events` are stored.

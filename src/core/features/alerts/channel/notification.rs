@@ -29,7 +29,7 @@ pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNot
     for (kind, total) in &message.events.totals {
         totals.insert(kind.name().to_owned(), *total);
     }
-    // Only a message about incidents has a notice.
+    // A message about incidents also says how many are open.
     if let Some((_notice_text, open_incidents)) = message.notice() {
         totals.insert("open_incidents".to_owned(), open_incidents);
     }
@@ -37,6 +37,7 @@ pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNot
     AlertNotification {
         id: message.id.to_string(),
         namespace: message.namespace.clone(),
+        // A test message belongs to no rule.
         alert: (!message.is_test()).then(|| message.rule.clone()),
         created_at: Timestamp::from_millis(message.created_ms),
         text: render(message, ChannelKind::Webhook, dashboard).text,

@@ -58,6 +58,7 @@ impl Channel {
 
         match (status, classify_reply(self.kind, body.trim())) {
             (200..=299, ReplyKind::Accepted) => Ok(summary),
+            // Chat services report rate limits in the body, even with status 200.
             (_, ReplyKind::RetryLater(wait_ms)) => Err(retry_later(wait_ms)),
             // The result is unknown: an unrecognised body may come from a compatible chat server that posted the
             // message, or from a login page.
@@ -65,13 +66,15 @@ impl Channel {
                 Err(NotSent::unconfirmed(format!("not a reply of {}: {summary}", self.kind)))
             }
             (300..=399, _) => Err(NotSent::permanent(format!("HTTP {status}: redirects are not followed"))),
+            // 408 Request Timeout, 425 Too Early, 429 Too Many Requests and server errors are temporary.
             (200..=299, ReplyKind::RetryableError) | (408 | 425 | 429 | 500.., _) => Err(retry_later(None)),
             _ => Err(NotSent::permanent(summary)),
         }
     }
 
-    /// Shortens a service's reply to one line and redacts the channel's secrets, because services quote the URL or
-    /// login that they refuse.
+    /// Makes a service's reply safe to display: redacts the channel's secrets, and shortens the text to one line.
+    ///
+    /// Services often quote the URL or login that they refuse.
     pub fn shown(&self, text: &str) -> String {
         // Replace longer secrets first, because a short secret may be a substring of a long one.
         let mut secrets = self.secret_texts();
@@ -96,6 +99,7 @@ impl Channel {
 
         if let Ok(url) = Url::parse(&self.url.0) {
             let path_and_query = &url[Position::BeforePath..];
+            // A bare `/` is no secret.
             if path_and_query.len() > 1 {
                 secrets.push(path_and_query.to_owned());
             }
@@ -122,36 +126,54 @@ impl Channel {
 /// Reads the result from a reply's body, in the format of the channel's service.
 fn classify_reply(kind: ChannelKind, body: &str) -> ReplyKind {
     let json: Value = serde_json::from_str(body).unwrap_or_default();
-    let code = match kind {
-        ChannelKind::Webhook | ChannelKind::Email => return ReplyKind::Accepted,
-        // Servers that imitate Slack reply with nothing, or with JSON.
-        ChannelKind::Slack if body.is_empty() || body == "ok" || json["ok"] == true || json["success"] == true => {
-            return ReplyKind::Accepted;
+    match kind {
+        // The body of these has no fixed format, so only the status counts.
+        ChannelKind::Webhook | ChannelKind::Email => ReplyKind::Accepted,
+        ChannelKind::Slack => classify_slack_reply(body, &json),
+        ChannelKind::Dingtalk | ChannelKind::Wecom => classify_result_code(kind, json["errcode"].as_i64(), &json),
+        ChannelKind::Feishu => {
+            let code = json["code"].as_i64().or(json["StatusCode"].as_i64());
+            classify_result_code(kind, code, &json)
         }
-        // These servers have no common error codes, so the error may be temporary.
-        ChannelKind::Slack if json["ok"] == false || json["success"] == false => return ReplyKind::RetryableError,
-        ChannelKind::Slack => return ReplyKind::Unrecognized,
-        ChannelKind::Dingtalk | ChannelKind::Wecom => json["errcode"].as_i64(),
-        ChannelKind::Feishu => json["code"].as_i64().or(json["StatusCode"].as_i64()),
-    };
+    }
+}
 
+/// Interprets the reply of Slack or of a Slack-compatible server. `json` is the parsed `body`, or null.
+fn classify_slack_reply(body: &str, json: &Value) -> ReplyKind {
+    // Slack replies with `ok`. Compatible servers reply with nothing, or with JSON.
+    if body.is_empty() || body == "ok" || json["ok"] == true || json["success"] == true {
+        ReplyKind::Accepted
+    } else if json["ok"] == false || json["success"] == false {
+        // These servers have no common error codes, so assume that the error is temporary.
+        ReplyKind::RetryableError
+    } else {
+        ReplyKind::Unrecognized
+    }
+}
+
+/// Interprets the numeric result `code` in the `json` reply of a chat service. `code` is `None` if the reply has none.
+fn classify_result_code(kind: ChannelKind, code: Option<i64>, json: &Value) -> ReplyKind {
+    const SUCCESS: i64 = 0;
+    const SYSTEM_BUSY: i64 = -1;
+
+    let Some(code) = code else {
+        return ReplyKind::Unrecognized;
+    };
     let says_too_many = || {
         json["msg"]
             .as_str()
             .is_some_and(|text| text.to_ascii_lowercase().contains("too many"))
     };
+
     match (kind, code) {
-        (_, None) => ReplyKind::Unrecognized,
-        (_, Some(0)) => ReplyKind::Accepted,
-        // Code -1 means "system busy".
-        (_, Some(-1)) => ReplyKind::RetryLater(None),
-        // DingTalk blocks a bot for ten minutes after it exceeds the rate limit.
-        (ChannelKind::Dingtalk, Some(130_101 | 410_100 | 660_026)) => ReplyKind::RetryLater(Some(10 * MINUTE_MS)),
-        (ChannelKind::Wecom, Some(45_009 | 45_033)) | (ChannelKind::Feishu, Some(11_232)) => {
-            ReplyKind::RetryLater(Some(MINUTE_MS))
-        }
+        (_, SUCCESS) => ReplyKind::Accepted,
+        (_, SYSTEM_BUSY) => ReplyKind::RetryLater(None),
+        // The remaining codes mean that the service's rate limit is exceeded. DingTalk then blocks a bot for ten
+        // minutes.
+        (ChannelKind::Dingtalk, 130_101 | 410_100 | 660_026) => ReplyKind::RetryLater(Some(10 * MINUTE_MS)),
+        (ChannelKind::Wecom, 45_009 | 45_033) | (ChannelKind::Feishu, 11_232) => ReplyKind::RetryLater(Some(MINUTE_MS)),
         // Feishu also uses this code for malformed requests, so check the message text too.
-        (ChannelKind::Feishu, Some(9_499)) if says_too_many() => ReplyKind::RetryLater(Some(MINUTE_MS)),
+        (ChannelKind::Feishu, 9_499) if says_too_many() => ReplyKind::RetryLater(Some(MINUTE_MS)),
         _ => ReplyKind::PermanentError,
     }
 }

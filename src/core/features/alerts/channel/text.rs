@@ -17,9 +17,9 @@ use xcron_types::instant::duration;
 use xcron_types::text::escaped;
 
 /// Marks the place where text was truncated.
-const CUT: &str = "…";
+const ELLIPSIS: &str = "…";
 /// Prefix for each quoted line of a response or job output, so that the line cannot be mistaken for xcron's own text.
-const QUOTE: &str = "| ";
+const QUOTE_PREFIX: &str = "| ";
 /// Maximum size of an escaped excerpt. `SHORT_EXCERPT_BYTES` applies instead if the message would be too long.
 const EXCERPT_BYTES: usize = 1_200;
 const SHORT_EXCERPT_BYTES: usize = 200;
@@ -55,21 +55,35 @@ pub fn text_bytes_max(kind: ChannelKind) -> usize {
 /// The dashboard URL of the event's run, or of its task if the run has no outcome yet. `origin` is the dashboard's
 /// origin.
 pub(super) fn link(origin: &str, namespace: &str, event: &AlertEvent) -> String {
-    let [task, namespace] = [&event.task, namespace].map(|text| byte_serialize(text.as_bytes()).collect::<String>());
+    let task = url_encoded(&event.task);
+    let namespace = url_encoded(namespace);
+    let run_path = run_path(event);
+    format!("{origin}/tasks/{task}{run_path}?namespace={namespace}")
+}
 
-    // `reason` says why a run ended, except in an overdue event, whose run is unfinished.
-    let ended_run = event.run.filter(|run| run.reason.is_some() && !event.kind.is_overdue());
-    let run = match ended_run {
-        // Periods (days, weeks or months to process) that fail without an attempt, as missed ones do, can share one
-        // event. Link to the task's page, which lists them all.
-        Some(run) if run.attempts == 0 && run.fire.trigger.period().is_some() => String::new(),
-        // The API shows no id for a skipped run, so identify the run by its due time.
-        Some(run) if was_skipped(run) => format!("/runs/{}", run.fire.due_ms),
-        Some(run) => format!("/runs/{}", run.id),
-        None => String::new(),
+/// The path of the event's run below its task's page, such as `/runs/<id>`. Empty if the link should lead to the task.
+fn run_path(event: &AlertEvent) -> String {
+    let Some(run) = event.run else {
+        return String::new();
     };
 
-    format!("{origin}/tasks/{task}{run}?namespace={namespace}")
+    // The run of an overdue event is unfinished even if it has a `reason`.
+    let has_ended = run.reason.is_some() && !event.kind.is_overdue();
+    // One event can cover several periods that failed without an attempt. The task's page lists them all.
+    let is_unattempted_period = run.attempts == 0 && run.fire.trigger.period().is_some();
+
+    if !has_ended || is_unattempted_period {
+        String::new()
+    } else if was_skipped(run) {
+        // The API shows no id for a skipped run, so identify the run by its due time.
+        format!("/runs/{}", run.fire.due_ms)
+    } else {
+        format!("/runs/{}", run.id)
+    }
+}
+
+fn url_encoded(text: &str) -> String {
+    byte_serialize(text.as_bytes()).collect()
 }
 
 /// Whether an ended run was skipped. A run that an edit of its task has ended was cancelled instead.
@@ -85,14 +99,16 @@ pub fn render(message: &AlertMessage, kind: ChannelKind, dashboard: Option<&str>
         dashboard,
         text: String::new(),
     };
-    if let Some((notice, _)) = message.notice() {
-        return writer.notice(notice);
+    // A message about incidents carries its own text. Any other message is written from its events.
+    if let Some((text, _open_incidents)) = message.notice() {
+        return writer.render_notice(text);
     }
 
     let title = writer.title();
     for layout in Layout::longest_first(message) {
+        // Start over, with less detail each time, until the text fits.
         writer.text.clone_from(&title);
-        writer.body(layout);
+        writer.write_body(layout);
         if writer.text.len() <= text_bytes_max(kind) {
             break;
         }
@@ -125,26 +141,34 @@ impl Layout {
             count_lines: message.events.counts.len(),
             excerpt_bytes: EXCERPT_BYTES,
         };
-        let fewer_events = (1..=full.detailed_events)
-            .rev()
-            .map(move |detailed_events| Self::with_short_excerpts(detailed_events, full.count_lines));
-        let fewer_count_lines = (TOP_COUNT_LINES..full.count_lines)
-            .rev()
-            .map(|count_lines| Self::with_short_excerpts(1, count_lines));
-        let minimal = [Self::with_short_excerpts(1, 1), Self::default()];
+        let short = Self {
+            excerpt_bytes: SHORT_EXCERPT_BYTES,
+            ..full
+        };
+        let fewer_events = (1..=full.detailed_events).rev().map(move |detailed_events| Self {
+            detailed_events,
+            ..short
+        });
+
+        let one_event = Self {
+            detailed_events: 1,
+            ..short
+        };
+        let fewer_count_lines = (TOP_COUNT_LINES..full.count_lines).rev().map(move |count_lines| Self {
+            count_lines,
+            ..one_event
+        });
+
+        let one_of_each = Self {
+            count_lines: 1,
+            ..one_event
+        };
+        let no_details = Self::default();
 
         std::iter::once(full)
             .chain(fewer_events)
             .chain(fewer_count_lines)
-            .chain(minimal)
-    }
-
-    fn with_short_excerpts(detailed_events: usize, count_lines: usize) -> Self {
-        Self {
-            detailed_events,
-            count_lines,
-            excerpt_bytes: SHORT_EXCERPT_BYTES,
-        }
+            .chain([one_of_each, no_details])
     }
 }
 
@@ -203,24 +227,26 @@ impl MessageWriter<'_> {
     ///
     /// `notice` has a title line, paragraphs about the incidents, and a summary paragraph. If it is too long, incidents
     /// are dropped from the end. The summary stays, because it has the totals and the commands to run.
-    fn notice(mut self, notice: &str) -> Rendered {
-        // The text has been blanked if the reader may not see receivers' responses. Show a generic title then.
+    fn render_notice(mut self, notice: &str) -> Rendered {
+        // The text quotes receivers' responses, so it is empty for a user who may not see those.
         let notice = if notice.is_empty() { "xcron: incidents" } else { notice };
         let (title, body) = notice.split_once('\n').unwrap_or((notice, ""));
         let title = self.sanitized(title, NAME_BYTES);
 
         let paragraphs: Vec<&str> = body.trim().split("\n\n").collect();
-        let (summary, droppable) = paragraphs.split_last().expect("a split is never empty");
-        for shown_count in (0..=droppable.len()).rev() {
+        let (summary, incidents) = paragraphs.split_last().expect("a split is never empty");
+
+        // Start over, with one paragraph fewer each time, until the text fits.
+        for shown_count in (0..=incidents.len()).rev() {
             self.text.clone_from(&title);
-            for paragraph in &droppable[..shown_count] {
-                self.paragraph(paragraph);
+            for paragraph in &incidents[..shown_count] {
+                self.write_paragraph(paragraph);
             }
-            if shown_count < droppable.len() {
-                self.paragraph(&format!("Not shown: {} more", droppable.len() - shown_count));
+            if shown_count < incidents.len() {
+                self.write_paragraph(&format!("Not shown: {} more", incidents.len() - shown_count));
             }
-            self.paragraph(summary);
-            self.footer();
+            self.write_paragraph(summary);
+            self.write_notice_footer();
 
             if self.text.len() <= text_bytes_max(self.kind) {
                 break;
@@ -229,73 +255,76 @@ impl MessageWriter<'_> {
         Rendered { title, text: self.text }
     }
 
-    fn paragraph(&mut self, text: &str) {
-        self.line("");
+    fn write_paragraph(&mut self, text: &str) {
+        self.write_line("");
         for line in text.lines() {
-            self.line(self.sanitized(line, NOTICE_LINE_BYTES));
+            self.write_line(self.sanitized(line, NOTICE_LINE_BYTES));
         }
     }
 
-    /// Ends a message about incidents (troubles such as a failing task) with a dashboard link and the rule's name.
+    /// Ends a notice about incidents with a dashboard link and the rule's name.
     ///
-    /// With one open incident and one sample event, the link leads to that event's run or task, and otherwise to the
-    /// namespace.
-    fn footer(&mut self) {
+    /// If the notice has one open incident and one sample event, the link leads to that event's run or task. Otherwise
+    /// it leads to the namespace.
+    fn write_notice_footer(&mut self) {
         let AlertMessage { namespace, rule, .. } = self.message;
         let has_one_incident = self
             .message
             .notice()
             .is_some_and(|(_text, open_incidents)| open_incidents == 1);
         match (self.dashboard, self.message.samples()) {
-            (Some(origin), [event]) if has_one_incident => self.line(link(origin, namespace, event)),
+            (Some(origin), [event]) if has_one_incident => self.write_line(link(origin, namespace, event)),
             (Some(origin), _) => {
-                let namespace: String = byte_serialize(namespace.as_bytes()).collect();
-                self.line(format_args!("{origin}/?namespace={namespace}"));
+                let namespace = url_encoded(namespace);
+                self.write_line(format_args!("{origin}/?namespace={namespace}"));
             }
             (None, _) => {}
         }
 
         let [rule, namespace] = [rule, namespace].map(|name| self.sanitized(name, NAME_BYTES));
-        self.line(format_args!("Alert rule {rule}, namespace {namespace}"));
+        self.write_line(format_args!("Alert rule {rule}, namespace {namespace}"));
     }
 
     /// Writes the text below the title.
-    fn body(&mut self, layout: Layout) {
+    fn write_body(&mut self, layout: Layout) {
         let message = self.message;
         let namespace = self.sanitized(&message.namespace, NAME_BYTES);
         if message.is_test() {
-            return self.line(format_args!("This channel of the namespace {namespace} works."));
+            return self.write_line(format_args!("This channel of the namespace {namespace} works."));
         }
 
-        if self.only_event().is_none() {
-            self.digest(layout);
+        let has_single_event = self.only_event().is_some();
+        if !has_single_event {
+            self.write_digest(layout);
         } else if layout.detailed_events > 0 {
-            self.event(&message.events.samples[0], layout.excerpt_bytes);
+            // The title already has the event's headline, so only its details follow.
+            self.write_event(&message.events.samples[0], layout.excerpt_bytes);
         }
         self.suggest_bulk_retry();
 
         let rule = self.sanitized(&message.rule, NAME_BYTES);
-        self.line(format_args!("Alert rule {rule}, namespace {namespace}"));
+        self.write_line(format_args!("Alert rule {rule}, namespace {namespace}"));
     }
 
     /// Writes a summary of several events: their time range, their counts, and some of them in full.
-    fn digest(&mut self, layout: Layout) {
+    fn write_digest(&mut self, layout: Layout) {
         let digest = &self.message.events;
         let first = local_time(digest.first_ms, None);
         let last = local_time(digest.last_ms, None);
-        self.line(format_args!("From {first} to {last}"));
-        self.counts(layout.count_lines);
+        self.write_line(format_args!("From {first} to {last}"));
+        self.write_counts(layout.count_lines);
 
+        // One sample can stand for several runs, so subtract its count instead of 1.
         let mut not_shown = digest.total();
         for event in digest.samples.iter().take(layout.detailed_events) {
-            self.line(format_args!("\n{}", self.headline(event)));
-            self.event(event, layout.excerpt_bytes);
+            self.write_line(format_args!("\n{}", self.headline(event)));
+            self.write_event(event, layout.excerpt_bytes);
             not_shown = not_shown.saturating_sub(event.count);
         }
 
-        self.line("");
+        self.write_line("");
         if not_shown > 0 {
-            self.line(format_args!("Not shown: {not_shown} more"));
+            self.write_line(format_args!("Not shown: {not_shown} more"));
         }
     }
 
@@ -310,12 +339,12 @@ impl MessageWriter<'_> {
 
         let command = command(&self.message.namespace, RETRY_MANY, "", "");
         let command = self.sanitized(&command, NAME_BYTES);
-        self.line(format_args!("To retry them together, start with: {command}"));
+        self.write_line(format_args!("To retry them together, start with: {command}"));
     }
 
     /// Writes one line, such as "3 failed at example.com", for each of the `lines_max` largest event counts, and then the
     /// sum of the remaining counts.
-    fn counts(&mut self, lines_max: usize) {
+    fn write_counts(&mut self, lines_max: usize) {
         let digest = &self.message.events;
         let mut counts: Vec<&EventCount> = digest.counts.iter().collect();
         counts.sort_by_key(|count| std::cmp::Reverse(count.count));
@@ -323,81 +352,82 @@ impl MessageWriter<'_> {
         let mut not_shown = digest.total();
         for entry in counts.into_iter().take(lines_max) {
             let word = self.word(entry.kind);
-            let target = self.target(&entry.target);
-            self.line(format_args!("{} {word} at {target}", entry.count));
+            let target = self.sanitized_host(&entry.target);
+            self.write_line(format_args!("{} {word} at {target}", entry.count));
             if let Some(reason) = entry.reason {
-                self.add(format_args!(": {}", reason.with_cause()));
+                self.append(format_args!(": {}", reason.with_cause()));
             }
             not_shown = not_shown.saturating_sub(entry.count);
         }
 
         if not_shown > 0 {
-            self.line(format_args!("{not_shown} with other targets or reasons"));
+            self.write_line(format_args!("{not_shown} with other targets or reasons"));
         }
     }
 
     /// Writes the details of one event, one to a line.
-    fn event(&mut self, event: &AlertEvent, excerpt_bytes: usize) {
+    fn write_event(&mut self, event: &AlertEvent, excerpt_bytes: usize) {
         if let Some(run) = event.run {
             let due = local_time(run.fire.due_ms, event.timezone.as_deref());
-            self.line(format_args!("Due: {due}"));
+            self.write_line(format_args!("Due: {due}"));
 
             if let Some(reason) = run.reason {
-                self.line(format_args!("Reason: {}", reason.with_cause()));
+                self.write_line(format_args!("Reason: {}", reason.with_cause()));
                 if run.attempts > 1 {
-                    self.add(format_args!(", after {} attempts", run.attempts));
+                    self.append(format_args!(", after {} attempts", run.attempts));
                 }
                 if reason == Reason::HeartbeatLost {
-                    self.line("The job may have done its work: check that before you retry");
+                    self.write_line("The job may have done its work: check that before you retry");
                 }
             }
         }
 
         if event.open_failures > 0 {
-            self.line(format_args!(
+            self.write_line(format_args!(
                 "Open failures: {} (retry or resolve them)",
                 event.open_failures
             ));
         }
         if event.consecutive_failures > 1 {
-            self.line(format_args!("Consecutive failures: {}", event.consecutive_failures));
+            self.write_line(format_args!("Consecutive failures: {}", event.consecutive_failures));
         }
 
-        self.line(format_args!("Target: {}", self.target(&event.target)));
-        self.excerpt(event, excerpt_bytes);
+        self.write_line(format_args!("Target: {}", self.sanitized_host(&event.target)));
+        self.write_excerpt(event, excerpt_bytes);
         if let Some(origin) = self.dashboard {
-            self.line(link(origin, &self.message.namespace, event));
+            self.write_line(link(origin, &self.message.namespace, event));
         }
     }
 
-    /// Quotes the event's excerpt line by line, until `bytes_max` are used up.
-    fn excerpt(&mut self, event: &AlertEvent, bytes_max: usize) {
+    /// Writes the event's excerpt, such as the receiver's response, as quoted lines of about `bytes_max` bytes in all.
+    fn write_excerpt(&mut self, event: &AlertEvent, bytes_max: usize) {
         let lines = event.excerpt.trim().lines();
 
-        // The excerpt of an overdue event is xcron's own text, and contains a command to copy. Each line therefore gets
-        // the largest size limit, however small `bytes_max` is.
+        // An overdue event's excerpt is xcron's own text, so it is not marked as a quote. It also ignores `bytes_max`,
+        // because it contains a command that must stay complete.
         if event.kind.is_overdue() {
             for line in lines {
-                self.line(self.sanitized(line, EXCERPT_BYTES));
+                self.write_line(self.sanitized(line, EXCERPT_BYTES));
             }
             return;
         }
 
         let mut bytes_left = bytes_max;
         for line in lines {
-            if bytes_left <= QUOTE.len() + CUT.len() {
-                self.line(format_args!("{QUOTE}{CUT}"));
+            let has_room_for_text = bytes_left > QUOTE_PREFIX.len() + ELLIPSIS.len();
+            if !has_room_for_text {
+                self.write_line(format_args!("{QUOTE_PREFIX}{ELLIPSIS}"));
                 break;
             }
 
-            let line = self.sanitized(line, bytes_left - QUOTE.len());
-            self.line(format_args!("{QUOTE}{line}"));
-            bytes_left = bytes_left.saturating_sub("\n".len() + QUOTE.len() + line.len());
+            let line = self.sanitized(line, bytes_left - QUOTE_PREFIX.len());
+            self.write_line(format_args!("{QUOTE_PREFIX}{line}"));
+            bytes_left = bytes_left.saturating_sub("\n".len() + QUOTE_PREFIX.len() + line.len());
         }
     }
 
     /// Formats a callback's origin without its scheme, so that no chat service fetches it for a link preview.
-    fn target(&self, origin: &str) -> String {
+    fn sanitized_host(&self, origin: &str) -> String {
         self.sanitized(origin.split_once("://").map_or(origin, |(_, rest)| rest), NAME_BYTES)
     }
 
@@ -408,52 +438,60 @@ impl MessageWriter<'_> {
         let single_line = escaped(&without_tabs);
 
         let mut output = String::new();
-        // The longest prefix that leaves room for the truncation mark.
+        // Where to cut `output` if it gets too long: after the last character that leaves room for the ellipsis.
         let mut cut_at = 0;
 
         for c in single_line.chars() {
-            let follows = |suffix: &str| {
-                let end = output.len().checked_sub(suffix.len()).and_then(|at| output.get(at..));
-                end.is_some_and(|end| end.eq_ignore_ascii_case(suffix))
-            };
-            match c {
-                // A mail in plain text has neither mentions nor previews.
-                _ if self.kind == ChannelKind::Email => output.push(c),
-                // Look-alike characters keep the text readable, but form no mention.
-                '<' => output.push('‹'),
-                '>' => output.push('›'),
-                '@' => output.push('＠'),
-                '&' if self.kind == ChannelKind::Slack => output.push_str("&amp;"),
-                // Break up URLs, bare host names and Markdown links.
-                '/' if follows(":/") => output.push_str(" /"),
-                '.' if follows("www") => output.push_str("[.]"),
-                '(' if follows("]") => output.push_str(" ("),
-                _ => output.push(c),
-            }
+            push_escaped(&mut output, c, self.kind);
 
             if output.len() > bytes_max {
                 output.truncate(cut_at);
-                return output + CUT;
+                return output + ELLIPSIS;
             }
-            if output.len() + CUT.len() <= bytes_max {
+            if output.len() + ELLIPSIS.len() <= bytes_max {
                 cut_at = output.len();
             }
         }
         output
     }
 
-    fn line(&mut self, text: impl std::fmt::Display) {
-        self.add(format_args!("\n{text}"));
+    /// Starts a new line with `text`.
+    fn write_line(&mut self, text: impl std::fmt::Display) {
+        self.append(format_args!("\n{text}"));
     }
 
-    fn add(&mut self, text: std::fmt::Arguments<'_>) {
+    /// Continues the current line with `text`.
+    fn append(&mut self, text: std::fmt::Arguments<'_>) {
         self.text.write_fmt(text).expect("a string takes every text");
     }
 }
 
+/// Appends `c` to `output`, escaped if a channel of this `kind` could read it as part of a mention or a link.
+fn push_escaped(output: &mut String, c: char, kind: ChannelKind) {
+    match c {
+        // A mail in plain text has neither mentions nor previews.
+        _ if kind == ChannelKind::Email => output.push(c),
+        // Look-alike characters keep the text readable, but form no mention.
+        '<' => output.push('‹'),
+        '>' => output.push('›'),
+        '@' => output.push('＠'),
+        '&' if kind == ChannelKind::Slack => output.push_str("&amp;"),
+        // Break up URLs (`://`), bare host names (`www.`) and Markdown links (`](`).
+        '/' if ends_with_ignore_case(output, ":/") => output.push_str(" /"),
+        '.' if ends_with_ignore_case(output, "www") => output.push_str("[.]"),
+        '(' if ends_with_ignore_case(output, "]") => output.push_str(" ("),
+        _ => output.push(c),
+    }
+}
+
+fn ends_with_ignore_case(text: &str, suffix: &str) -> bool {
+    let end = text.len().checked_sub(suffix.len()).and_then(|at| text.get(at..));
+    end.is_some_and(|end| end.eq_ignore_ascii_case(suffix))
+}
+
 /// Says in one line what has happened to `task`, which is the name to show for the event's task.
 pub(crate) fn headline(event: &AlertEvent, task: &str) -> String {
-    // Whole seconds are easier to read.
+    // Round down to whole seconds, which are easier to read.
     let elapsed = duration(event.elapsed_ms.unwrap_or(0) / 1_000 * 1_000);
     match event.kind {
         EventKind::Failed => format!("{task} failed"),

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::features::alerts::channel::word;
+use crate::features::alerts::incidents::MINUTE_MS;
 use crate::features::alerts::incidents::observation::{Observation, Observations, one_line};
 use crate::features::alerts::incidents::subject::Subject;
 use crate::features::alerts::message::EventKind;
@@ -19,6 +20,8 @@ const DETAILED_MAX: usize = 8;
 const FINDINGS_SHOWN_MAX: usize = 4;
 const LINE_CHARS_MAX: usize = 400;
 const RESPONSE_LINES_MAX: usize = 6;
+/// The `flags` of a [`command`] that has none.
+const NO_FLAGS: &str = "";
 
 /// How a notice shows an incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +82,8 @@ impl NoticeEntry {
         (self.state == EntryState::Cleared, rank)
     }
 
-    fn count(&self, kind: FindingKind) -> u64 {
+    /// The sum of the counts of the incident's findings of this `kind`.
+    fn total_of(&self, kind: FindingKind) -> u64 {
         let findings = self.observation.findings.iter();
         findings
             .filter(|finding| finding.kind == kind)
@@ -97,7 +101,8 @@ impl NoticeEntry {
 
         let failed: Vec<_> = periods_of(FindingKind::OpenFailures).collect();
         let in_both = periods_of(FindingKind::Overdue).filter(|period| failed.contains(period));
-        self.count(FindingKind::Overdue).saturating_sub(in_both.count() as u64)
+        self.total_of(FindingKind::Overdue)
+            .saturating_sub(in_both.count() as u64)
     }
 
     /// Says in one line what the incident is about.
@@ -111,24 +116,28 @@ impl NoticeEntry {
             return format!("resolved: {label}");
         }
 
-        // Without a finding in the health report, only the rule's events describe the incident.
         if self.observation.findings.is_empty() {
-            return if self.state == EntryState::Unchanged && !self.observation.is_ongoing() {
-                format!("probably over: {label}")
-            } else if self.last_event.is_empty() {
-                label.clone()
-            } else {
-                self.last_event.clone()
-            };
+            return self.headline_without_findings();
         }
 
-        let failed = self.count(FindingKind::OpenFailures);
+        let failed = self.total_of(FindingKind::OpenFailures);
         match self.subject {
             // A problem's text can change, so show the latest instead of the stored `label`.
             Subject::HealthProblem(_) => self.observation.label.clone(),
             Subject::Task(_) if failed > 0 => format!("{label} failed"),
             Subject::Task(_) => format!("{label} is overdue"),
             Subject::Target(_) | Subject::Others => format!("{label}: {}", totals(self.overdue_count(), failed)),
+        }
+    }
+
+    /// The headline of an incident that the health report does not mention, so that only alert events describe it.
+    fn headline_without_findings(&self) -> String {
+        if self.state == EntryState::Unchanged && !self.observation.is_ongoing() {
+            format!("probably over: {}", self.label)
+        } else if self.last_event.is_empty() {
+            self.label.clone()
+        } else {
+            self.last_event.clone()
         }
     }
 
@@ -140,39 +149,51 @@ impl NoticeEntry {
             lines.extend(self.finding_lines(finding, namespace));
         }
         lines.extend(self.observation.remark.clone());
-        for (node, address) in &self.observation.absent_nodes {
-            if !address.is_empty() {
-                lines.push(format!("Node {node} at {address} does not respond"));
-            }
-        }
-
-        // Quote the last lines, because a job's output ends with the cause of its failure.
-        let response: Vec<&str> = self.response_to_quote().trim().lines().collect();
-        let omitted = response.len().saturating_sub(RESPONSE_LINES_MAX);
-        for line in &response[omitted..] {
-            lines.push(format!("| {line}"));
-        }
-
-        let findings = &self.observation.findings;
-        if let Subject::Task(id) = &self.subject
-            && findings.is_empty()
-            && self.state != EntryState::Cleared
-        {
-            lines.push(format!("See: {}", command(namespace, "task explain", id, "")));
-        }
-        if findings.iter().any(|finding| finding.kind == FindingKind::Cluster) {
-            lines.push("See: xcron cluster status".to_owned());
-        }
+        self.add_absent_nodes(&mut lines);
+        self.add_quoted_response(&mut lines);
+        self.add_diagnostic_commands(&mut lines, namespace);
 
         lines.dedup();
         lines.join("\n")
     }
 
+    /// Adds a line for each node that does not respond, if its address is known.
+    fn add_absent_nodes(&self, lines: &mut Vec<String>) {
+        for (node, address) in &self.observation.absent_nodes {
+            if !address.is_empty() {
+                lines.push(format!("Node {node} at {address} does not respond"));
+            }
+        }
+    }
+
+    /// Quotes the last lines of the receiver's response, because a job's output ends with the cause of its failure.
+    fn add_quoted_response(&self, lines: &mut Vec<String>) {
+        let response: Vec<&str> = self.response_to_quote().trim().lines().collect();
+        let omitted = response.len().saturating_sub(RESPONSE_LINES_MAX);
+        for line in &response[omitted..] {
+            lines.push(format!("| {line}"));
+        }
+    }
+
+    /// Suggests commands that show more: about a task that no finding explains, and about a problem of the cluster.
+    fn add_diagnostic_commands(&self, lines: &mut Vec<String>, namespace: &str) {
+        let findings = &self.observation.findings;
+        if let Subject::Task(id) = &self.subject
+            && findings.is_empty()
+            && self.state != EntryState::Cleared
+        {
+            lines.push(format!("See: {}", command(namespace, "task explain", id, NO_FLAGS)));
+        }
+        if findings.iter().any(|finding| finding.kind == FindingKind::Cluster) {
+            lines.push("See: xcron cluster status".to_owned());
+        }
+    }
+
     /// The first line of the incident's paragraph, such as `New: backup failed`. Ages are in whole minutes, and at
     /// least one.
     fn status_line(&self, now_ms: u64) -> String {
-        let age_minutes = now_ms.saturating_sub(self.began_ms) / 60_000;
-        let age = duration(age_minutes.max(1) * 60_000);
+        let age_minutes = now_ms.saturating_sub(self.began_ms) / MINUTE_MS;
+        let age = duration(age_minutes.max(1) * MINUTE_MS);
 
         match self.state {
             EntryState::New => format!("New: {}", self.headline()),
@@ -229,6 +250,7 @@ impl NoticeEntry {
     fn finding_lines(&self, finding: &HealthFinding, namespace: &str) -> Vec<String> {
         let mut lines = Vec::new();
         let message = one_line(&finding.message, LINE_CHARS_MAX);
+        // The label of a health problem is taken from its message, and the paragraph's first line shows it already.
         let repeats_headline = message.trim_end_matches('.') == self.observation.label;
         match &finding.namespace {
             Some(other) if other != namespace => lines.push(format!("Namespace {other}: {message}")),
@@ -241,19 +263,19 @@ impl NoticeEntry {
             lines.push(format!("Target: {host}"));
         }
 
-        // To prevent link previews, rendering for a chat inserts a space into `://`, which would break the command.
-        // `:''//` is left alone, and a shell reads it as `://`.
+        // Rendering for a chat later breaks up every `://` to prevent link previews, which would corrupt the command.
+        // So write it as `:''//`. A shell drops the empty quotes, and reads `://` again.
         if let Some(command) = &finding.command {
             let pasteable = command.replace("://", ":''//");
             lines.push(format!("Run: {}", one_line(&pasteable, LINE_CHARS_MAX)));
         }
 
+        // A run in doubt may have done its work, so the user must check that before retrying it.
         if finding.cause.as_deref() == Some("in_doubt")
             && let Some(task) = &finding.task
             && let Some(run) = &finding.fire_id
         {
-            let flags = "";
-            let retry = command(namespace, "task retry", task, flags);
+            let retry = command(namespace, "task retry", task, NO_FLAGS);
             lines.push(format!("If the work is not done: {retry} {run}"));
         }
         lines
@@ -272,7 +294,7 @@ pub struct Notice {
 }
 
 impl Notice {
-    /// Creates a notice with the most important incidents first. Among equals, those with news precede the unchanged.
+    /// Creates a notice with the most important incidents first. Of equally important ones, the changed come first.
     ///
     /// `events` counts the events of each kind since the previous notice.
     pub(super) fn new(
@@ -315,7 +337,7 @@ impl Notice {
         paragraphs.join("\n\n")
     }
 
-    /// Names the most important incident, and the most important news.
+    /// The notice's title, such as `backup failed; and 2 more`. It begins with the most important incident.
     fn title(&self) -> String {
         // Cleared incidents sort last, so if the first one is cleared, all are.
         let first = match self.entries.first() {
@@ -323,7 +345,7 @@ impl Notice {
             _ => return self.title_without_open_incidents(),
         };
 
-        // If the first incident is unchanged, also name one that has changed.
+        // If the channel already knows all about the first incident, also name the first one that has changed.
         let mut parts = vec![first.headline()];
         if first.state == EntryState::Unchanged
             && let Some(news) = self.entries.iter().find(|entry| entry.state != EntryState::Unchanged)
@@ -352,7 +374,7 @@ impl Notice {
         let mut failed = 0;
         for entry in &self.entries {
             overdue += entry.overdue_count();
-            failed += entry.count(FindingKind::OpenFailures);
+            failed += entry.total_of(FindingKind::OpenFailures);
         }
 
         let mut lines = vec![match self.open_count() {
@@ -361,20 +383,26 @@ impl Notice {
             open => format!("Open: {}, with {}.", counted(open, "incident"), totals(overdue, failed)),
         }];
 
-        // Leave out overdue work, which is counted above, and recoveries, which are no trouble.
-        let mut events = Vec::new();
-        for (&kind, &count) in &self.events {
-            if !kind.is_overdue() && kind != EventKind::Recovered {
-                events.push(format!("{} {}", thousands(count), word(kind)));
-            }
-        }
-        if !events.is_empty() {
-            lines.push(format!("Since the last message: {}.", events.join(", ")));
-        }
-
+        lines.extend(self.recent_events_line());
         lines.extend(self.bulk_retry_advice());
         lines.extend(self.bulk_resume_advice());
         lines.join("\n")
+    }
+
+    /// A line such as `Since the last message: 3 failed, 1 late.`, or `None` if there is no event to count.
+    fn recent_events_line(&self) -> Option<String> {
+        // Leave out overdue work, which the summary counts already, and recoveries, which need no attention.
+        let mut counts = Vec::new();
+        for (&kind, &count) in &self.events {
+            if !kind.is_overdue() && kind != EventKind::Recovered {
+                counts.push(format!("{} {}", thousands(count), word(kind)));
+            }
+        }
+
+        if counts.is_empty() {
+            return None;
+        }
+        Some(format!("Since the last message: {}.", counts.join(", ")))
     }
 
     /// The one command for all paused tasks, if several have overdue work. It asks before it acts, because other tasks
@@ -391,7 +419,8 @@ impl Notice {
     fn bulk_retry_advice(&self) -> Option<String> {
         let findings = self.entries.iter().flat_map(|entry| &entry.observation.findings);
         let retryable: Vec<&HealthFinding> = findings.filter(|finding| can_retry_help(finding)).collect();
-        if retryable.iter().map(|finding| finding.count).sum::<u64>() < 2 {
+        let run_count: u64 = retryable.iter().map(|finding| finding.count).sum();
+        if run_count < 2 {
             return None;
         }
 

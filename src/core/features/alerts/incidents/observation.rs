@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::directory::Directory;
 use crate::features::alerts::channel::{headline, word};
 use crate::features::alerts::incidents::subject::Subject;
-use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind};
+use crate::features::alerts::message::{AlertEvent, EventCount, EventDigest, EventKind};
 use crate::features::alerts::rows::MailboxId;
 use crate::features::alerts::rule::Rule;
 use crate::features::overdue::item::command;
-use crate::task::{RuleId, TaskState, TaskView, Trigger, Verdict};
+use crate::task::{Definition, RuleId, TaskState, TaskView, Trigger, Verdict};
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
@@ -40,6 +40,8 @@ pub struct Evidence<'a> {
 }
 
 impl<'a> Evidence<'a> {
+    /// Bundles an alert rule and one of its mailboxes with the health report's `findings`. The caller sets
+    /// [`Self::absent_nodes`] afterwards, if there are any.
     pub fn new(
         mailbox: &'a MailboxId,
         rule_name: &'a str,
@@ -263,6 +265,7 @@ impl Observations {
         let mut observations = Self {
             by_subject: BTreeMap::new(),
             subjects_with_work_outside_rule: BTreeSet::new(),
+            // An `Unknown` finding means that a part of the report could not be read.
             is_report_complete: findings.iter().all(|finding| finding.kind != FindingKind::Unknown),
             late_runs_seen_until_ms,
             namespace: evidence.mailbox.namespace.clone(),
@@ -295,7 +298,8 @@ impl Observations {
         self.by_subject.keys().filter_map(id).collect()
     }
 
-    /// Adds a task's name, and whether it has recovered from what `rule` has reported.
+    /// Completes the observation about a task from its stored definition and state: its display name, whether its
+    /// schedule has ended, and whether it has recovered. Does nothing if the task has no observation.
     pub fn add_task(&mut self, TaskView { task, state }: &TaskView, rule: RuleId, now_ms: u64) {
         let Some(observation) = self.by_subject.get_mut(&Subject::Task(task.id.id().to_owned())) else {
             return;
@@ -310,13 +314,7 @@ impl Observations {
             observation.remark = Some(format!("Its schedule ended at {} (end_at).", rfc3339_ms(end_ms)));
         }
 
-        // A task that fails every other run has not recovered. A task that processes periods (days, weeks or months)
-        // needs no such check, because each failed period counts in `open_failures` until it is done.
-        let may_be_flapping = state.is_recurring() && definition.period.is_none() && has_recent_failure(state, now_ms);
-
-        // The conditions that the rule has reported and that still hold, such as a late run or a slow job.
-        let ongoing_conditions = state.alerted.by(rule).unwrap_or_default();
-        observation.is_unrecovered = may_be_flapping || !ongoing_conditions.is_empty() || state.open_failures() > 0;
+        observation.is_unrecovered = is_unrecovered(state, definition, rule, now_ms);
     }
 
     /// Records that a task could not be read.
@@ -387,21 +385,21 @@ impl Observations {
     /// Adds a finding about overdue or failed runs to its incident, if the rule matches their tasks.
     fn add_unfinished_runs(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
         if !evidence.rule_matches_tasks_of(finding) {
-            // Remember the namespace's unmatched work, so that its incident is not announced as resolved.
+            // The rule may have matched these tasks before it was edited. Remember that their work is unfinished, so
+            // that an earlier incident about them is not announced as resolved.
             if evidence.is_in_rule_namespace(finding) {
                 self.subjects_with_work_outside_rule.insert(Subject::of_runs(finding));
             }
             return;
         }
 
-        // A finding that opens no incident still keeps an existing one open.
-        let when = evidence.rule.when;
-        let opens_incident = match finding.kind {
-            FindingKind::Overdue if !when.reports_overdue() => return,
-            FindingKind::Overdue => true,
-            _ => evidence.alerts_on_any_open_failure(),
-        };
+        let is_overdue = finding.kind == FindingKind::Overdue;
+        if is_overdue && !evidence.rule.when.reports_overdue() {
+            return;
+        }
 
+        // A finding that is not enough to open an incident is still added, because it keeps an existing one open.
+        let opens_incident = is_overdue || evidence.alerts_on_any_open_failure();
         let observation = self.get_or_create(Subject::of_runs(finding));
         observation.opens_incident |= opens_incident;
         observation.add_cause_and_deadline_of(finding);
@@ -451,12 +449,9 @@ impl Observations {
         observation.findings.push(finding.clone());
     }
 
-    /// Adds each of the rule's new events that can open an incident to the observation (the collected facts) of its
-    /// task or target.
-    ///
-    /// `evidence` has the alert rule and the current health report.
+    /// Adds each of the rule's new events that can open an incident to the observation of its task or target.
     fn add_events(&mut self, evidence: &Evidence<'_>, events: &EventDigest) {
-        // An expiring calendar that the health report mentions is an incident already.
+        // If the health report warns of a calendar, that finding opens the incident, and the event would duplicate it.
         let has_calendar_warning = evidence
             .findings
             .iter()
@@ -479,16 +474,19 @@ impl Observations {
                 .samples
                 .iter()
                 .any(|event| event.kind == count.kind && event.target == count.target);
-            if has_sample || !opens_incident(count.kind) {
-                continue;
+            if !has_sample && opens_incident(count.kind) {
+                self.add_event_count(count);
             }
-
-            let observation = self.get_or_create(Subject::Target(count.target.clone()));
-            observation.opens_incident = true;
-            // For example, "runs at example.com: 3 failed".
-            let kind_in_words = word(count.kind);
-            observation.event_summary = Some(format!("{}: {} {kind_in_words}", observation.label, count.count));
         }
+    }
+
+    /// Records events of which only the number is known, with a summary such as "runs at example.com: 3 failed".
+    fn add_event_count(&mut self, events: &EventCount) {
+        let observation = self.get_or_create(Subject::Target(events.target.clone()));
+        observation.opens_incident = true;
+
+        let kind_in_words = word(events.kind);
+        observation.event_summary = Some(format!("{}: {} {kind_in_words}", observation.label, events.count));
     }
 
     /// Records `event` as the latest of its task or target, together with its cause.
@@ -504,6 +502,18 @@ impl Observations {
             observation.causes.insert(event.kind.name().to_owned());
         }
     }
+}
+
+/// Whether a task has not recovered yet: it may be flapping, a condition that `rule` has reported still holds, or it
+/// has open failures.
+fn is_unrecovered(state: &TaskState, definition: &Definition, rule: RuleId, now_ms: u64) -> bool {
+    // One success is no recovery for a task that fails every other run. A task with periods needs no such check,
+    // because each failed period stays an open failure until it is done.
+    let may_be_flapping = state.is_recurring() && definition.period.is_none() && has_recent_failure(state, now_ms);
+
+    // For example, a late run or a slow job.
+    let ongoing_conditions = state.alerted.by(rule).unwrap_or_default();
+    may_be_flapping || !ongoing_conditions.is_empty() || state.open_failures() > 0
 }
 
 /// Whether one of the task's last two attempted runs has failed recently. Calls to `on_result` do not count as runs.
