@@ -75,14 +75,14 @@ impl<V: View> Batch<'_, V> {
         match (before, defined) {
             (Some(before), _) => {
                 self.track(op, &before)?;
-                self.keep_parked(before.key, &before.parked, op)?;
+                self.update_parked_runs(before.key, &before.parked, op)?;
             }
             (None, Some(key)) => self.advance_ledger(key, op.bare(), usize::MAX)?,
             (None, None) => {}
         }
         if let Some(key) = op.ends_fires_of() {
             self.start_fixed_delay(key)?;
-            self.after_outcomes(key)?;
+            self.record_new_outcomes(key)?;
             self.archive(key)?;
         }
         Ok(reply)

@@ -36,19 +36,21 @@ pub fn item_bytes(task: &TaskId, body: &[u8]) -> usize {
 }
 
 /// Builds the JSON array for a batch request. Each run's body is copied byte for byte.
+///
+/// An item looks like `{"id":"…","task":"…","due":"…","attempt":1,"generation":7,"body":…}`.
 pub fn body<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Vec<u8> {
     let mut json = Vec::with_capacity(items.clone().map(|item| item_bytes(item.task, item.body)).sum());
+    // The text of the current item up to its body. The buffer is reused for all items.
     let mut head = String::new();
-    let mut last_due = None;
+    let mut due_formatter = DueTimeFormatter::default();
 
     json.push(b'[');
     for item in items {
-        // The runs of a batch mostly share their due time, so it is formatted only when it changes.
-        last_due.take_if(|(due_ms, _)| *due_ms != item.due_ms);
-        let (_, due) = last_due.get_or_insert_with(|| (item.due_ms, rfc3339_ms(item.due_ms)));
+        let due = due_formatter.format(item.due_ms);
+        let needs_comma = json.len() > "[".len();
 
         head.clear();
-        head.push_str(if json.len() > 1 { r#",{"id":""# } else { r#"{"id":""# });
+        head.push_str(if needs_comma { r#",{"id":""# } else { r#"{"id":""# });
         item.id.write_to(&mut head);
         // Task ids contain no character that needs JSON escaping.
         head.extend([r#"","task":""#, item.task.id(), r#"","due":""#, due]);
@@ -65,18 +67,37 @@ pub fn body<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Vec<u8> {
     json
 }
 
+/// Formats due times, and caches the latest result, because the runs of a batch mostly share their due time.
+#[derive(Default)]
+struct DueTimeFormatter {
+    cached: Option<(u64, String)>,
+}
+
+impl DueTimeFormatter {
+    /// Returns `due_ms` in RFC 3339 format. Reuses the text of the previous call if that had the same time.
+    #[inline]
+    fn format(&mut self, due_ms: u64) -> &str {
+        if self.cached.as_ref().is_some_and(|(cached_ms, _)| *cached_ms != due_ms) {
+            self.cached = None;
+        }
+
+        let (_, text) = self.cached.get_or_insert_with(|| (due_ms, rfc3339_ms(due_ms)));
+        text
+    }
+}
+
 /// Returns the run ids in the `failed` list of a successful batch response. `response` is the complete body, and `sent`
 /// has the ids of the request.
 ///
-/// An unusable list is an error, after which all runs are retried. A receiver that lists task ids by mistake must not
-/// lose its failures silently.
+/// Returns an error if the list has anything other than ids from `sent`, and all runs are then retried. Ignoring such
+/// entries would hide the failures of a receiver that lists task ids by mistake.
 pub fn failed(response: &[u8], sent: impl IntoIterator<Item = FireId>) -> Result<HashSet<FireId>, BodyFault> {
     #[derive(Deserialize)]
     struct Receipt {
         failed: Option<Value>,
     }
 
-    // Any response other than a JSON object confirms all runs.
+    // A response that is not a JSON object has no `failed` list, so all runs have succeeded.
     let response = response.strip_prefix(BYTE_ORDER_MARK).unwrap_or(response);
     if !response.trim_ascii_start().starts_with(b"{") {
         return Ok(HashSet::new());
@@ -115,10 +136,9 @@ pub fn readable(response: &[u8], claims_json: bool) -> Result<&[u8], BodyFault> 
     }
 }
 
-/// Adjusts a batch response before the retry policy sees it, so that the receiver cannot use it to stop a task for good
-/// (as HTTP 410 normally does). One response covers many tasks.
+/// Adjusts the response to a batch so that it cannot end a task, as HTTP 410 or an explicit instruction (`wish`)
+/// normally would. One response covers many tasks, and must not end them all.
 pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> TargetAnswer {
-    // A wish is the receiver's instruction in its response, such as to end the task.
     let ignoring_end = |wish| if wish == Wish::EndTask { Wish::Nothing } else { wish };
 
     match answer {
@@ -131,7 +151,8 @@ pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> Ta
             retry_after_ms,
             wish: ignoring_end(wish),
         },
-        // The retry policy gives the code of a `Rejected` response no special meaning, so even a 410 is retried.
+        // Turn every failure into `Rejected`. The retry policy ignores the status code of that variant, so it retries
+        // even a 410.
         TargetAnswer::Status {
             code,
             retry_after_ms,

@@ -40,18 +40,22 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    /// The average time between two runs, in nanoseconds, when a backlog is sent as fast as possible, and the limit
-    /// that is the bottleneck. `None` if the flow is paused, or has neither a rate limit nor a measured speed.
+    /// Returns the average time per run, in nanoseconds, when a backlog is sent as fast as the limits allow. Also
+    /// returns the limit that is the bottleneck.
+    ///
+    /// `None` if the flow is paused, or has neither a rate limit nor a measured speed.
     pub fn run_ns(&self) -> Option<(u64, BurstLimit)> {
-        // A paused flow has no pace.
-        let pace = self.pace?;
+        // `pace` holds the flow's own limits, and is `None` while the flow is paused.
+        let flow_limits = self.pace?;
         let nodes = self.nodes.max(1);
         let runs_per_request = u64::from(self.batch_max.max(1));
 
         // Each limit on requests sets a shortest time between two of them. For a concurrency limit, that time is
         // unknown (`None`) until the target's response time has been measured.
-        let rate_ns = pace.rate.map(|rate| rate.interval_us() * 1_000);
-        let concurrency_ns = pace.concurrency.and_then(|limit| self.request_gap_ns(limit.into()));
+        let rate_ns = flow_limits.rate.map(|rate| rate.interval_us() * 1_000);
+        let concurrency_ns = flow_limits
+            .concurrency
+            .and_then(|limit| self.request_gap_ns(limit.into()));
         let quota_rate_ns = self.quota.attempts_per_second.map(|rate| gap_ns(rate.into()));
         let quota_concurrency_ns = self
             .quota
@@ -69,13 +73,14 @@ impl Capacity {
             .into_iter()
             .filter_map(|(ns, limit)| Some((ns? / runs_per_request, limit)));
 
-        // The measured throughput counts runs, so batches do not raise it. Before the target's first burst, only its
-        // response time is known, so a default throughput applies.
+        // The measured throughput is in runs per second already, so the batch size does not apply to it. A default is
+        // used until a burst to this target has been measured.
         let measured = self.speed.map(|speed| {
             let runs_per_s = speed.runs_per_s.unwrap_or(UNMEASURED_RUNS_PER_S);
             (gap_ns(runs_per_s * nodes), BurstLimit::Target)
         });
 
+        // The slowest limit is the bottleneck.
         per_run.chain(measured).max_by_key(|(ns, _)| *ns)
     }
 
@@ -101,8 +106,7 @@ pub enum WhichBurst {
     Last,
 }
 
-/// Groups the counted runs into bursts, and describes the one that `which` selects. Runs join the previous burst if it
-/// is still being sent when they come due. `None` if there are no runs.
+/// Groups a flow's runs into bursts, and describes the one that `which` selects. `None` if there are no runs.
 pub fn pick(
     which: WhichBurst,
     flow_key: &str,
@@ -112,42 +116,60 @@ pub fn pick(
 ) -> Option<Burst> {
     // Both are `None` if the flow is paused, or its speed is unknown.
     let (ns_per_run, bottleneck) = capacity.run_ns().unzip();
-    let sending_ms = |runs: u64| ns_per_run.map(|ns| runs.saturating_mul(ns) / 1_000_000);
-    let end_ms = |start_ms: u64, runs: u64| start_ms.saturating_add(sending_ms(runs).unwrap_or(0));
 
-    // Each burst is its start time and its number of runs.
-    let mut bursts: Vec<(u64, u64)> = Vec::new();
-    for (&second_start_ms, &runs) in &counted.seconds {
-        match bursts.last_mut() {
-            Some((from_ms, total)) if end_ms(*from_ms, *total) > second_start_ms => *total += runs,
-            _ => bursts.push((second_start_ms, runs)),
-        }
-    }
-
-    let (at_ms, runs) = match which {
+    let mut bursts = group_into_bursts(counted, ns_per_run);
+    let BurstSize { start_ms, runs } = match which {
         // Reversed, so that the earliest burst wins a tie.
-        WhichBurst::Largest => bursts.into_iter().rev().max_by_key(|(_, runs)| *runs)?,
+        WhichBurst::Largest => bursts.into_iter().rev().max_by_key(|burst| burst.runs)?,
         WhichBurst::Last => bursts.pop()?,
     };
-    let are_due_in_same_second = counted.seconds[&at_ms] == runs;
+
+    let are_due_in_same_second = counted.seconds[&start_ms] == runs;
     let runs = if counted.is_estimate { rounded(runs) } else { runs };
     let is_paused = capacity.pace.is_none();
     let limited_by = if is_paused { Some(BurstLimit::Pause) } else { bottleneck };
 
-    // A flow is a set of tasks that share rate limits. By default, it is named after their callbacks' target.
+    // The API calls the flow's name `target`, because by default each target has a flow that is named after it.
     let (namespace, flow_name) = parts_of(flow_key);
     let mut burst = Burst {
-        at: Timestamp::from_millis(at_ms),
+        at: Timestamp::from_millis(start_ms),
         namespace: namespace.to_owned(),
         target: flow_name.to_owned(),
         fires: runs,
         estimated: counted.is_estimate,
-        ends_at: sending_ms(runs).map(|ms| Timestamp::from_millis(at_ms.saturating_add(ms))),
+        ends_at: ns_per_run.map(|ns| Timestamp::from_millis(sending_end_ms(start_ms, runs, ns))),
         limited_by,
         text: String::new(),
     };
-    burst.text = in_words(&burst, are_due_in_same_second, capacity, language);
+    burst.text = describe_burst(&burst, are_due_in_same_second, capacity, language);
     Some(burst)
+}
+
+/// When a burst starts, and how many runs it has.
+struct BurstSize {
+    start_ms: u64,
+    runs: u64,
+}
+
+/// Groups the counted runs into bursts, in order of time. Runs join the previous burst if it is still being sent when
+/// they come due. If `ns_per_run` is unknown, each second is a burst of its own.
+fn group_into_bursts(counted: &Counted, ns_per_run: Option<u64>) -> Vec<BurstSize> {
+    let ns_per_run = ns_per_run.unwrap_or(0);
+
+    let mut bursts: Vec<BurstSize> = Vec::new();
+    for (&due_ms, &runs) in &counted.seconds {
+        match bursts.last_mut() {
+            Some(last) if sending_end_ms(last.start_ms, last.runs, ns_per_run) > due_ms => last.runs += runs,
+            _ => bursts.push(BurstSize { start_ms: due_ms, runs }),
+        }
+    }
+    bursts
+}
+
+/// The time at which all `runs` have been sent, if sending begins at `start_ms`.
+fn sending_end_ms(start_ms: u64, runs: u64, ns_per_run: u64) -> u64 {
+    let duration_ms = runs.saturating_mul(ns_per_run) / 1_000_000;
+    start_ms.saturating_add(duration_ms)
 }
 
 /// Rounds to two significant digits.
@@ -157,9 +179,7 @@ fn rounded(number: u64) -> u64 {
 }
 
 /// Describes a burst in two sentences: how many runs are due, and when they will have been sent.
-fn in_words(burst: &Burst, are_due_in_same_second: bool, capacity: &Capacity, language: Language) -> String {
-    let format_second = |ms: u64| format!("{}Z", &rfc3339_ms(ms)[..19]);
-
+fn describe_burst(burst: &Burst, are_due_in_same_second: bool, capacity: &Capacity, language: Language) -> String {
     let due_template = match (burst.estimated, are_due_in_same_second) {
         (true, true) => language.t("About {} runs for {} are due at {}."),
         (false, true) => language.t("{} runs for {} are due at {}."),
@@ -196,19 +216,26 @@ fn in_words(burst: &Burst, are_due_in_same_second: bool, capacity: &Capacity, la
 
     let ns_per_run = capacity.run_ns().map_or(0, |(ns_per_run, _bottleneck)| ns_per_run);
     let end_ms = burst.ends_at.unwrap_or(burst.at).as_millis();
+    // Adding half a second rounds to the nearest second.
     let rounded_end = format_second(end_ms.saturating_add(500));
     language
         .t("{} At {} ({}), they end at {}.")
         .with(due_sentence)
-        .with(rate(ns_per_run))
+        .with(format_rate(ns_per_run))
         .with(limit)
         .with(rounded_end)
         .into()
 }
 
+/// Formats a time without its milliseconds, such as `2030-01-31T08:00:00Z`.
+fn format_second(at_ms: u64) -> String {
+    let length_without_millis = "YYYY-MM-DDThh:mm:ss".len();
+    format!("{}Z", &rfc3339_ms(at_ms)[..length_without_millis])
+}
+
 /// Formats the rate of one run per `run_ns`, such as `90/m`. Uses the shortest time unit that has at least ten runs, or
 /// a whole number of runs.
-fn rate(run_ns: u64) -> String {
+fn format_rate(run_ns: u64) -> String {
     const UNITS: [(&str, u64); 4] = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
     let run_ns = run_ns.max(1);
 
@@ -341,7 +368,8 @@ mod tests {
     #[test]
     fn rates_and_estimates_are_rounded() {
         let rates = ["100/s", "3/s", "1/s", "90/m", "5/h", "1/d"];
-        let shown = rates.map(|text| rate(text.parse::<crate::flow::Rate>().expect("a rate").interval_us() * 1_000));
+        let shown =
+            rates.map(|text| format_rate(text.parse::<crate::flow::Rate>().expect("a rate").interval_us() * 1_000));
         assert_eq!(shown, rates);
         assert_eq!([7, 94, 996, 20_349].map(rounded), [7, 94, 1_000, 20_000]);
     }

@@ -41,6 +41,7 @@ pub struct Batch<'v, V> {
 }
 
 impl<'v, V: View> Batch<'v, V> {
+    /// Starts an empty batch on top of the stored state in `view`. Everything else is read from `view` on first use.
     pub fn new(view: &'v V, group: GroupState) -> Self {
         Self {
             view,
@@ -67,10 +68,11 @@ impl<'v, V: View> Batch<'v, V> {
         })
     }
 
-    /// Returns the batch's working copy of a task, and the batch's counters, for an operation to change.
+    /// Returns the batch's working copy of a task, along with the counters for the metrics. The copy's `state` is
+    /// `None` if the task does not exist.
     ///
-    /// The first call for a task loads its stored state twice: `stored_state` stays as stored, and `state` takes the
-    /// changes. Both are `None` if the task does not exist.
+    /// The first call for a task reads it from the store. It also keeps the unchanged state and its digest, so that the
+    /// batch can later work out what has changed.
     pub(crate) fn load_task(&mut self, key: TaskKey) -> Result<(&mut LoadedTask, &mut Tally), V::Error> {
         let loaded = match self.loaded_tasks.entry(key) {
             Entry::Occupied(entry) => entry.into_mut(),

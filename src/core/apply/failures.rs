@@ -14,11 +14,10 @@ use xcron_types::limits::FAILED_MS_MAX;
 pub(crate) const NO_NOTE: &str = "";
 
 impl<V: View> Batch<'_, V> {
-    /// Updates the task's open failures (failed runs that still need attention) after an operation: closes those whose
-    /// work is now done, and keeps a count of those that no longer fit into the size-limited list.
+    /// Updates the task's open failures (failed runs that still need attention) after an operation. Closes those whose
+    /// work is now done, and summarises those that no longer fit into the list.
     ///
-    /// `open_before` lists the failures that were open before the operation, which has added the outcomes from the
-    /// index `first_new` on.
+    /// `open_before` is the list before the operation. The operation's own outcomes are `state.outcomes[first_new..]`.
     pub(crate) fn track_failures(
         &mut self,
         key: TaskKey,
@@ -54,22 +53,16 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = &mut loaded.state else { return Ok(()) };
 
         let resolved_by = state.tracking.resolution(run).map(|resolution| resolution.by);
-        let mut outcomes = state.failed.iter().chain(&state.outcomes);
-        let recorded_outcome = outcomes.rfind(|outcome| outcome.run() == run).copied();
-        let is_duplicate = resolved_by == Some(ResolvedBy::LateSuccess)
+        let recorded_outcome = latest_outcome_of(state, run);
+        let is_duplicate_report = resolved_by == Some(ResolvedBy::LateSuccess)
             || recorded_outcome.is_some_and(|outcome| outcome.verdict == Verdict::Delivered);
-        if is_duplicate {
+        if is_duplicate_report {
             return Ok(());
         }
 
-        // Replace any earlier record of why the run's failure was closed with `LateSuccess`, so that a second report of
-        // this success is recognised as a duplicate.
-        state
-            .tracking
-            .edit(|tracked| tracked.resolutions.retain(|known| known.run != run));
-        state.resolve(run, ResolvedBy::LateSuccess, at_ms, NO_NOTE);
+        resolve_as_late_success(state, run, at_ms);
 
-        // Advance the time that the `last_success` placeholder gives to later runs.
+        // Later runs get this run's due time in their `{{last_success}}` placeholder.
         let has_placeholders = state.extract.is_template;
         if has_placeholders && !run.is_backfill() {
             state.templated.note_success(Some(run.due_ms));
@@ -86,7 +79,7 @@ impl<V: View> Batch<'_, V> {
 
         self.close_failures_done_by_other_runs(key, at_ms)?;
 
-        // Only a run that was recorded as due but unsuccessful has anything to recover from.
+        // A run that was cancelled before it was due or attempted has not failed, so it needs no recovery alert.
         let unsuccessful_outcome = recorded_outcome.filter(Outcome::is_undone);
         if let Some(outcome) = unsuccessful_outcome {
             self.raise_late_success(key, &outcome, at_ms, reason)?;
@@ -94,11 +87,11 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Closes the open failures whose work other runs have done, and cancels their redrives (retries that a user
-    /// requested) that have not started.
+    /// Closes the open failures whose work other runs have done. Also cancels their manual retries, unless those have
+    /// started.
     fn close_failures_done_by_other_runs(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
-        // A callback with the `{{last_success}}` placeholder processes all the time since the previous success,
-        // including that of failed runs.
+        // A callback with the `{{last_success}}` placeholder processes everything since the previous success. Its
+        // success therefore also does the work of the failed runs before it.
         let is_template = self.state_mut(key).is_some_and(|state| state.extract.is_template);
         let success_covers_earlier = is_template
             && self
@@ -110,7 +103,7 @@ impl<V: View> Batch<'_, V> {
         let mut has_cancelled_retry = false;
 
         for FailedRun { run, queued_retry } in closable_failures(state) {
-            let Some(resolved_by) = covered_by(state, run, success_covers_earlier, at_ms) else {
+            let Some(resolved_by) = find_resolution(state, run, success_covers_earlier, at_ms) else {
                 continue;
             };
             state.resolve(run, resolved_by, at_ms, NO_NOTE);
@@ -128,8 +121,25 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Closes or reopens the failures whose manual retry (redrive) has an outcome at the index `first_new` or later.
-/// Starting such a retry takes its failure off the list `state.failed`.
+/// Finds the latest outcome of `run` in the task's history, or else among its open failures.
+fn latest_outcome_of(state: &TaskState, run: RunRef) -> Option<Outcome> {
+    let mut outcomes = state.failed.iter().chain(&state.outcomes);
+    outcomes.rfind(|outcome| outcome.run() == run).copied()
+}
+
+/// Closes the failure of `run` with the reason `LateSuccess`. This replaces any earlier reason, so that a second report
+/// of the same success is recognised as a duplicate.
+fn resolve_as_late_success(state: &mut TaskState, run: RunRef, at_ms: u64) {
+    state
+        .tracking
+        .edit(|tracked| tracked.resolutions.retain(|known| known.run != run));
+    state.resolve(run, ResolvedBy::LateSuccess, at_ms, NO_NOTE);
+}
+
+/// Handles the manual retries (redrives) that have just ended, whose outcomes are in `state.outcomes[first_new..]`.
+///
+/// Starting a retry takes the failure out of `state.failed`. If the retry has succeeded, the failure is now marked as
+/// resolved. Otherwise it goes back into that list.
 fn record_manual_retry_results(state: &mut TaskState, first_new: usize, at_ms: u64) {
     for index in first_new..state.outcomes.len() {
         let outcome = state.outcomes[index];
@@ -140,10 +150,10 @@ fn record_manual_retry_results(state: &mut TaskState, first_new: usize, at_ms: u
         if outcome.verdict == Verdict::Delivered {
             state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, NO_NOTE);
         } else if !state.failed.contains(&outcome) {
-            // A retry that fails is listed when it ends, like any failed run. A cancelled or skipped one is not.
+            // The retry was cancelled or skipped. One that has failed is in the list already, like any failed run.
             keep_failed(state, outcome);
 
-            // A finished task must stay for as long as its failure is kept.
+            // A finished task must not expire before its failure does.
             state.expire_ms = state.expire_ms.map(|expire_ms| expire_ms.max(at_ms + FAILED_MS_MAX));
         }
     }
@@ -155,7 +165,8 @@ struct FailedRun {
     queued_retry: Option<FireKey>,
 }
 
-/// The task's failed runs that a success of another run could close, as a backfill of the same due time does.
+/// Lists the failed runs that another run's success could close: the open failures, and those whose manual retry
+/// (redrive) has not started yet.
 fn closable_failures(state: &TaskState) -> Vec<FailedRun> {
     let mut failures = Vec::new();
     for failed in &state.failed {
@@ -169,8 +180,7 @@ fn closable_failures(state: &TaskState) -> Vec<FailedRun> {
         }
     }
 
-    // While a client's retry (a redrive) is pending, the run is among the unfinished ones instead. A retry that is
-    // under way is left to finish.
+    // A run that is being retried has moved from `state.failed` to `state.live`, the list of unfinished runs.
     for retry in state.live.iter().filter(|live| live.fire.trigger.is_redrive()) {
         if !is_under_way(state, retry) {
             let original_run = state.run(retry.fire);
@@ -189,45 +199,53 @@ fn cancel_queued_retry(state: &mut TaskState, retry: FireKey, at_ms: u64, tally:
     finish_if_done(state, at_ms.saturating_add(FAILED_MS_MAX));
 }
 
-/// Finds out how the work of the failed `run` has been done since. `None` means that its failure stays open.
+/// Returns the reason for which the failure of `run` can be closed at `at_ms`, or `None` if it must stay open.
 ///
-/// `success_covers_earlier` is true if the callback uses the `last_success` placeholder: Tuesday's run then also
-/// processes the data of Monday's failed run. `at_ms` is the time of the operation being applied.
-fn covered_by(state: &TaskState, run: RunRef, success_covers_earlier: bool, at_ms: u64) -> Option<ResolvedBy> {
+/// `success_covers_earlier` means that a successful run also does the work of the failed runs before it. For example,
+/// Tuesday's run processes Monday's data too.
+fn find_resolution(state: &TaskState, run: RunRef, success_covers_earlier: bool, at_ms: u64) -> Option<ResolvedBy> {
     if let Some(resolution) = state.tracking.resolution(run) {
         return Some(resolution.by);
     }
-    let successes = || {
-        state
-            .outcomes
-            .iter()
-            .filter(|ended| ended.verdict == Verdict::Delivered)
-    };
-
-    // A successful backfill of the same due time does the work of a scheduled run. If `run` is itself a backfill, only
-    // a success of this very moment counts, because the client asked to repeat any earlier one.
-    let mut backfills = successes().filter(|success| success.fire.is_backfill() && success.fire.due_ms == run.due_ms);
-    let is_backfilled = if run.is_scheduled() {
-        backfills.next().is_some()
-    } else {
-        run.is_backfill() && backfills.any(|backfill| backfill.at_ms == at_ms)
-    };
-    if is_backfilled {
+    if is_done_by_backfill(state, run, at_ms) {
         return Some(ResolvedBy::Backfill);
     }
-
-    // If a one-shot task was rescheduled and then delivered, retrying its earlier failure would only repeat that
-    // request.
-    if is_one_shot_without_placeholders(state)
-        && was_rescheduled_since(state, run)
-        && successes().any(|success| success.run().is_scheduled() && success.fire.due_ms > run.due_ms)
-    {
+    if is_done_by_rescheduled_one_shot(state, run) {
         return Some(ResolvedBy::LaterRun);
     }
 
     let is_covered_by_later_success =
         success_covers_earlier && !run.is_backfill() && state.last_success_ms() >= Some(run.due_ms);
     is_covered_by_later_success.then_some(ResolvedBy::LaterRun)
+}
+
+/// Whether a successful backfill of the same due time has done the work of the failed `run`. `at_ms` is the time of the
+/// current operation.
+fn is_done_by_backfill(state: &TaskState, run: RunRef, at_ms: u64) -> bool {
+    let mut backfills =
+        successes(state).filter(|success| success.fire.is_backfill() && success.fire.due_ms == run.due_ms);
+    if run.is_scheduled() {
+        return backfills.next().is_some();
+    }
+
+    // A client starts a backfill in order to repeat earlier work. An old success therefore does not close a failed
+    // backfill: only one that has just happened does.
+    run.is_backfill() && backfills.any(|backfill| backfill.at_ms == at_ms)
+}
+
+/// Whether the task is a one-shot that was rescheduled after `run`, and has then succeeded. Retrying `run` would only
+/// send the same request again.
+fn is_done_by_rescheduled_one_shot(state: &TaskState, run: RunRef) -> bool {
+    is_one_shot_without_placeholders(state)
+        && was_rescheduled_since(state, run)
+        && successes(state).any(|success| success.run().is_scheduled() && success.fire.due_ms > run.due_ms)
+}
+
+fn successes(state: &TaskState) -> impl Iterator<Item = &Outcome> {
+    state
+        .outcomes
+        .iter()
+        .filter(|outcome| outcome.verdict == Verdict::Delivered)
 }
 
 /// Whether the task is a one-shot whose runs all send the same request.
@@ -266,36 +284,41 @@ fn waiting_rerun(state: &TaskState, run: RunRef) -> Option<LiveFire> {
         .find(|live| state.run(live.fire) == run && is_waiting_rerun(live))
 }
 
-/// For a recurring task, replaces the failures that no longer fit into the size-limited list `state.failed` with one
-/// outcome that counts them.
+/// Adds one summary entry to a recurring task's `state.failed`, which counts the failures that the current operation
+/// has evicted from that size-limited list.
 ///
-/// `open_before` is that list before the current operation, and `first_new` is the index of the first outcome that the
-/// operation added.
+/// `open_before` is the list before the operation. The operation's own outcomes are `state.outcomes[first_new..]`.
 fn summarise_evicted_failures(state: &mut TaskState, open_before: &[Outcome], first_new: usize) {
     if !state.is_recurring() {
         return;
     }
 
-    // Some cancelled runs count as failures. One operation can cancel so many that the first are evicted at once.
+    // Some cancelled runs count as failures. An operation that cancels many can evict some of those too.
     let cancelled = state.outcomes[first_new..]
         .iter()
         .filter(|outcome| is_cancellation_kept_as_failure(outcome));
-    let mut dropped = open_before
+    let mut evicted = open_before
         .iter()
         .chain(cancelled)
-        .filter(|failed| is_dropped(state, failed));
-    let Some(&oldest) = dropped.next() else { return };
+        .filter(|failed| was_evicted(state, failed));
+    let Some(&oldest) = evicted.next() else { return };
 
-    // Only a task with a fixed delay between its runs has its summary closed by a later success.
+    // If the task has a fixed delay between its runs, its next success closes the summary.
     let closes_on_later_success = state.has_fixed_delay();
-    let summary = summary_of(oldest, dropped, closes_on_later_success);
+    let summary = merge_failures(oldest, evicted, closes_on_later_success);
 
-    // The summary is kept in addition to the list's limit.
+    // Insert directly, because the summary may exceed the list's size limit.
     state.failed.insert(0, summary);
 }
 
-/// Merges failed runs into one outcome that counts them.
-fn summary_of<'o>(oldest: Outcome, later: impl Iterator<Item = &'o Outcome>, closes_on_later_success: bool) -> Outcome {
+/// Merges failed runs into one summary outcome, which has their total count and the time of the latest.
+///
+/// `closes_on_later_success` says whether the task's next success would close the summary automatically.
+fn merge_failures<'o>(
+    oldest: Outcome,
+    later: impl Iterator<Item = &'o Outcome>,
+    closes_on_later_success: bool,
+) -> Outcome {
     // A failure with no attempts is how the list marks a summary (see `Outcome::is_count`).
     let mut summary = Outcome {
         attempts: 0,
@@ -309,9 +332,11 @@ fn summary_of<'o>(oldest: Outcome, later: impl Iterator<Item = &'o Outcome>, clo
         is_any_in_doubt |= failed.is_in_doubt();
     }
 
-    // If the result of any run is unknown (in doubt), a person must check it. This flag marks the whole summary as in
-    // doubt, which stops a later success from closing it.
-    summary.has_reported_doubt |= is_any_in_doubt && closes_on_later_success;
+    // A run is in doubt if nobody knows whether it did its work, so a person must check it. Marking the summary as in
+    // doubt prevents it from being closed automatically.
+    if is_any_in_doubt && closes_on_later_success {
+        summary.has_reported_doubt = true;
+    }
     summary
 }
 
@@ -322,7 +347,7 @@ fn is_cancellation_kept_as_failure(outcome: &Outcome) -> bool {
 }
 
 /// Whether a failure has left the task's list without being resolved.
-fn is_dropped(state: &TaskState, failed: &Outcome) -> bool {
+fn was_evicted(state: &TaskState, failed: &Outcome) -> bool {
     let is_listed = state.failed.iter().any(|open| open.run() == failed.run());
     !is_listed && (failed.is_count() || state.tracking.resolution(failed.run()).is_none())
 }

@@ -20,13 +20,14 @@ impl<V: View> Batch<'_, V> {
         // An operation without a task only marks the group as upgraded, which the caller has done.
         let Some(key) = op.key else { return Ok(Reply::Done) };
         let state = self.load_state(key)?;
-        if state.is_some_and(|state| is_done(state, op.stamp)) {
+        let is_duplicate_request = state.is_some_and(|state| is_done(state, op.stamp));
+        if is_duplicate_request {
             return Ok(Reply::Changed);
         }
 
         let at_ms = op.stamp.at_ms;
         let has_applied = match &op.action {
-            // `snapshot_before` has already converted the ledger to the current storage format.
+            // Nothing is left to do: a ledger is converted to the current format before the operation runs.
             Action::Upgrade => true,
             Action::RetryNow(run) => self.retry_now(key, run, op.stamp)?,
             Action::ResolveWaiting { run, note, expire_ms } => {
@@ -42,13 +43,17 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         }
 
+        // Remember the request, so that a duplicate of it is recognised.
         if let Some(state) = self.state_mut(key) {
             answered(state, op.stamp);
         }
         Ok(Reply::Done)
     }
 
-    /// Ends a run that waits for a retry, because a person has resolved it. Returns false if the run has changed.
+    /// Cancels a run that is waiting for a retry, and records that a person has resolved it. If the task has no other
+    /// work, it finishes and is kept until `expire_ms`.
+    ///
+    /// Returns false, and does nothing, if the run has changed since the leader read it.
     fn resolve_waiting_run(
         &mut self,
         key: TaskKey,
@@ -92,8 +97,7 @@ impl<V: View> Batch<'_, V> {
             has_moved = true;
         }
 
-        // The response to the client names the retried run. It is built later from the stored state, so store which
-        // period (day, week or month) this request was about.
+        // The response is built later from the stored state, and must name the day, week or month that is retried.
         state.remember_period_for_response(stamp, run.fire.trigger.period());
 
         if has_moved {
@@ -102,13 +106,13 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Keeps an expiring task as a tombstone (the record of a deleted task), to preserve its retired ledger (the record
-    /// of its past periods). Returns true if it does so, and the caller must then not remove the task.
+    /// Stops a task from expiring at `at_ms` if it has a retired ledger: a record of finished periods that outlives the
+    /// task's `period` setting. Returns true if the caller must keep the task.
     ///
-    /// A finished task with such a ledger always gets another `LEDGER_KEPT_MS`. A task that is a tombstone already
-    /// stays for as long as one of its periods is unfinished.
+    /// - A finished task becomes a deleted one, and is kept for another `LEDGER_KEPT_MS`.
+    /// - A deleted task is kept for as long as one of its periods is unfinished.
     pub(super) fn keep_expiring_task_for_ledger(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
-        // The upgrade moves a deleted task's ledger to `retired_ledger`, if release 0.3.0 wrote it.
+        // Release 0.3.0 did not store a deleted task's ledger in `retired_ledger`. The upgrade moves it there.
         self.upgrade_ledger_format(key)?;
         let (loaded, _) = self.load_task(key)?;
         let Some(state) = &mut loaded.state else {
@@ -117,7 +121,8 @@ impl<V: View> Batch<'_, V> {
         let Some(ledger) = &mut state.retired_ledger else {
             return Ok(false);
         };
-        if state.expire_ms.is_none_or(|expire_ms| expire_ms > at_ms) {
+        let has_expired = state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
+        if !has_expired {
             return Ok(false);
         }
 
@@ -127,7 +132,7 @@ impl<V: View> Batch<'_, V> {
             state.expire_ms = Some(at_ms + LEDGER_KEPT_MS);
             loaded.definition = TaskChange::Drop;
 
-            // The reservation ends now, so that a new task can take the id at once.
+            // A deleted task normally reserves its id for a while. This one has expired, so its id is free at once.
             ledger.id_reserved_until_ms = at_ms;
             return Ok(true);
         }

@@ -2,8 +2,8 @@
 //! `after` countdown. These wrap the basic operations in `write.rs`.
 
 use crate::apply::schedule::refresh_preconditions;
-use crate::apply::write::{answered, hold, is_done};
-use crate::apply::{Batch, View};
+use crate::apply::write::{answered, is_done, queue_scheduled_run};
+use crate::apply::{Batch, Tally, View};
 use crate::op::{Delete, LifecycleOp, Rearm, Replace, Reply, Seen, Stamp, Start};
 use crate::task::lifecycle::{Deletion, Restarts};
 use crate::task::{Life, TaskState};
@@ -38,8 +38,8 @@ impl<V: View> Batch<'_, V> {
 
     /// Deletes a task, and stores whether its callback `was_sent`, so that a retry of the request gets the same answer.
     ///
-    /// Refuses with `Stale` if another leader has taken over since that was determined, because the new leader may have
-    /// sent the callback. `leader_generation` rises with each new leader.
+    /// The leader with `leader_generation` has determined `was_sent`. Refuses with `Stale` if another leader has taken
+    /// over since then, because that one may have sent the callback.
     fn delete_and_remember_response(
         &mut self,
         delete: &Delete,
@@ -53,7 +53,7 @@ impl<V: View> Batch<'_, V> {
 
         let reply = self.delete(delete)?;
         if let Some(state) = self.state_if_applied(delete.key, reply) {
-            // If clients kept postponing the task by restarting its delay, that series of restarts ends here.
+            // Forget any series of restarts of the task's `after` countdown.
             state.lifecycle.set_series(None);
             state.lifecycle.add(Deletion {
                 request: idempotency_key,
@@ -125,17 +125,18 @@ impl<V: View> Batch<'_, V> {
             inherit_from_deleted(state, old, create_request);
         }
 
-        // Clients may keep restarting the task's delay, as in debouncing. Note when that series of restarts began.
+        // If clients can restart the task's `after` countdown, record when the series of restarts began.
         state.lifecycle.set_series(start.series);
 
-        // An inherited ledger (the record of which periods are done) is adapted to the new definition afterwards.
+        // The task may have inherited a ledger of finished periods. Have the caller adapt it to the new definition.
         if state.ledger.is_some() {
             self.ledger_to_update = Some(key);
         }
         Ok(reply)
     }
 
-    /// Removes the record of a deleted task with this `revision`, and returns it. `None` if the id has no such record.
+    /// Removes and returns the tombstone (the remaining state) of a deleted task, so that a new task can take its id.
+    /// Returns `None` if the id has no tombstone with this `revision`.
     fn take_tombstone(&mut self, key: TaskKey, revision: u32) -> Result<Option<TaskState>, V::Error> {
         // A new task will inherit the ledger (the record of which periods are done), so convert an old format first.
         self.upgrade_ledger_format(key)?;
@@ -144,13 +145,13 @@ impl<V: View> Batch<'_, V> {
         };
         let taken = tombstone.clone();
 
-        // Remove the tombstone by making it expire at once. Detach the ledger first, so that its rows survive for the
-        // new task.
+        // Detach the ledger, or its stored rows would be removed with the tombstone.
         tombstone.ledger = None;
         tombstone.retired_ledger = None;
+
+        // Reuse the code for expiry to remove the tombstone, with times that make it count as expired.
         tombstone.expire_ms = Some(0);
-        let end_of_time_ms = u64::MAX;
-        self.expire(key, end_of_time_ms)?;
+        self.expire(key, u64::MAX)?;
 
         Ok(Some(taken))
     }
@@ -175,7 +176,8 @@ impl<V: View> Batch<'_, V> {
         else {
             return Ok(Reply::Changed);
         };
-        if is_done(state, stamp) {
+        let is_duplicate_request = is_done(state, stamp);
+        if is_duplicate_request {
             return Ok(Reply::Done);
         }
 
@@ -183,7 +185,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         };
 
-        // Restarts with no run in between form a series, which is identified by the time of its first restart.
+        // Restarts with no run in between form a series. The leader computed the new due time for the series that began
+        // at `series.since_ms`, so the task must not be in a different one.
         let since_ms = state.lifecycle.series_since_ms(state.next_due_ms);
         let is_other_series = since_ms.is_some_and(|since_ms| since_ms != series.since_ms);
         if is_other_series {
@@ -193,15 +196,18 @@ impl<V: View> Batch<'_, V> {
         state.next_due_ms = Some(series.due_ms);
         state.lifecycle.set_series(Some(series));
 
+        // Remember the request, so that a duplicate of it is recognised.
         answered(state, stamp);
 
         if old_due_ms != series.due_ms {
             record_moved_due_time(state, old_due_ms);
 
-            // A refresh makes the dispatcher drop what it has read of the task, and read it again. With a run pending,
-            // frequent restarts could then keep that run from ever being sent.
-            let is_idle = state.live.is_empty();
-            loaded.refreshes_dispatcher |= is_idle;
+            // A refresh makes the dispatcher drop the task's queued attempts. Skip it while a run is unfinished, or
+            // frequent restarts could keep that run from ever being sent.
+            let has_unfinished_runs = !state.live.is_empty();
+            if !has_unfinished_runs {
+                loaded.refreshes_dispatcher = true;
+            }
         }
         Ok(Reply::Done)
     }
@@ -222,19 +228,14 @@ impl<V: View> Batch<'_, V> {
         let mut edit = rearm.replace.clone();
         let mut moved_from_ms = None;
 
-        // An edit that lets the task's runs continue names the position in the schedule that the leader has `seen`. Any
-        // other edit cancels all runs, wherever the schedule stands.
-        if let Some(expected_position) = edit.seen {
-            if expected_position != Seen::of(state) {
+        // `seen` is the task's progress as the leader read it. It is set only if the task's runs are to continue.
+        // Without it, `replace` cancels them all.
+        if let Some(expected_progress) = edit.seen {
+            if expected_progress != Seen::of(state) {
                 return Ok(Reply::Changed);
             }
 
-            // Take the old due time off the schedule, so that the edit does not cancel its run.
-            match state.next_due_ms.take() {
-                Some(old_due_ms) if rearm.keeps_due => hold(state, old_due_ms, edit.stamp.at_ms, tally),
-                Some(old_due_ms) if old_due_ms != due_ms => moved_from_ms = Some(old_due_ms),
-                _ => {}
-            }
+            moved_from_ms = detach_old_due_time(state, rearm, tally);
             refresh_preconditions(&mut edit, state);
         }
 
@@ -251,20 +252,34 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
+/// Clears the task's next due time before a countdown restart, so that the edit does not cancel its run. If the leader
+/// has decided that the old due time still gets a run, queues that run.
+///
+/// Returns the old due time if the restart moves it to a different time instead.
+fn detach_old_due_time(state: &mut TaskState, restart: &Rearm<'_>, tally: &mut Tally) -> Option<u64> {
+    let old_due_ms = state.next_due_ms.take()?;
+    if restart.keeps_due {
+        queue_scheduled_run(state, old_due_ms, restart.replace.stamp.at_ms, tally);
+        return None;
+    }
+
+    (old_due_ms != restart.replace.due_ms).then_some(old_due_ms)
+}
+
 fn record_moved_due_time(state: &mut TaskState, from_ms: u64) {
     state.is_touched = true;
     state.moved_from_ms = state.moved_from_ms.max(from_ms);
 }
 
-/// Gives a new task the parts of the deleted task `old` that belong to their shared id: the revision count, the record
-/// of finished periods, and the memory of requests and jobs that keeps late duplicates harmless.
+/// Lets a re-created task continue from the deleted task `old` that had its id. It takes over the revision number and
+/// the ledger of finished periods. It also takes over the past requests and jobs, to recognise late duplicates of them.
 fn inherit_from_deleted(state: &mut TaskState, old: TaskState, create_request: Stamp) {
     state.revision = old.revision.saturating_add(1);
     if old.any_ledger().is_some() {
         state.retired_ledger = old.retired_ledger;
         state.ledger = old.ledger;
 
-        // The id's record of work continues with the ledger, and so does the numbering of its manual runs.
+        // The ledger continues the old task's history, so the numbering of manual runs continues too.
         state.manual_fires = old.manual_fires;
     }
 

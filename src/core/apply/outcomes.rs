@@ -34,16 +34,17 @@ impl<V: View> Batch<'_, V> {
         self.loaded_tasks.get_mut(&key)?.state.as_mut()
     }
 
-    /// For each outcome that the latest operation has added to the task, oldest first, updates the count of consecutive
-    /// failures, adds the run to the list of runs, and raises alerts.
+    /// Processes the outcomes that the latest operation has added to the task, oldest first. Each one updates the count
+    /// of consecutive failures, is added to the list of runs, and may raise alerts.
     ///
     /// Then updates the index of retrying tasks, and removes the stored responses of a deleted task.
-    pub(crate) fn after_outcomes(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        // Release 0.1.0 records none of this, so a group starts only once all its replicas are newer.
+    pub(crate) fn record_new_outcomes(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        // Recording is off until no replica runs release 0.1.0, because all replicas must write the same data.
         if !self.is_recording()? {
             return Ok(());
         }
 
+        // The state is looked up again for each outcome, because the calls in the loop need `&mut self`.
         let first_new = self.loaded_tasks.get(&key).map_or(0, |loaded| loaded.first_new_outcome);
         for index in first_new.. {
             let Some(state) = self.state_mut(key) else { break };
@@ -59,7 +60,9 @@ impl<V: View> Batch<'_, V> {
         if let Some(state) = self.state_mut(key) {
             state.index_retries();
         }
-        if self.state_mut(key).is_some_and(|state| state.life == Life::Deleted) {
+
+        let is_deleted = self.state_mut(key).is_some_and(|state| state.life == Life::Deleted);
+        if is_deleted {
             self.drop_details(key)?;
         }
         Ok(())

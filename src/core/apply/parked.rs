@@ -16,8 +16,8 @@ impl<V: View> Batch<'_, V> {
     /// Makes a parked run (one that waits out a long backoff) due at `at_ms`, before that backoff ends. Replies
     /// `Changed` if the run has changed, or cannot be moved any earlier.
     pub(super) fn wake(&mut self, run: &ParkedRun, at_ms: u64) -> Result<Reply, V::Error> {
-        // Do this even if the run turns out to be gone, so that the leader does not find a stale entry again. A restore
-        // can leave such entries.
+        // Remove the index entry first, even if the run no longer exists. A restore can leave such stale entries, and
+        // the leader would otherwise keep trying to wake them.
         if self.is_in_parked_index(run)? {
             self.remove_from_index(run)?;
         }
@@ -43,14 +43,20 @@ impl<V: View> Batch<'_, V> {
         Ok(entry.is_some_and(|entry| entry.run == *run))
     }
 
-    /// Puts back the task's `parked` runs, which were taken out of its state before `op`, unless `op` has ended their
-    /// wait. No other code therefore needs to know of parked runs.
+    /// Updates the task's parked runs after `op`. A parked run waits out a long backoff, and is listed in an index so
+    /// that it can be retried early if its receiver recovers.
     ///
-    /// A parked run is one that waits out a long backoff, and is indexed so that it can be retried as soon as its
-    /// receiver recovers.
-    pub(super) fn keep_parked(&mut self, key: TaskKey, parked: &[ParkedRun], op: &Op<'_>) -> Result<(), V::Error> {
-        for run in parked {
-            if !self.state_mut(key).is_some_and(|state| try_to_park(state, run)) {
+    /// The caller took `parked_before` out of the task's state before `op`, so that operations need not handle parked
+    /// runs. Those that can stay parked are put back, and the others are removed from the index.
+    pub(super) fn update_parked_runs(
+        &mut self,
+        key: TaskKey,
+        parked_before: &[ParkedRun],
+        op: &Op<'_>,
+    ) -> Result<(), V::Error> {
+        for run in parked_before {
+            let is_still_parked = self.state_mut(key).is_some_and(|state| try_to_park(state, run));
+            if !is_still_parked {
                 self.remove_from_index(run)?;
             }
         }
@@ -58,12 +64,19 @@ impl<V: View> Batch<'_, V> {
         // The operation itself may park one more run.
         if let Op::Tracking(op) = op
             && let TrackingOp::Park(run) = **op
-            && !parked.contains(&run)
-            && self.state_mut(key).is_some_and(|state| try_to_park(state, &run))
+            && !parked_before.contains(&run)
         {
-            for row in index_keys(&run) {
-                self.put_row(row, &ParkedRow { run })?;
+            let is_parked = self.state_mut(key).is_some_and(|state| try_to_park(state, &run));
+            if is_parked {
+                self.add_to_index(&run)?;
             }
+        }
+        Ok(())
+    }
+
+    fn add_to_index(&mut self, run: &ParkedRun) -> Result<(), V::Error> {
+        for row in index_keys(run) {
+            self.put_row(row, &ParkedRow { run: *run })?;
         }
         Ok(())
     }
@@ -76,10 +89,10 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Parks `run`: lets it wait out a long backoff, from which the leader wakes it early if its receiver recovers.
+/// Adds `run` to the task's parked runs: those in a long backoff that the leader retries early if their receiver
+/// recovers. Returns whether the run was parked.
 ///
-/// Returns false if the run has changed. Also returns false, and cuts the backoff short, if the task was edited or
-/// something else blocks the run.
+/// A run that has changed is left alone. If the run is blocked or its task was edited, ends its backoff instead.
 fn try_to_park(state: &mut TaskState, run: &ParkedRun) -> bool {
     let Some(live) = state.live.iter().find(|live| run.describes(live)) else {
         return false;
@@ -87,18 +100,22 @@ fn try_to_park(state: &mut TaskState, run: &ParkedRun) -> bool {
 
     // An edit may have fixed the request, so it is worth trying again soon.
     let was_edited = state.revision != run.revision;
-    // A run that must wait for a pause or another run would miss its wake-up. Without its backoff, it starts as soon as
-    // it is free.
+    // A run that is blocked by a pause or by another run could not start when the receiver recovers.
     let is_blocked = || state.must_stay(live);
     if was_edited || is_blocked() {
-        // Choose a time just after the client's latest write, or the run would seem to have been in flight during it.
-        let written_ms = state.last_write_ms().unwrap_or(0);
-        bring_forward(state, run, written_ms.saturating_add(AFTER_WRITE_MS));
+        end_backoff(state, run);
         return false;
     }
 
     state.tracking.edit(|tracked| tracked.parked.push(*run));
     true
+}
+
+/// Makes the next attempt of `run` due shortly after a client's latest write to the task. With an earlier time, the
+/// attempt would appear to have been in flight during that write.
+fn end_backoff(state: &mut TaskState, run: &ParkedRun) {
+    let written_ms = state.last_write_ms().unwrap_or(0);
+    bring_forward(state, run, written_ms.saturating_add(AFTER_WRITE_MS));
 }
 
 /// Moves the run's next attempt to `wanted_ms`, or as close as is allowed. Returns whether the attempt has moved.

@@ -2,7 +2,7 @@
 //! an amendment corrects the task before that, and a skip leaves the next one out.
 
 use crate::apply::fire::{cancel_results, finish_if_done, skip};
-use crate::apply::write::{answered, is_done, pass, queue};
+use crate::apply::write::{answered, is_done, queue, skip_paused_due_times};
 use crate::apply::{Batch, TaskChange, View};
 use crate::op::{Amend, Backfill, Redrive, Reply, SkipNext};
 use crate::reason::Reason;
@@ -96,7 +96,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Done);
         }
         let next_ms = asked.passed.map_or(state.next_due_ms, |passed| passed.next_due_ms);
-        if next_ms != Some(asked.expected_ms) || !pass(state, asked.passed, asked.stamp.at_ms, tally) {
+        if next_ms != Some(asked.expected_ms) || !skip_paused_due_times(state, asked.passed, asked.stamp.at_ms, tally) {
             return Ok(Reply::Changed);
         }
         skip(state, asked.expected_ms, 1, Reason::Asked, asked.stamp.at_ms, tally);

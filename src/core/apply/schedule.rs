@@ -3,7 +3,7 @@
 
 use crate::apply::failures::cancel_runs;
 use crate::apply::fire::{cancel, keep_failed, skip};
-use crate::apply::write::{hold, pass};
+use crate::apply::write::{queue_scheduled_run, skip_paused_due_times};
 use crate::apply::{Batch, Tally, View};
 use crate::op::tracking::{NextDue, ScheduleChange};
 use crate::op::{Replace, Reply, Seen, Touch};
@@ -12,8 +12,7 @@ use crate::task::tracking::KeptDueTime;
 use crate::task::{FireKey, LiveFire, TaskState};
 
 impl<V: View> Batch<'_, V> {
-    /// Postpones the task's next run at a client's request (a touch), and records the due times that it jumps over as
-    /// skipped.
+    /// Postpones the task's next run as a client has requested, and records the due times in between as skipped.
     ///
     /// For example, postponing an hourly task's 09:00 run to 11:30 skips two due times, of which 10:00 is the first.
     pub(crate) fn postpone_and_skip_due_times(
@@ -59,8 +58,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         }
 
-        // Skip the due times that have passed during a pause, provided that the leader's count of them still fits.
-        if !pass(state, replace.passed, at_ms, tally) {
+        // The leader has counted the due times that passed during a pause. Skipping fails if that count is outdated.
+        if !skip_paused_due_times(state, replace.passed, at_ms, tally) {
             return Ok(Reply::Changed);
         }
 
@@ -72,15 +71,7 @@ impl<V: View> Batch<'_, V> {
             state.begun = 0;
         }
 
-        // A request for a kept due time may be in flight. When it ends, the task must continue at the new schedule's
-        // following due time rather than the old one's.
-        let kept_due_time = match change.next {
-            NextDue::Keep { following_ms } => Some(KeptDueTime { revision, following_ms }),
-            _ => None,
-        };
-        state
-            .tracking
-            .edit(|tracked| tracked.due_time_kept_by_edit = kept_due_time);
+        remember_kept_due_time(state, change.next, revision);
 
         let mut edit = replace.clone();
         refresh_preconditions(&mut edit, state);
@@ -105,7 +96,7 @@ fn keep_or_end_old_due_time(state: &mut TaskState, decision: NextDue, at_ms: u64
     match decision {
         NextDue::Keep { .. } => state.next_due_ms = Some(due_ms),
         NextDue::Cancel => {
-            // Count the due time among those that the task has behind it. `hold` and `skip` do that themselves.
+            // A cancelled due time counts as past, and `cancel` does not update this counter.
             state.dues_past += 1;
 
             let keep_other_runs = |_: &LiveFire| true;
@@ -113,17 +104,31 @@ fn keep_or_end_old_due_time(state: &mut TaskState, decision: NextDue, at_ms: u64
             cancel(state, keep_other_runs, Some(next_run), (at_ms, Reason::Updated), tally);
         }
         NextDue::QueueRun { missed_from_ms, missed } => {
-            // A run that a client has brought forward uses up its original due time.
+            // If a client has brought this run forward, the task must not run again at the original time.
             let original_ms = state.moved_from_ms;
             if original_ms > due_ms {
                 state.tracking.edit(|tracked| tracked.spent_due_times.push(original_ms));
             }
 
-            hold(state, due_ms, at_ms, tally);
+            queue_scheduled_run(state, due_ms, at_ms, tally);
+
+            // The later due times that the old schedule has missed do not run.
             skip(state, missed_from_ms, missed, Reason::Misfire, at_ms, tally);
         }
         NextDue::DropSilently => {}
     }
+}
+
+/// If the schedule edit that creates `revision` keeps the old next due time, stores the due time that follows it in the
+/// new schedule. An attempt that is in flight already would otherwise continue the task on the old schedule.
+fn remember_kept_due_time(state: &mut TaskState, decision: NextDue, revision: u32) {
+    let kept_due_time = match decision {
+        NextDue::Keep { following_ms } => Some(KeptDueTime { revision, following_ms }),
+        _ => None,
+    };
+    state
+        .tracking
+        .edit(|tracked| tracked.due_time_kept_by_edit = kept_due_time);
 }
 
 /// Cancels `runs` because of an edit. Each becomes an open failure, so that its work is not lost silently.

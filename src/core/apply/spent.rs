@@ -31,15 +31,15 @@ pub(super) fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &Schedu
     if state.revision != before.revision {
         track_edit(state, op, before);
     } else if state.next_due_ms != before.next_due_ms && state.is_recurring() {
-        track_spent_dues(state, op, before);
+        track_spent_due_times(state, op, before);
     }
 }
 
-/// Updates a task's tracking state after an edit: how its run ids are derived, which due times must not run any more,
-/// and the notes that tell the client what the edit did to its runs.
+/// Updates a task's tracking state after the edit `op`. Records which revision its run ids come from, any due time that
+/// must not run again, and the notes that tell the client what the edit did to the runs.
 fn track_edit(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapshot) {
-    // A run's id is derived from the task's revision. If the edit has carried runs over into the new revision, their
-    // ids must stay the same, or receivers could not recognise a retry.
+    // A run's id is derived from the task's revision. `carried` counts the earlier revisions whose runs continue in
+    // this one. Those runs must keep their ids, or receivers could not recognise a retry.
     let keeps_run_ids = state.carried > 0;
     let has_skipped_early_run = skips_early_run(op, before);
 
@@ -50,8 +50,8 @@ fn track_edit(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapshot) {
             tracked.id_revision = None;
         }
 
-        // For example, a client moved the 18:00 run to 15:00, when the task was paused. The edit skips that run, and
-        // the task must not run at 18:00 either.
+        // For example, a client moved the 18:00 run to 15:00, and the task was paused at 15:00. The edit skips that
+        // run, so the task must not run at 18:00 either.
         if has_skipped_early_run {
             let original_due_ms = before.moved_from_ms;
             tracked.spent_due_times.push(original_due_ms);
@@ -74,36 +74,33 @@ fn skips_early_run(op: &Op<'_>, before: &ScheduleSnapshot) -> bool {
     skips_paused_due_times && before.next_due_ms.is_none_or(|due_ms| due_ms < before.moved_from_ms)
 }
 
-/// After the next due time has changed, records the due times that were skipped or run early, so that no later change of
-/// the schedule runs them again.
+/// Updates the list of spent due times after the task's next due time has changed. A due time is spent if its run was
+/// skipped or moved, and no later change of the schedule may run it again.
 ///
-/// For example, if a client moves the 18:00 run to 15:00, then 18:00 is spent once the task has gone past that run.
-fn track_spent_dues(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapshot) {
+/// For example, a client moves the 18:00 run to 15:00. Once that early run is over, 18:00 is spent.
+fn track_spent_due_times(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapshot) {
     // The due time that the run had before a client moved it, or 0 if it was not moved.
     let original_ms = before.moved_from_ms;
     let is_past_early_run = has_passed_early_run(state, before);
     let is_moved_again = has_second_move_replaced(state, original_ms);
 
-    // While the early run was next, a calendar change may have added due times before its original one.
-    let was_early_run_sent = is_past_early_run && before.next_due_ms.is_some_and(|due_ms| was_just_sent(state, due_ms));
-    if was_early_run_sent && state.next_due_ms.is_some() && state.pause.is_none() {
-        request_calendar_recheck(state);
+    if is_past_early_run {
+        recheck_calendar_after_early_run(state, before);
     }
 
-    // Replicas must not read a clock, so old entries expire by the time of the latest outcome.
-    let latest_outcome_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
+    // Replicas must not read a clock, so the time of the latest outcome stands in for the current time.
+    let now_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
     state.tracking.edit(|tracked| {
-        // If a schedule edit had kept the previous due time, the task has now moved on from it.
+        // This record was about the previous next due time.
         tracked.due_time_kept_by_edit = None;
 
         let spent = &mut tracked.spent_due_times;
-        spent.retain(|due_ms| due_ms.saturating_add(SPENT_MS) > latest_outcome_ms);
+        spent.retain(|due_ms| due_ms.saturating_add(SPENT_MS) > now_ms);
+
         if let Op::SkipNext(skip) = op {
             spent.push(skip.expected_ms);
         }
-
-        // The state holds only one original due time, so a second move would lose this one. If both conditions hold,
-        // the time is listed twice.
+        // The second move has overwritten `state.moved_from_ms`, so only this list can remember the original time.
         if is_moved_again {
             spent.push(original_ms);
         }
@@ -111,10 +108,24 @@ fn track_spent_dues(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapsho
             spent.push(original_ms);
         }
 
-        spent.sort_unstable();
-        let excess = spent.len().saturating_sub(SPENT_DUES_MAX);
-        spent.drain(..excess);
+        keep_latest(spent, SPENT_DUES_MAX);
     });
+}
+
+/// Sorts `times_ms`, and removes all but the latest `count_max` of them.
+fn keep_latest(times_ms: &mut Vec<u64>, count_max: usize) {
+    times_ms.sort_unstable();
+    let excess = times_ms.len().saturating_sub(count_max);
+    times_ms.drain(..excess);
+}
+
+/// Makes the leader recompute the next due time if a run that a client had brought forward was just sent. While that
+/// run was waiting, a calendar change may have added due times before the run's original time.
+fn recheck_calendar_after_early_run(state: &mut TaskState, before: &ScheduleSnapshot) {
+    let was_sent = before.next_due_ms.is_some_and(|due_ms| was_just_sent(state, due_ms));
+    if was_sent && state.next_due_ms.is_some() && state.pause.is_none() {
+        request_calendar_recheck(state);
+    }
 }
 
 /// Makes the leader recompute the task's next due time, by marking the calendar version that it used as outdated.

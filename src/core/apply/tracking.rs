@@ -16,8 +16,8 @@ use crate::reason::Reason;
 use crate::secondary_index;
 use crate::task::lifecycle::{ClearedState, Restarts};
 use crate::task::parked::ParkedRun;
-use crate::task::tracking::{Execution, ExecutionStatus, Tracking};
-use crate::task::{Life, LongJob, Outcome, PauseState, RunRef, TaskState};
+use crate::task::tracking::{Execution, ExecutionStatus, Tracked, Tracking};
+use crate::task::{FireKey, Life, LongJob, Outcome, PauseState, RunRef, TaskState};
 use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::STOPPING_SILENCE_MS;
@@ -39,10 +39,10 @@ pub(crate) struct TaskSnapshot {
 }
 
 impl TaskSnapshot {
-    /// Copies the parts of `state` that show, by comparison after an operation, which runs and jobs it has ended and
-    /// what a delete has cleared.
+    /// Takes a snapshot of `state` before an operation, to find out afterwards what the operation has changed.
     ///
-    /// The parked runs (those in a long backoff) are moved out instead, and the caller puts back those that still wait.
+    /// This also removes the parked runs (those in a long backoff) from `state`. The caller puts them back after the
+    /// operation.
     fn take(key: TaskKey, state: &mut TaskState) -> Self {
         Self {
             key,
@@ -86,15 +86,14 @@ impl<V: View> Batch<'_, V> {
         Ok((key, row.unwrap_or_default()))
     }
 
-    /// Passes a [`TrackingOp`] to its handler. These operations serve various purposes, and have in common that they
-    /// need run tracking: the records of workers and failures that release 0.3.0 introduced.
+    /// Passes a [`TrackingOp`] to its handler. The variants are unrelated, except that they all need the tracking state
+    /// that release 0.3.0 added to tasks.
     pub(crate) fn apply_tracking_op(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
-            // The caller turns run tracking on before this call (`Start`), and afterwards indexes a run that begins a
-            // long backoff (`Park`).
+            // The caller handles these two: it turns tracking on before this call, and parks the run after it.
             TrackingOp::Start | TrackingOp::Park(_) => Ok(Reply::Done),
 
-            // Markers of the whole Raft group. It may keep the causes of failures once all replicas can read them.
+            // Settings of the whole Raft group. `KeepCauses` is proposed once all replicas can read failure causes.
             TrackingOp::KeepCauses => self.mark_replicas_as_upgraded(),
             TrackingOp::Freeze(stage) => self.advance_freeze(stage),
             TrackingOp::RaiseGeneration(generation_min) => self.set_next_leader_generation_min(generation_min),
@@ -165,8 +164,8 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// Stops the task's workers from blocking other runs if their next report is overdue at `at_ms`. The task has one
-    /// record, an execution, for each worker. Refuses with `Changed` if the task is gone.
+    /// Gives up on the task's workers whose next report is overdue at `at_ms`, so that they no longer block other runs.
+    /// Refuses with `Changed` if the task is gone.
     ///
     /// No report counts as overdue before `not_before_ms`, which gives workers time to reach a new leader.
     fn stop_waiting_for_silent_workers(
@@ -187,8 +186,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Gives an imported task its exported due time. Refuses with `Changed` unless it is still due at `expected_ms`.
     ///
-    /// Clients can keep postponing a task by restarting its delay, as in debouncing. `restarts_since_ms` is when they
-    /// began to do so, if they have.
+    /// If clients have been restarting the task's `after` countdown, `restarts_since_ms` is when they began.
     fn set_imported_due_time(
         &mut self,
         key: TaskKey,
@@ -240,10 +238,11 @@ impl<V: View> Batch<'_, V> {
         Ok(self.load_state(key)?.map(|state| TaskSnapshot::take(key, state)))
     }
 
-    /// Clears a deleted task's tracking state, such as its records of workers and resolved failures. If the task was
-    /// not deleted yet in the snapshot `before`, first saves what is needed to undo the delete.
+    /// Clears the tracking state of a deleted task, such as its records of workers and resolved failures. If `op` is
+    /// the delete itself, first saves what an undelete would need to restore.
     fn clear_tracking(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
-        let undelete_needs_state = before.life != Life::Deleted
+        let was_just_deleted = before.life != Life::Deleted;
+        let undelete_needs_state = was_just_deleted
             && self
                 .state_mut(before.key)
                 .is_some_and(|state| !is_restorable_from_last_outcome(state, before));
@@ -288,8 +287,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
-        // An operation that sets a due time may be wrapped in a precondition on the task's calendar. Deletes, attempts
-        // and job reports never are, so the steps that look only for those take `op` as it is.
+        // `bare` strips the calendar precondition that may wrap an operation which sets a due time.
         let unwrapped_op = op.bare();
         track_schedule(state, unwrapped_op, &before.schedule);
         track_jobs(state, op, before);
@@ -302,7 +300,7 @@ impl<V: View> Batch<'_, V> {
             self.late_success(before.key, run, (attempt.at_ms, attempt.reason), attempt.expire_ms)?;
         }
 
-        // A ledger keeps the failures of its periods itself.
+        // A task with a ledger records its failures there, rather than in the list of open failures.
         if has_ledger {
             return self.advance_ledger(before.key, unwrapped_op, before.outcome_count);
         }
@@ -413,32 +411,49 @@ fn give_up_if_overdue(execution: &mut Execution, at_ms: u64, not_before_ms: u64)
     }
 }
 
-/// Updates the executions (the records of workers' work) for the jobs that `op` has ended or started, and then the flag
-/// that says whether the task's queued runs are blocked.
+/// Updates the task's records of workers for the long jobs that `op` has ended or started. Then updates whether its
+/// queued runs must wait.
 fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
     let ended_ms = job_end_ms(state, op);
     for job in &before.jobs {
-        if state.jobs.get(job.fire).is_none() {
+        let has_ended = state.jobs.get(job.fire).is_none();
+        if has_ended {
             track_ended_job(state, job, ended_ms);
         }
     }
 
-    // If the task allows only one job at a time, a new job makes the workers of other runs stop. Those of the same run
-    // are left alone, because a rerun may go to the same worker as before.
-    let is_exclusive = state.extract.has_exclusive_jobs;
-    let is_new = |job: &&LongJob| before.jobs.iter().all(|old| old.fire != job.fire);
-    if is_exclusive && let Some(job) = state.jobs.running().iter().find(is_new) {
-        let run = state.run(job.fire);
-        state.tracking.edit_executions(|execution| {
-            if execution.run != run {
-                execution.supersede(job.accepted_ms);
-            }
-        });
+    // With exclusive jobs, the task may run only one job at a time.
+    if state.extract.has_exclusive_jobs {
+        supersede_workers_if_job_started(state, before);
     }
 
-    // Active jobs are the running ones, and the ended ones whose workers may still be busy.
-    let is_held_by_pause = state.pause.is_some() && !state.live.is_empty();
-    let blocks_queued_runs = is_held_by_pause || (is_exclusive && state.active_jobs().next().is_some());
+    update_blocking_of_queued_runs(state);
+}
+
+/// If a job has started since the snapshot `before`, supersedes the workers of all other runs, so that they
+/// are told to stop. Workers of the same run are left alone, because a rerun may go to the same worker as before.
+fn supersede_workers_if_job_started(state: &mut TaskState, before: &TaskSnapshot) {
+    let is_new = |job: &&LongJob| before.jobs.iter().all(|old| old.fire != job.fire);
+    let Some(new_job) = state.jobs.running().iter().find(is_new) else {
+        return;
+    };
+
+    let new_run = state.run(new_job.fire);
+    state.tracking.edit_executions(|worker| {
+        if worker.run != new_run {
+            worker.supersede(new_job.accepted_ms);
+        }
+    });
+}
+
+/// Stores whether the task's queued runs must wait. They must if the task is paused, or if it allows only one job at a
+/// time and a worker may still be busy with one.
+fn update_blocking_of_queued_runs(state: &mut TaskState) {
+    let is_paused_with_runs = state.pause.is_some() && !state.live.is_empty();
+    let is_exclusive = state.extract.has_exclusive_jobs;
+    let blocks_queued_runs = is_paused_with_runs || (is_exclusive && state.active_jobs().next().is_some());
+
+    // `edit` may allocate, so call it only for a change.
     if blocks_queued_runs != state.tracking.blocks_queued_runs {
         state
             .tracking
@@ -458,32 +473,20 @@ fn job_end_ms(state: &TaskState, op: &Op<'_>) -> u64 {
     state.outcomes.last().map_or(0, |outcome| outcome.at_ms)
 }
 
-/// Records the state of the worker whose job has just ended. The worker may not know of that end, and may go on working.
-///
-/// `worker` was built from the job while that was running, and has no claim (the exclusive right to run the job). A
-/// running worker has a stored record only if it has made such a claim, which the new record takes over.
+/// Stores a record of the `worker` whose job has ended at `at_ms`. The worker may not know that the job has ended, and
+/// may still be working.
 fn track_ended_job(state: &mut TaskState, worker: &Execution, at_ms: u64) {
     let Some(&ended_job) = state.jobs.ended().iter().rfind(|job| job.fire == worker.fire) else {
         return;
     };
-    let status = match ended_job.reason {
-        Reason::HeartbeatLost => ExecutionStatus::Silent,
-        // The job was ended from outside, so its worker must stop. `Gone` means that an HTTP 410 has ended the task.
-        Reason::JobTimeout | Reason::Cancelled | Reason::Updated | Reason::Gone | Reason::Deleted => {
-            worker.stopping(at_ms)
-        }
-        _ => ExecutionStatus::Ended,
-    };
+    let status = worker_status_after_job(worker, ended_job.reason, at_ms);
 
     state.tracking.edit(|tracked| {
-        let claim_holder = tracked
-            .executions
-            .iter()
-            .position(|known| known.fire == worker.fire && known.status == ExecutionStatus::Running);
-        let claim = claim_holder.and_then(|index| tracked.executions.remove(index).claim);
+        // If the worker has claimed the exclusive right to run the job, that claim moves to the new record.
+        let claim = take_claim(tracked, worker.fire);
 
-        // An unclaimed job that its worker has finished needs no record.
-        if claim.is_some() || status != ExecutionStatus::Ended {
+        let needs_record = claim.is_some() || status != ExecutionStatus::Ended;
+        if needs_record {
             tracked.add(Execution {
                 attempt: ended_job.attempt,
                 claim,
@@ -493,4 +496,26 @@ fn track_ended_job(state: &mut TaskState, worker: &Execution, at_ms: u64) {
             });
         }
     });
+}
+
+/// The status of a `worker` whose job has ended at `at_ms` for this `reason`.
+fn worker_status_after_job(worker: &Execution, reason: Reason, at_ms: u64) -> ExecutionStatus {
+    match reason {
+        Reason::HeartbeatLost => ExecutionStatus::Silent,
+        // The job was ended from outside, so its worker must stop. `Gone` means that an HTTP 410 has ended the task.
+        Reason::JobTimeout | Reason::Cancelled | Reason::Updated | Reason::Gone | Reason::Deleted => {
+            worker.stopping(at_ms)
+        }
+        _ => ExecutionStatus::Ended,
+    }
+}
+
+/// Removes the record of the worker that is running the job `fire`, and returns its claim: the hash of the worker's
+/// name, and its fencing token. Returns `None` if no worker has claimed the job.
+fn take_claim(tracked: &mut Tracked, fire: FireKey) -> Option<(u128, u64)> {
+    let index = tracked
+        .executions
+        .iter()
+        .position(|worker| worker.fire == fire && worker.status == ExecutionStatus::Running)?;
+    tracked.executions.remove(index).claim
 }

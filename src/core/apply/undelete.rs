@@ -24,8 +24,8 @@ impl<V: View> Batch<'_, V> {
     /// Brings a deleted task back, with the next due time and progress that the leader has planned in
     /// `op.continuation`. Refuses with `Changed` if the task's id was written again since that decision.
     pub(super) fn undelete(&mut self, op: &Undelete<'_>) -> Result<Reply, V::Error> {
-        // The state keeps an extract of the definition, with the labels under which the task is indexed. Release 0.2.0
-        // computes it differently, and all replicas must agree.
+        // The extract is the part of the definition that the state keeps a copy of, such as its index labels. All
+        // replicas must compute the same one, so the rules of release 0.2.0 apply until none runs that release.
         let replicas_are_newer_than_0_2 = self.is_tracking()?;
         let extract = extract_as(&op.task, replicas_are_newer_than_0_2);
         let has_period = extract.labels.contains(&WITH_PERIOD);
@@ -48,11 +48,15 @@ impl<V: View> Batch<'_, V> {
 
         let plan = &op.continuation;
         restore_progress(state, plan);
+
+        // Remember the request, so that a duplicate of it is recognised.
         answered(state, op.stamp);
 
         // Record the runs that may have been sent before the delete, or that were missed while the task was deleted.
         let first_new_outcome = state.outcomes.len();
         let all_failures = record_outcomes(state, &plan.outcomes, tally);
+
+        // A task with `period` may still have work in its ledger, which the caller adapts to the restored definition.
         if !has_period {
             finish_if_done(state, op.expire_ms);
         }
@@ -60,8 +64,6 @@ impl<V: View> Batch<'_, V> {
         loaded.definition = TaskChange::Put(op.task.to_vec());
         loaded.first_new_outcome = first_new_outcome;
         tally.created += 1;
-
-        // With `period`, have the task's ledger matched to the restored definition after this operation.
         self.ledger_to_update = has_period.then_some(op.key);
 
         // The task's list of failures has a size limit. Keep a count of those that did not fit.
@@ -70,17 +72,11 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Makes a tombstone a pending task again: removes the delete's cancellations, and restores the state that the delete
-/// cleared.
+/// Turns the state of a deleted task back into that of a pending one, with the next revision. Restores what the delete
+/// had cleared, such as the open failures.
 fn reopen(state: &mut TaskState, deleted_revision: u32) {
     let cleared = cleared_state(state);
-
-    while state.outcomes.pop_if(|last| is_cancelled_by_delete(last)).is_some() {}
-    let cancelled_scheduled_runs = cleared.runs.iter().filter(|run| run.fire.trigger == Trigger::Schedule);
-    state.counts.cancelled = state
-        .counts
-        .cancelled
-        .saturating_sub(cancelled_scheduled_runs.count() as u64);
+    remove_cancellations_by_delete(state, &cleared.runs);
 
     state.life = Life::Pending;
     state.expire_ms = None;
@@ -91,6 +87,19 @@ fn reopen(state: &mut TaskState, deleted_revision: u32) {
     state.lifecycle.set_saved_for_undelete(None);
 
     begin_revision_keeping_runs(state, deleted_revision);
+}
+
+/// Removes the outcomes that a delete has added to the end of the task's history, and takes `cancelled_runs` out of its
+/// statistics again. The statistics count only scheduled runs.
+fn remove_cancellations_by_delete(state: &mut TaskState, cancelled_runs: &[Outcome]) {
+    while state.outcomes.last().is_some_and(is_cancelled_by_delete) {
+        state.outcomes.pop();
+    }
+
+    let scheduled_runs = cancelled_runs
+        .iter()
+        .filter(|run| run.fire.trigger == Trigger::Schedule);
+    state.counts.cancelled = state.counts.cancelled.saturating_sub(scheduled_runs.count() as u64);
 }
 
 /// Gives an undeleted task its next revision. Runs from before the delete keep their ids, and their reports still

@@ -45,7 +45,7 @@ impl<V: View> Batch<'_, V> {
         if is_other || replace.seen.is_some_and(|seen| seen != Seen::of(state)) {
             return Ok(Reply::Changed);
         }
-        if !pass(state, replace.passed, replace.stamp.at_ms, tally) {
+        if !skip_paused_due_times(state, replace.passed, replace.stamp.at_ms, tally) {
             return Ok(Reply::Changed);
         }
         // A due time that a client has moved stays moved, unless the schedule changes.
@@ -92,7 +92,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = loaded.state_at_revision(delete.revision) else {
             return Ok(Reply::Changed);
         };
-        if !pass(state, delete.passed, delete.at_ms, tally) {
+        if !skip_paused_due_times(state, delete.passed, delete.at_ms, tally) {
             return Ok(Reply::Changed);
         }
         state.retire_ledger((delete.at_ms, Reason::Deleted), tally);
@@ -145,7 +145,7 @@ impl<V: View> Batch<'_, V> {
         if is_done(state, resume.stamp) {
             return Ok(Reply::Done);
         }
-        if !pass(state, resume.passed, resume.stamp.at_ms, tally) {
+        if !skip_paused_due_times(state, resume.passed, resume.stamp.at_ms, tally) {
             return Ok(Reply::Changed);
         }
         state.pause = None;
@@ -204,13 +204,18 @@ impl<V: View> Batch<'_, V> {
 }
 
 /// Skips the due times that passed during a pause. `false` if they are not those for which the leader has decided.
-pub(crate) fn pass(state: &mut TaskState, passed: Option<Passed>, at_ms: u64, tally: &mut Tally) -> bool {
+pub(crate) fn skip_paused_due_times(
+    state: &mut TaskState,
+    passed: Option<Passed>,
+    at_ms: u64,
+    tally: &mut Tally,
+) -> bool {
     let Some(passed) = passed else { return true };
     let (Some(pause), Some(next_ms)) = (&state.pause, state.next_due_ms) else {
         return false;
     };
     if next_ms < passed.from_ms && next_ms <= pause.at_ms {
-        hold(state, next_ms, at_ms, tally);
+        queue_scheduled_run(state, next_ms, at_ms, tally);
     } else if next_ms != passed.from_ms {
         return false;
     }
@@ -222,7 +227,7 @@ pub(crate) fn pass(state: &mut TaskState, passed: Option<Passed>, at_ms: u64, ta
 
 /// Turns a due time from before the pause into a live fire: its attempt may be on its way. If it is not, the fire starts when the
 /// task is resumed.
-pub(crate) fn hold(state: &mut TaskState, due_ms: u64, at_ms: u64, tally: &mut Tally) {
+pub(crate) fn queue_scheduled_run(state: &mut TaskState, due_ms: u64, at_ms: u64, tally: &mut Tally) {
     if state.waiting() >= LIVE_FIRES_MAX {
         skip(state, due_ms, 1, Reason::Overlap, at_ms, tally);
         return;

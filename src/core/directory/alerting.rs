@@ -56,9 +56,11 @@ impl TableSize {
 }
 
 impl Usage {
-    /// Computes the size that a table of the cluster settings (`directory`) has after writing `value` under `key`. Each
-    /// entry counts as its stored bytes plus the `extra_bytes` that are sent with it, such as a rule's hashes.
-    fn after<R: Resource>(
+    /// Computes how large the table of `R` resources would be after storing `value` under `key`, both for the key's
+    /// namespace and for the whole cluster.
+    ///
+    /// An entry's size is that of its key and encoded value, plus `extra_bytes` for any data that is derived from it.
+    fn after_put<R: Resource>(
         directory: &Directory,
         table_name: &'static str,
         key: &str,
@@ -71,6 +73,7 @@ impl Usage {
         };
         let bytes = size(key, value);
 
+        // Start with the new entry, and add all others except the one that it replaces.
         let (own_namespace, _) = parts_of(key);
         let mut namespace = TableSize { entries: 1, bytes };
         let mut cluster = namespace;
@@ -159,10 +162,9 @@ impl Directory {
         rules.filter_map(move |(name, rule)| rule.channels.iter().any(|own| own == channel).then_some(name))
     }
 
-    /// Checks references and size limits for an edit of an alert channel or rule, or of a calendar, which has the same
-    /// limits. Other edits always pass.
+    /// Checks that an edit of an alert channel, alert rule or calendar stays within the size limits, and leaves no rule
+    /// that refers to a missing channel. Other edits always pass.
     pub fn check_alerting(&self, edit: &Edit) -> Result<(), Conflict> {
-        // An edit may be wrapped in a tag that says who manages the entry (its owner), which plays no part here.
         match edit.without_owner() {
             Edit::RemoveChannel(key) => {
                 if let Some(rule) = self.users_of(key).next() {
@@ -194,7 +196,7 @@ impl Directory {
 
     /// If the edit would take its namespace beyond its fair share of a table, returns the table's name, such as
     /// "channels".
-    pub(super) fn beyond_share(&self, edit: &Edit) -> Option<&'static str> {
+    pub(super) fn table_over_fair_share(&self, edit: &Edit) -> Option<&'static str> {
         let usage = self.usage_after(edit)?;
         (!usage.is_within_share()).then_some(usage.table_name)
     }
@@ -204,10 +206,10 @@ impl Directory {
         // hashes, and all rules must fit into one log entry.
         let digests = |rule: &Rule| 16 * (1 + rule.tasks.len() + rule.labels.len());
         Some(match edit.without_owner() {
-            Edit::PutChannel(key, channel) => Usage::after(self, "channels", key, &**channel, |_| 0),
-            Edit::PutRule(key, rule) => Usage::after(self, "alert rules", key, &self.as_stored(key, rule), digests),
+            Edit::PutChannel(key, channel) => Usage::after_put(self, "channels", key, &**channel, |_| 0),
+            Edit::PutRule(key, rule) => Usage::after_put(self, "alert rules", key, &self.as_stored(key, rule), digests),
             Edit::PutCalendar(key, days, at_ms) => {
-                Usage::after(self, "calendars", key, &self.calendar_after(key, days, *at_ms), |_| 0)
+                Usage::after_put(self, "calendars", key, &self.calendar_after(key, days, *at_ms), |_| 0)
             }
             _ => return None,
         })

@@ -65,16 +65,16 @@ impl Restored {
         (created_ms < until_ms && (is_once || due_ms < until_ms)).then_some(from_ms)
     }
 
-    /// Returns the result to record in place of sending `attempt`, or `None` if the restore allows sending it.
-    /// `created_ms` is the task's creation time.
+    /// Decides whether a restore from a backup prevents `attempt` from being sent. If so, returns the result to record
+    /// instead. `created_ms` is the task's creation time.
     ///
-    /// The result is `Withheld` for an at-most-once run that the old cluster may have sent, and `Failed` for a run from
-    /// the backup that should have started before `fail_before_ms`.
+    /// - `Withheld`: the run must be sent at most once, and the old cluster may have sent it.
+    /// - `Failed`: the run comes from the backup, and should have started before `fail_before_ms`.
     pub fn withholds(&self, created_ms: u64, at_most_once: bool, attempt: &DueAttempt) -> Option<AttemptResult> {
         let fire = attempt.fire;
         let planned_start_ms = attempt.not_before_ms;
 
-        // A replay (a backfill or manual retry) has an old due time on purpose, so use the time of its attempt.
+        // A backfill or manual retry is sent long after its due time, so judge it by its planned start.
         let run_ms = if fire.trigger.is_replay() {
             planned_start_ms
         } else {
@@ -275,12 +275,12 @@ impl Directory {
         self.hold_finding().map(|problem| problem.to_string())
     }
 
-    /// The backup and restore problems to show in the cluster's status. `secrets` are the fingerprints of this node's
-    /// cluster secret.
+    /// Lists the backup and restore problems to show in the cluster's status. `secrets` are the fingerprints of this
+    /// node's cluster secret.
     pub fn backup_findings(&self, secrets: &[String], now_ms: u64) -> Vec<ClusterProblem> {
         let mut problems = Vec::new();
 
-        // The continuous backup (`xcron backup follow`, the follower) records its progress and its current problem.
+        // `xcron backup follow` makes a continuous backup, and records its progress and its current problem here.
         if let Some(continuous_backup) = self.followed() {
             if continuous_backup.restorable_ms + LAG_MS_MAX < now_ms {
                 let since = rfc3339_ms(continuous_backup.restorable_ms);
@@ -292,8 +292,8 @@ impl Directory {
         }
 
         if let Some(restore) = self.restored() {
-            // A restore is not complete while it keeps runs on hold. Long after it, a secret that differs from the
-            // backup's is a deliberate rotation.
+            // Soon after a restore, a secret that differs from the backup's is probably a mistake. Later it is taken
+            // for a deliberate rotation. A restore counts as recent for as long as it keeps runs on hold.
             let are_runs_on_hold = self.firing_held_ms.is_some();
             let is_recent = are_runs_on_hold || now_ms < restore.at_ms + SECRET_CHECKED_MS;
             if is_recent && is_other_secret(&restore.secrets, secrets) {

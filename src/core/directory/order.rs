@@ -73,26 +73,36 @@ impl EditLog {
             };
         }
 
-        // An outdated sender is accepted if the list has all edits since, and none of them has this subject.
         let subject = edit.subject();
+        let is_sender_up_to_date = seen_revision == current_revision;
+        if !is_sender_up_to_date && !self.is_known_unchanged(&subject, seen_revision, current_revision) {
+            return false;
+        }
+
+        self.remember(subject, current_revision);
+        true
+    }
+
+    /// Whether this log has all edits from `seen_revision` to `current_revision`, and none of them changed `subject`.
+    fn is_known_unchanged(&self, subject: &Subject, seen_revision: u64, current_revision: u64) -> bool {
+        let has_all_unseen_edits = (self.since..current_revision).contains(&seen_revision);
         let mut unseen_edits = self
             .edits
             .iter()
             .rev()
-            .take_while(|(applied_to, _)| *applied_to >= seen_revision);
-        let is_subject_unchanged =
-            (self.since..current_revision).contains(&seen_revision) && unseen_edits.all(|(_, other)| *other != subject);
-        if seen_revision != current_revision && !is_subject_unchanged {
-            return false;
-        }
+            .take_while(|(revision, _)| *revision >= seen_revision);
 
+        has_all_unseen_edits && unseen_edits.all(|(_, edited)| edited != subject)
+    }
+
+    /// Adds an edit of `subject` that is applied to `revision`. If the log is full, forgets the oldest edit.
+    fn remember(&mut self, subject: Subject, revision: u64) {
         if self.edits.len() >= EDITS_KEPT
             && let Some((forgotten_revision, _)) = self.edits.pop_front()
         {
             self.since = forgotten_revision + 1;
         }
-        self.edits.push_back((current_revision, subject));
-        true
+        self.edits.push_back((revision, subject));
     }
 }
 

@@ -72,25 +72,47 @@ pub struct ResourceKind {
 }
 
 impl ResourceKind {
+    /// Builds the table of functions through which callers handle resources of type `R` as JSON, without knowing `R`.
     const fn of<R: Resource>() -> Self {
         Self {
             word: R::WORD,
             noun: R::NOUN,
-            parse: |given| Ok(raw(&json::parse::<R::Definition>(given)?)),
-            extract: |response| Ok(raw(&serde_json::from_str::<R::Definition>(response)?)),
-            normalize: |given| Ok(raw(&R::read(json::parse(given.as_bytes())?, 0)?.show())),
-            put: |key, given| Ok(R::read(json::parse(given.as_bytes())?, 0)?.put(key, 0)),
+            parse: |bytes| {
+                let definition = json::parse::<R::Definition>(bytes)?;
+                Ok(to_json(&definition))
+            },
+            extract: |response| {
+                let definition = serde_json::from_str::<R::Definition>(response)?;
+                Ok(to_json(&definition))
+            },
+            normalize: |text| {
+                let resource = parse_and_validate::<R>(text)?;
+                Ok(to_json(&resource.show()))
+            },
+            put: |key, text| {
+                let resource = parse_and_validate::<R>(text)?;
+                Ok(resource.put(key, UNKNOWN_TIME_MS))
+            },
             export: |directory| {
                 R::table(directory)
                     .iter()
-                    .map(|(key, resource)| (key, raw(&resource.reveal())))
+                    .map(|(key, resource)| (key, to_json(&resource.reveal())))
                     .collect()
             },
         }
     }
 }
 
-fn raw(definition: &impl Serialize) -> RawJson {
+/// Stands in for the current time in the functions of [`ResourceKind`], which have no clock.
+const UNKNOWN_TIME_MS: u64 = 0;
+
+/// Converts a JSON definition to the form in which the resource is stored.
+fn parse_and_validate<R: Resource>(text: &str) -> Result<R, Invalid> {
+    let definition = json::parse::<R::Definition>(text.as_bytes())?;
+    R::read(definition, UNKNOWN_TIME_MS)
+}
+
+fn to_json(definition: &impl Serialize) -> RawJson {
     RawJson::of(definition).expect("plain structs always encode")
 }
 

@@ -39,16 +39,17 @@ impl Directory {
             flow_namespace != namespace
         };
 
-        // An edit may be wrapped in a tag that says who manages the entry (its owner). That tag grants no rights.
+        // An edit's owner tag only says who manages the entry, and grants no rights.
         match edit.without_owner() {
             Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) if is_foreign_flow(key) => Err(Denied::NotOwn),
-            // Removing a limit or a pause needs no room.
+            // These two remove a flow's limits or its pause, so they add no entry.
             Edit::PaceFlow(_, pace) if *pace == Pace::default() => Ok(()),
             Edit::PauseFlow(_, None) => Ok(()),
             Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) => self.check_room_for_flow(key),
             Edit::AddToken(_, token) if is_in_namespace(token) => self.check_room_for_token(token),
             Edit::RemoveToken(name) if self.tokens.get(name).is_some_and(is_in_namespace) => Ok(()),
-            _ if edit.namespace() == Some(namespace) => match self.beyond_share(edit) {
+            // Channels, alert rules and calendars.
+            _ if edit.namespace() == Some(namespace) => match self.table_over_fair_share(edit) {
                 Some(table) => Err(Denied::Share(table)),
                 None => Ok(()),
             },
@@ -88,7 +89,8 @@ impl Directory {
             }
         }
 
-        // A namespace's fair share shrinks as the cluster's table fills up. Internal entries of the table do not count.
+        // The fuller the cluster's table is, the fewer flows one namespace may have. `user_flows` leaves out the
+        // entries that xcron stores there for itself.
         let cluster_flows = self.user_flows().count();
         if !has_room(own_flows, cluster_flows, FLOWS_MAX) {
             return Err(Denied::Flows(own_flows));

@@ -29,48 +29,22 @@ const ISO_YEAR_WITH_MONTH: YearMixUp = YearMixUp {
 pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<String> {
     let mut notes = Vec::new();
     if schedule.is_fixed_delay() {
-        // All of the warnings concern the times at which runs are due, which a fixed delay leaves open.
+        // The warnings are all about clock times, and a fixed delay has none: each run follows the previous one's end.
         return notes;
     }
 
     for entry in schedule.entries() {
-        match (entry, bounds.start_ms) {
-            (Schedule::Cron { expression, .. }, start_ms) => {
-                // A cron expression can be an interval too, such as `rate(1 hour)`.
-                if start_ms.is_some() && interval_ms(entry).is_some() {
-                    notes.push(language.t("The interval counts from the task's creation, not from `start_at` as in EventBridge. To begin exactly then, use `every` with `anchor`.").into());
-                }
+        notes.extend(interval_start_note(entry, bounds, language));
 
-                // Warn of syntax that other schedulers read differently.
-                notes.extend(other_meanings(expression, bounds.dialect, language));
-            }
-            (Schedule::Every { anchor_ms: None, .. }, Some(_)) => {
-                let note = language.t("The interval counts from the task's creation, not from `start_at`. To begin exactly then, set `anchor` to the same time.");
-                notes.push(note.into());
-            }
-            (Schedule::Every { anchor_ms: Some(_), .. }, None) => {
-                let note = language.t(
-                    "`anchor` only aligns the runs, which begin at once. To begin at a later time, set `start_at` too.",
-                );
-                notes.push(note.into());
-            }
-            _ => {}
+        // Warn of syntax that other schedulers read differently.
+        if let Schedule::Cron { expression, .. } = entry {
+            notes.extend(other_meanings(expression, bounds.dialect, language));
         }
     }
 
-    let zone = bounds.timezone.as_deref().or(schedule.timezone());
-    if let Some(zone) = zone.filter(|zone| zone.starts_with("Etc/GMT+") && *zone != "Etc/GMT+0") {
-        let note =
-            language.t("{} is behind UTC: these names have the opposite sign. For a zone ahead of UTC, write {}.");
-        notes.push(note.with(zone).with(zone.replace('+', "-")).into());
-    }
-
-    let mut intervals_ms = schedule.entries().iter().filter_map(interval_ms);
-    if let Some(zone) = zone
-        && intervals_ms.any(|ms| ms.is_multiple_of(DAY_MS))
-        && LocalClock::new(zone).is_ok_and(|clock| clock.changes_regularly())
-    {
-        notes.push(language.t("The interval counts days of 24 hours, so its local time shifts when clocks change in {}, and a date can be repeated or left out. To keep the local time, use a cron expression.").with(zone).into());
+    if let Some(zone) = bounds.timezone.as_deref().or(schedule.timezone()) {
+        notes.extend(inverted_zone_sign_note(zone, language));
+        notes.extend(clock_change_note(schedule, zone, language));
     }
 
     if bounds.jitter_ms != 0 && bounds.end_ms.is_some() {
@@ -83,6 +57,48 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
 
     notes.dedup();
     notes
+}
+
+/// Warns if an interval has only one of `start_at` and `anchor`. Both are needed to begin at an exact time.
+fn interval_start_note(entry: &Schedule, bounds: &Bounds, language: Language) -> Option<String> {
+    let has_start = bounds.start_ms.is_some();
+    let note = match entry {
+        // A cron expression can be an interval too, such as `rate(1 hour)`.
+        Schedule::Cron { .. } if has_start && interval_ms(entry).is_some() => {
+            language.t("The interval counts from the task's creation, not from `start_at` as in EventBridge. To begin exactly then, use `every` with `anchor`.")
+        }
+        Schedule::Every { anchor_ms: None, .. } if has_start => {
+            language.t("The interval counts from the task's creation, not from `start_at`. To begin exactly then, set `anchor` to the same time.")
+        }
+        Schedule::Every { anchor_ms: Some(_), .. } if !has_start => {
+            language.t("`anchor` only aligns the runs, which begin at once. To begin at a later time, set `start_at` too.")
+        }
+        _ => return None,
+    };
+    Some(note.into())
+}
+
+/// Warns that a zone such as `Etc/GMT+2` is behind UTC, although its name suggests that it is ahead.
+fn inverted_zone_sign_note(zone: &str, language: Language) -> Option<String> {
+    if !zone.starts_with("Etc/GMT+") || zone == "Etc/GMT+0" {
+        return None;
+    }
+
+    let note = language.t("{} is behind UTC: these names have the opposite sign. For a zone ahead of UTC, write {}.");
+    Some(note.with(zone).with(zone.replace('+', "-")).into())
+}
+
+/// Warns if an interval of whole days is used in a `zone` with daylight saving time, where its local time will shift.
+fn clock_change_note(schedule: &Schedule, zone: &str, language: Language) -> Option<String> {
+    let mut intervals_ms = schedule.entries().iter().filter_map(interval_ms);
+    let has_whole_days = intervals_ms.any(|ms| ms.is_multiple_of(DAY_MS));
+    let will_shift = has_whole_days && LocalClock::new(zone).is_ok_and(|clock| clock.changes_regularly());
+    if !will_shift {
+        return None;
+    }
+
+    let note = language.t("The interval counts days of 24 hours, so its local time shifts when clocks change in {}, and a date can be repeated or left out. To keep the local time, use a cron expression.");
+    Some(note.with(zone).into())
 }
 
 /// The interval of `every`, or of `rate(...)` or `@every` in a cron expression.
@@ -99,8 +115,8 @@ fn interval_ms(entry: &Schedule) -> Option<u64> {
     }
 }
 
-/// Returns warnings about settings of a task that have no effect or look mistaken. `has_limits` says whether the named
-/// flow has any limits.
+/// Returns warnings about settings of a task that have no effect or look mistaken. `has_limits` is called with the name
+/// of the task's flow, and returns whether any limits are set for that flow.
 pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, language: Language) -> Vec<String> {
     let callback = &task.callback;
     let mut notes = Vec::new();
@@ -112,8 +128,8 @@ pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, 
         notes.push(language.t("The callback has a placeholder, which is sent as text. To have it replaced, set `callback.template` (--template).").into());
     }
 
-    notes.extend(of_callback(callback, language));
-    notes.extend(task.retry.and_then(|policy| unreached_age(policy, language)));
+    notes.extend(callback_notes(callback, language));
+    notes.extend(task.retry.and_then(|policy| unreachable_max_age_note(policy, language)));
     notes.extend(crate::features::periods::notes::of_definition(task, language));
 
     if let Some(flow) = &task.flow
@@ -124,20 +140,17 @@ pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, 
     notes
 }
 
-/// Points out a `max_age` far beyond the default number of attempts, whose author probably meant a persistent policy.
-fn unreached_age(policy: RetryPolicy, language: Language) -> Option<String> {
-    if policy.age_max_ms == 0 || policy.attempts_max != RetryPolicy::default().attempts_max {
+/// Warns if the default number of attempts is used up long before `retry.max_age`. The author probably wanted to retry
+/// until that age, which needs `retry.persistent`.
+fn unreachable_max_age_note(policy: RetryPolicy, language: Language) -> Option<String> {
+    let has_max_age = policy.age_max_ms != 0;
+    let has_default_attempts = policy.attempts_max == RetryPolicy::default().attempts_max;
+    if !has_max_age || !has_default_attempts {
         return None;
     }
 
-    let mut total_ms = 0;
-    let mut delay_ms = policy.first_delay_ms;
-    for _ in 1..policy.attempts_max {
-        total_ms += delay_ms;
-        delay_ms = policy
-            .delay_max_ms
-            .min(delay_ms * u64::from(policy.factor_percent) / 100);
-    }
+    // "Long before" means within the first half of `max_age`.
+    let total_ms = total_backoff_ms(policy);
     if policy.age_max_ms < 2 * total_ms {
         return None;
     }
@@ -146,8 +159,21 @@ fn unreached_age(policy: RetryPolicy, language: Language) -> Option<String> {
     Some(note.with(policy.attempts_max).with(duration(total_ms)).into())
 }
 
-/// Points out a callback that is valid, but probably not what its receiver expects.
-fn of_callback(callback: &Callback, language: Language) -> Vec<String> {
+/// The sum of the delays between all attempts of a run, without jitter.
+fn total_backoff_ms(policy: RetryPolicy) -> u64 {
+    let mut total_ms = 0;
+    let mut delay_ms = policy.first_delay_ms;
+    for _ in 1..policy.attempts_max {
+        total_ms += delay_ms;
+
+        let grown_ms = delay_ms * u64::from(policy.factor_percent) / 100;
+        delay_ms = policy.delay_max_ms.min(grown_ms);
+    }
+    total_ms
+}
+
+/// Returns warnings about a callback that is valid, but probably not what its receiver expects.
+fn callback_notes(callback: &Callback, language: Language) -> Vec<String> {
     let mut notes = Vec::new();
 
     if callback.is_template() && has_year_mix_up(callback, &CALENDAR_YEAR_WITH_ISO_WEEK) {

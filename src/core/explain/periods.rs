@@ -14,31 +14,37 @@ const WAITS_SHOWN: usize = 3;
 /// than a year, because `period.first` may be a year ahead.
 const DAYS_SEARCHED: usize = 2 * 366;
 
-/// The task's next due times that open a period, that is, make a new day, week or month ready to run. Its other due
-/// times send nothing. `None` for a task without `period`.
+/// Returns the upcoming due times at which a task with `period` starts on a new day, week or month. At its other due
+/// times, it sends nothing. `None` for a task without `period`.
+///
+/// For example, a task that is due every day and has a monthly period yields one due time per month.
 pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = u64>> {
     let TaskView { task, state } = view;
     let ledger = state.ledger.as_deref()?;
     let period_dates = Dates::of(task)?;
     let timezone = clock_of(&task.definition)?;
 
-    let mut next_ms = state.next_due_ms;
-    let mut first_unreached = ledger.next;
-    let daily_openings = std::iter::from_fn(move || {
-        let due_ms = next_ms?;
-
+    // Visit the first due time of each day. Each item is that time if it opens a period, and `None` otherwise.
+    let mut next_due_ms = state.next_due_ms;
+    let mut first_unvisited_period = ledger.next;
+    let openings_by_day = std::iter::from_fn(move || {
+        let due_ms = next_due_ms?;
         let scheduled_ms = regular_due_ms(timetable, state, due_ms);
-        let period_index = period_dates.period_at(scheduled_ms);
-        let opens_period = (first_unreached..=period_index).any(|index| ledger.mark(index) == Mark::Unopened);
-        first_unreached = first_unreached.max(period_index + 1);
 
-        // All due times of one day belong to the same period, so continue at or after the next midnight.
-        let next_day = Day(timezone.day(scheduled_ms).0 + 1);
-        next_ms = timetable.next_after(period_dates.start_ms(next_day) - 1);
+        // A due time opens its own period and any earlier ones that are still unopened.
+        let period = period_dates.period_at(scheduled_ms);
+        let opens_period = (first_unvisited_period..=period).any(|index| ledger.mark(index) == Mark::Unopened);
+        first_unvisited_period = first_unvisited_period.max(period + 1);
+
+        // All due times of one day belong to the same period, so skip the rest of this day.
+        let Day(day_number) = timezone.day(scheduled_ms);
+        let end_of_day_ms = period_dates.start_ms(Day(day_number + 1)) - 1;
+        next_due_ms = timetable.next_after(end_of_day_ms);
+
         Some(opens_period.then_some(due_ms))
     });
 
-    Some(daily_openings.take(DAYS_SEARCHED).flatten())
+    Some(openings_by_day.take(DAYS_SEARCHED).flatten())
 }
 
 /// The time on the schedule for which the run at `due_ms` stands. That is `due_ms` itself, unless a client has moved

@@ -66,8 +66,9 @@ impl QuotaLine {
     pub const DEFAULT: &str = "*";
 }
 
-/// Exports the cluster settings (`directory`) that restrict when tasks run: flow limits, quotas and calendars, one per
-/// line. Covers the namespace `only`, or all namespaces. The default quota belongs to no namespace.
+/// Exports the flow limits, quotas and calendars in the cluster settings (`directory`), one per line.
+///
+/// If `only` names a namespace, exports only that namespace's settings, and leaves out the cluster's default quota.
 pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
     let is_wanted = |namespace: &str| only.is_none_or(|only| only == namespace);
     let mut text = String::new();

@@ -168,23 +168,22 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     if state.life == "pending" {
         let mut planned = task_as_exported(line, &outline, now_ms);
         if outline.schedule.is_one_shot() {
-            plan_once(&mut planned, &outline, state, overdue, now_ms);
-        } else if let Some(loss) = plan_periodic(&mut planned, &outline, state, now_ms)? {
+            plan_one_shot(&mut planned, &outline, state, overdue, now_ms);
+        } else if let Some(loss) = plan_recurring(&mut planned, &outline, state, now_ms)? {
             losses.push(loss);
         }
         task = Some(planned);
     }
 
-    // A task with a ledger (a record of its periods) does not lose its unfinished, failed or missed runs: the import
-    // marks their periods as in doubt (possibly done), for a person to check. Only the losses that concern its future
-    // runs remain.
+    // A ledger records which of a task's periods are done. Importing it preserves the unfinished, failed and missed
+    // runs, as periods for a person to check. Such a task can therefore lose only future runs.
     if outline.ledger.is_some() {
         let concerns_future_run = |loss: &Loss| matches!(loss, Loss::DisplacedRun | Loss::OtherNextRun);
         losses.retain(concerns_future_run);
     }
 
-    // A schedule that has ended leaves nothing to import. A task with a ledger is still needed for its periods, and has
-    // had this loss removed above.
+    // A task whose schedule has ended is not imported. This never drops a task with a ledger, because of the filter
+    // above.
     if losses.contains(&Loss::EndedInPause) {
         task = None;
     }
@@ -263,12 +262,14 @@ fn parse_time_ms(text: Option<&String>) -> Option<u64> {
     instant_ms(text?)
 }
 
-/// Plans the import of a one-shot task whose due time may have passed.
+/// Plans what happens to an imported one-shot task if its due time has passed.
 ///
-/// The cluster refuses a due time in the past. The importer then sends `task.when_past`, or skips the task if that is
-/// unset. This function sets that fallback to run at once if the user chose `Overdue::Fire`, or if the task is paused
-/// and so runs only when somebody resumes it.
-fn plan_once(
+/// The cluster refuses a due time in the past. The importer then sends the fallback definition `task.when_past`, or
+/// skips the task if there is none. A fallback that is due at once is set in two cases:
+///
+/// - The user has chosen `Overdue::Fire`.
+/// - The task is paused, so it will not run until somebody resumes it.
+fn plan_one_shot(
     task: &mut PlannedTask,
     outline: &DefinitionOutline,
     state: &ReadState<'_>,
@@ -281,9 +282,10 @@ fn plan_once(
 
     let due_immediately = || with_one_shot_schedule(&task.definition, outline, "after", "0s");
     let Some(at_ms) = parse_time_ms(outline.schedule.at.as_ref()) else {
-        // Without a time (`at`), the schedule is a delay (`after`). Release 0.1.0 exported the full delay even if it
-        // had run out, which shows in the lack of a next due time.
-        if overdue == Overdue::Fire && state.next_due_at.is_none() {
+        // The schedule is a delay (`after`). Release 0.1.0 exported the full delay even if it had run out, so the
+        // imported task would wait all over again.
+        let has_delay_run_out = state.next_due_at.is_none();
+        if overdue == Overdue::Fire && has_delay_run_out {
             task.definition = due_immediately();
         }
         return;
@@ -312,18 +314,15 @@ const DELAYED_RUN_LEAD_MS: u64 = 60_000;
 /// Plans the requests that give an imported recurring task its exported next due time. Returns what the import cannot
 /// carry over, if anything. `outline` has the parsed fields of the task's definition.
 ///
-/// A new task is due at its schedule's first due time. If the export differs, a further request (a touch) moves that
-/// run.
-fn plan_periodic(
+/// A newly created task is due at its schedule's first due time after `now_ms`. If the exported due time differs, the
+/// plan gets a request that moves this first run.
+fn plan_recurring(
     task: &mut PlannedTask,
     outline: &DefinitionOutline,
     state: &ReadState<'_>,
     now_ms: u64,
 ) -> Result<Option<Loss>, serde_json::Error> {
-    let moved_to_ms = match state.touched {
-        Some(raw) => instant_ms(&serde_json::from_str::<TouchOutline>(raw.get())?.at),
-        None => None,
-    };
+    let moved_to_ms = parse_moved_due_time(state)?;
     let exported_due_ms = moved_to_ms.or(parse_time_ms(state.next_due_at.as_ref()));
     let (Some(timetable), Some(exported_due_ms)) = (timetable(task, now_ms), exported_due_ms) else {
         return Ok(plan_unknown_schedule(task, state, moved_to_ms, now_ms));
@@ -333,12 +332,7 @@ fn plan_periodic(
     if let Some(first_due_ms) = first_due_ms
         && timetable.fixed_delay_ms().is_some()
     {
-        // A touch cannot name a past time, so a run that is overdue or nearly due starts shortly after the import.
-        let earliest_ms = first_due_ms.min(now_ms + DELAYED_RUN_LEAD_MS);
-        let due_ms = exported_due_ms.max(earliest_ms);
-        if due_ms != first_due_ms {
-            task.move_next_run_to(due_ms);
-        }
+        plan_fixed_delay_run(task, exported_due_ms, first_due_ms, now_ms);
         return Ok(None);
     }
 
@@ -359,6 +353,23 @@ fn plan_periodic(
     }
 }
 
+/// The time to which a client had moved the exported task's next run. `None` if the run was not moved.
+fn parse_moved_due_time(state: &ReadState<'_>) -> Result<Option<u64>, serde_json::Error> {
+    let Some(raw) = state.touched else { return Ok(None) };
+    let request: TouchOutline = serde_json::from_str(raw.get())?;
+    Ok(instant_ms(&request.at))
+}
+
+/// Plans to move the first run of an imported task with a fixed delay from `first_due_ms` to its exported due time.
+fn plan_fixed_delay_run(task: &mut PlannedTask, exported_due_ms: u64, first_due_ms: u64, now_ms: u64) {
+    // A run cannot be moved into the past, so one that is overdue or nearly due starts shortly after the import.
+    let earliest_ms = first_due_ms.min(now_ms + DELAYED_RUN_LEAD_MS);
+    let due_ms = exported_due_ms.max(earliest_ms);
+    if due_ms != first_due_ms {
+        task.move_next_run_to(due_ms);
+    }
+}
+
 fn convert_to_one_shot(task: &mut PlannedTask, outline: &DefinitionOutline, due_ms: u64) {
     task.definition = with_one_shot_schedule(&task.definition, outline, "at", &rfc3339_ms(due_ms));
 
@@ -366,8 +377,8 @@ fn convert_to_one_shot(task: &mut PlannedTask, outline: &DefinitionOutline, due_
     task.original = None;
 }
 
-/// Plans the import of a recurring task whose schedule cannot be evaluated here. That is left to the node, which either
-/// reports the error or is newer and understands the schedule.
+/// Plans the import of a recurring task whose due times this program cannot compute. The task is still sent, because
+/// the node may be a newer release that understands the schedule. Otherwise the node reports the error.
 ///
 /// `moved_to_ms` is the time to which a client had moved the next run, if any. Returns a loss if the exported due time
 /// has passed.
@@ -377,13 +388,10 @@ fn plan_unknown_schedule(
     moved_to_ms: Option<u64>,
     now_ms: u64,
 ) -> Option<Loss> {
-    // A planned `position` sets the next due time directly, which usually makes a move needless. But if the 18:00 run
-    // was moved to 15:00, only repeating that move tells the cluster not to run at 18:00 as well.
-    let sets_due_time_directly = task.position.is_some();
-    let replaces_due_time = state.moved_from.is_some();
-    if let Some(moved_to_ms) = moved_to_ms
-        && (!sets_due_time_directly || replaces_due_time)
-    {
+    // If `task.position` is set, the import sets the next due time directly. The client's move must still be repeated
+    // if it replaced a due time: after a move from 18:00 to 15:00, the task would otherwise run at 18:00 as well.
+    let must_repeat_move = task.position.is_none() || state.moved_from.is_some();
+    if must_repeat_move && let Some(moved_to_ms) = moved_to_ms {
         task.move_next_run_to(moved_to_ms);
     }
 
@@ -405,7 +413,8 @@ fn plan_past_run(
 ) -> Option<Loss> {
     let mut has_ended = first_ms.is_none();
 
-    // A run that was brought forward has used up its original due time, so the task continues after that time.
+    // If a client had moved the missed run from 18:00 to 15:00, the imported task must not run at 18:00 either. It
+    // continues at the due time that follows the original one.
     if let Some(moved_from_ms) = parse_time_ms(state.moved_from.as_ref()) {
         match timetable.next_after(moved_from_ms) {
             Some(following_ms) => {
@@ -427,25 +436,25 @@ fn plan_past_run(
     }
 }
 
-/// Plans the requests that give an imported task the run that a client had moved to `moved_to_ms`. The import can only
-/// move the new task's first run, which is due at `first_ms`. Returns a loss if that run should have happened too.
+/// Plans the import of a task whose next run a client had moved to `moved_to_ms`. The import does this by moving the
+/// new task's first run, which is due at `first_ms`. Returns a loss if the task should have run at `first_ms` too.
 ///
-/// A move uses up all due times until the later of the run's old and new time, and the schedule continues from there.
+/// After a move, a schedule continues after the later of the run's old and new time.
 fn plan_moved_run(task: &mut PlannedTask, state: &ReadState<'_>, moved_to_ms: u64, first_ms: u64) -> Option<Loss> {
     let original_ms = parse_time_ms(state.moved_from.as_ref());
 
     if let Some(original_ms) = original_ms
         && original_ms > moved_to_ms.max(first_ms)
     {
-        // A direct move would leave the original due time on the schedule, so go by way of that time to use it up.
+        // After a direct move, the task would still run at `original_ms`. Moving the run there first prevents that.
         task.move_next_run_to(original_ms);
         task.move_next_run_to(moved_to_ms);
     } else if moved_to_ms != first_ms {
         task.move_next_run_to(moved_to_ms);
     }
 
-    // The first run is lost if the client's move had not used it up. For example, today's 09:00 run was postponed to
-    // 15:00, and an import at noon has only tomorrow's run to move there.
+    // For example, today's 09:00 run was postponed to 15:00, and the import happens at noon. The new task's first run
+    // is tomorrow's, so moving it to 15:00 today loses tomorrow's run.
     let displaces_first_run = original_ms.is_some_and(|original_ms| original_ms.max(moved_to_ms) < first_ms);
     displaces_first_run.then_some(Loss::DisplacedRun)
 }

@@ -53,8 +53,8 @@ struct StateOutline {
 }
 
 impl RevivableTask {
-    /// Parses a task's export line. Returns `None` for a line that holds only a retired ledger (the period record that
-    /// a deleted task left behind), and for a task that had no work left.
+    /// Parses a task's export line. Returns `None` if there is nothing to revive: the task had finished with no work
+    /// left, or the line holds only the ledger of periods that a deleted task left behind.
     pub fn from_line(text: &[u8]) -> serde_json::Result<Option<Self>> {
         let line = ReadLine::from_json(text)?;
 
@@ -64,11 +64,13 @@ impl RevivableTask {
         let is_only_ledger = task.callback.is_none();
         let has_unfinished_or_failed_runs = has_unexported_runs(&line.state) || line.state.open_failures > 0;
         let may_have_work = has_unfinished_or_failed_runs || task.period.is_some();
-        if line.state.life == "finished" && (is_only_ledger || !may_have_work) {
+        let is_finished = line.state.life == "finished";
+        if is_finished && (is_only_ledger || !may_have_work) {
             return Ok(None);
         }
 
-        // The line only counts such runs, so it cannot restore them. With `period`, its ledger lists them.
+        // An export has only the number of unfinished and failed runs, which is not enough to restore them. A task with
+        // `period` is the exception, because its exported ledger lists them.
         let has_unrestorable_work = has_unfinished_or_failed_runs && task.period.is_none();
         Ok(Some(Self {
             id: task.id,
@@ -87,10 +89,10 @@ impl RevivableTask {
 fn undelete_body(line: &ReadLine<'_>, created_at: Option<Timestamp>) -> String {
     let mut body = definition(line);
 
-    // An export may rewrite the schedule so that a new task continues where this one stood, for example by lowering
-    // `max_runs`. `original` then has the client's version together with the progress. A merge patch combines objects,
-    // so the rewritten schedule is removed first.
+    // An export may rewrite the schedule, for example by lowering `max_runs` by the runs so far. `line.original` is
+    // then a JSON merge patch with the client's schedule and the progress.
     if let Some(original) = line.original {
+        // Remove the rewritten schedule first, or the patch would mix the fields of both.
         body = merge(&body, r#"{"schedule":null}"#);
         body = merge(&body, original.get());
     } else {
