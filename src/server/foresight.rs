@@ -23,15 +23,16 @@ mod clients;
 
 /// Pause between rounds of the scan for tasks whose callback host is blocked. In every Raft group, each round reads the
 /// next `DUE_ROWS` entries of the index of due times, and the next `RECURRING_ROWS` recurring tasks.
-const ROUND: Duration = Duration::from_secs(4);
+const ROUND_INTERVAL: Duration = Duration::from_secs(4);
 const DUE_ROWS: usize = 32;
 const RECURRING_ROWS: usize = 4;
 /// A callback target (scheme, host and port) that was found to be allowed is checked again after this many scan rounds.
 const RECHECK_AFTER_ROUNDS: u64 = 900;
-const TARGETS_MAX: usize = 16_384;
+const CHECKED_TARGETS_MAX: usize = 16_384;
 const BLOCKED_MAX: usize = 256;
 const BLOCKED_PER_NAMESPACE_MAX: usize = 8;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+const DAY_SECS: u64 = 86_400;
 
 #[derive(Debug, Default)]
 pub struct Foresight {
@@ -50,8 +51,40 @@ struct ScanCursor {
     recurring: Vec<u8>,
 }
 
-/// Returns a warning if the certificate expires soon: within 90 days if `xcron setup` created it, and otherwise within
-/// 7. Other certificates may last only 90 days in total, and are renewed by their own tools.
+/// The callback targets that the scan has checked recently, and therefore skips.
+#[derive(Default)]
+struct CheckedTargets {
+    /// The round of the scan in which each target was last checked.
+    rounds: BTreeMap<Target, u64>,
+}
+
+impl CheckedTargets {
+    fn contains(&self, target: Target) -> bool {
+        self.rounds.contains_key(&target)
+    }
+
+    /// Records that `target` was checked in `round`. If the set is full, an arbitrary target is forgotten to make room.
+    fn insert(&mut self, target: Target, round: u64) {
+        if self.rounds.len() >= CHECKED_TARGETS_MAX {
+            self.rounds.pop_first();
+        }
+        self.rounds.insert(target, round);
+    }
+
+    fn forget(&mut self, target: Target) {
+        self.rounds.remove(&target);
+    }
+
+    /// Forgets the targets that are due for another check.
+    fn forget_outdated(&mut self, current_round: u64) {
+        self.rounds
+            .retain(|_, checked_round| *checked_round + RECHECK_AFTER_ROUNDS > current_round);
+    }
+}
+
+/// Returns a warning if the node's TLS certificate expires soon. `expiry_secs` is 0 on a node without TLS.
+///
+/// A certificate from `xcron setup` gets 90 days' notice. Any other gets only 7, because its whole life may be 90 days.
 pub(crate) fn certificate_warning(expiry_secs: u64, now_ms: u64, is_from_setup: bool) -> Option<String> {
     let (notice_days, remedy) = if is_from_setup {
         (90, "Run 'xcron setup --renew' on each machine")
@@ -59,9 +92,9 @@ pub(crate) fn certificate_warning(expiry_secs: u64, now_ms: u64, is_from_setup: 
         (7, "Renew the one in tls_cert_file")
     };
 
-    // A node without TLS has the expiry 0.
-    let horizon_secs = now_ms / 1_000 + notice_days * 86_400;
-    if expiry_secs == 0 || expiry_secs >= horizon_secs {
+    let has_certificate = expiry_secs != 0;
+    let notice_end_secs = now_ms / 1_000 + notice_days * DAY_SECS;
+    if !has_certificate || expiry_secs >= notice_end_secs {
         return None;
     }
 
@@ -118,36 +151,36 @@ impl Foresight {
         problems
     }
 
-    /// Scans the tasks stored on this node for callback targets (scheme, host and port) that the settings block, and
-    /// keeps the number of such targets in `blocked_gauge`. Runs until the future is dropped. Read errors are ignored
-    /// here, because a storage fault stops the node anyway.
+    /// Keeps scanning the tasks on this node for callback targets (scheme, host and port) that the settings block.
+    /// Publishes the number of blocked targets in `blocked_gauge`. Runs until the future is dropped.
+    ///
+    /// Each round reads only a few tasks of each Raft group, and checks one task per target.
     pub(crate) async fn sweep(self: Arc<Self>, groups: Groups, blocked_gauge: Gauge) {
         let mut cursors = BTreeMap::<GroupId, ScanCursor>::new();
-        // The round in which each target was last checked.
-        let mut checked = BTreeMap::new();
+        let mut checked = CheckedTargets::default();
 
         for round in 0_u64.. {
-            tokio::time::sleep(ROUND).await;
-            checked.retain(|_, checked_round| *checked_round + RECHECK_AFTER_ROUNDS > round);
+            tokio::time::sleep(ROUND_INTERVAL).await;
+            checked.forget_outdated(round);
 
+            // Recheck the targets that are listed as blocked.
             for (target, key) in self.blocked_tasks() {
-                // If this task is gone or no longer blocked, let the scan check the next task with the same target.
-                if !self.update_blocked(&groups, target, key).await {
-                    checked.remove(&target);
+                let is_still_blocked = self.check_and_record(&groups, target, key).await;
+                if !is_still_blocked {
+                    // This task may just have ended, so let the scan check another one with the same target.
+                    checked.forget(target);
                 }
             }
 
+            // Look for more blocked targets.
             for group in groups.with_tasks().collect::<Vec<_>>() {
                 let cursor = cursors.entry(group.id()).or_default();
+                // A read error needs no handling here, because a storage fault stops the node.
                 for (target, key) in next_targets(&group, cursor).unwrap_or_default() {
-                    if checked.contains_key(&target) {
-                        continue;
+                    if !checked.contains(target) {
+                        checked.insert(target, round);
+                        self.check_and_record(&groups, target, key).await;
                     }
-                    if checked.len() >= TARGETS_MAX {
-                        checked.pop_first();
-                    }
-                    checked.insert(target, round);
-                    self.update_blocked(&groups, target, key).await;
                 }
                 tokio::task::yield_now().await;
             }
@@ -161,20 +194,22 @@ impl Foresight {
         blocked.iter().map(|(target, (id, _))| (*target, id.key())).collect()
     }
 
-    /// Returns whether the task `key` is pending and the settings block its callback's `target`. If so, lists the
-    /// target as blocked, unless the list is full. If not, removes the target from the list.
-    async fn update_blocked(&self, groups: &Groups, target: Target, key: TaskKey) -> bool {
+    /// Checks whether the settings block `target`, the callback target of the task `key`, and updates the list of
+    /// blocked targets. Returns `true` if the target is blocked and the task is still pending.
+    async fn check_and_record(&self, groups: &Groups, target: Target, key: TaskKey) -> bool {
         let blocked_task = self.read_if_blocked(groups, key).await;
 
+        // Remove the old entry in any case. It is added again below if the target is still blocked.
         let mut blocked = self.blocked.lock();
         let is_new = blocked.remove(&target).is_none();
         let Some((id, host)) = blocked_task else { return false };
 
-        let in_namespace = blocked
+        let blocked_in_namespace = blocked
             .values()
             .filter(|(other, _)| other.namespace() == id.namespace())
             .count();
-        if in_namespace < BLOCKED_PER_NAMESPACE_MAX && blocked.len() < BLOCKED_MAX {
+        let has_room = blocked_in_namespace < BLOCKED_PER_NAMESPACE_MAX && blocked.len() < BLOCKED_MAX;
+        if has_room {
             if is_new {
                 tracing::warn!(
                     task = id.as_str(),
@@ -200,24 +235,35 @@ impl Foresight {
     }
 }
 
-/// Returns the next few tasks of a group with their callback targets, and advances the cursors. A background scan uses
-/// this to warn of callbacks to hosts that the node's settings forbid.
+/// Returns the callback target and the key of the next few tasks in a group, and advances `cursor` past them.
 ///
-/// Recurring tasks have a cursor of their own, so that the scan reaches a nightly job soon even among millions of
-/// one-shots.
+/// Recurring tasks are also scanned separately, so that a nightly job is reached soon even among millions of one-shots.
 fn next_targets(group: &Group, cursor: &mut ScanCursor) -> Result<Vec<(Target, TaskKey)>, StoreError> {
-    let store = group.store();
     let mut targets = Vec::new();
+    scan_by_due_time(group, cursor, &mut targets)?;
+    scan_recurring_tasks(group, cursor, &mut targets)?;
+    Ok(targets)
+}
 
-    // At the end of its index, each cursor starts again from the beginning. No due time is earlier than the
-    // store's low-water mark.
-    let first_due = (store.low_water_ms(), TaskKey([0; 16]));
-    let from = cursor.due.unwrap_or(first_due).max(first_due);
+/// Reads the next page of the group's index of due times, and adds the tasks that have a run there to `targets`.
+/// Advances `cursor.due`, which becomes `None` at the end of the index, so that the next call starts over.
+fn scan_by_due_time(
+    group: &Group,
+    cursor: &mut ScanCursor,
+    targets: &mut Vec<(Target, TaskKey)>,
+) -> Result<(), StoreError> {
+    let store = group.store();
+
+    // No due time is earlier than the store's low-water mark.
+    let lowest_key = TaskKey([0; 16]);
+    let index_start = (store.low_water_ms(), lowest_key);
+    let from = cursor.due.unwrap_or(index_start).max(index_start);
     let dues = store.dues_bounded(from, u64::MAX, DUE_ROWS)?;
-    // After a full page, continue at its last row, which is harmless to read twice. A bounded read limits its work, so
-    // a page can also be short before the end of the index, and `stopped_at` then says where to continue.
+
     cursor.due = match dues.found.get(DUE_ROWS - 1) {
+        // The page is full. Continue at its last row, which is harmless to read twice.
         Some((at_ms, key, _)) => Some((*at_ms, *key)),
+        // The read has reached either its work limit, or the end of the index.
         None => dues.stopped_at,
     };
 
@@ -226,16 +272,29 @@ fn next_targets(group: &Group, cursor: &mut ScanCursor) -> Result<Vec<(Target, T
             targets.push((entry.target, key));
         }
     }
+    Ok(())
+}
+
+/// Reads the next page of the group's recurring tasks, and adds the pending ones to `targets`. Advances
+/// `cursor.recurring`, which becomes empty after the last task, so that the next call starts over.
+fn scan_recurring_tasks(
+    group: &Group,
+    cursor: &mut ScanCursor,
+    targets: &mut Vec<(Target, TaskKey)>,
+) -> Result<(), StoreError> {
+    let store = group.store();
 
     // Recurring tasks are indexed under an internal label.
     let recurring_index = Facet::Label(secondary_index::periodic());
     let Some(rows) = store.with_facet_bounded(recurring_index, &cursor.recurring, RECURRING_ROWS)? else {
         // The group has too many recurring tasks to index them, so only the scan by due time finds them.
-        return Ok(targets);
+        return Ok(());
     };
+
     cursor.recurring = match rows.found.get(RECURRING_ROWS - 1) {
-        // Appending a zero byte gives the first key after the row.
+        // The page is full. Appending a zero byte gives the first key after its last row.
         Some((row, _)) => [row, &[0][..]].concat(),
+        // The read has reached either its work limit, or the end of the index.
         None => rows.stopped_at.unwrap_or_default(),
     };
 
@@ -246,7 +305,7 @@ fn next_targets(group: &Group, cursor: &mut ScanCursor) -> Result<Vec<(Target, T
             targets.push((state.target, key));
         }
     }
-    Ok(targets)
+    Ok(())
 }
 
 #[cfg(test)]

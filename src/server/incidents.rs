@@ -31,7 +31,7 @@ mod isolation;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REVIEW_INTERVAL: Duration = Duration::from_secs(15);
 /// While events keep arriving, reviews are at least this far apart, because each reads the whole health report.
-const BUSY_INTERVAL: Duration = Duration::from_secs(10);
+const EARLY_REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A channel that gets incidents from a rule.
@@ -41,9 +41,10 @@ struct Subscription<'d> {
     rule: &'d Rule,
 }
 
-/// Lists each pair of a rule and a channel that gets incidents instead of single events.
+/// Lists the pairs of an alert rule and a channel in which the rule sends incidents. An incident groups the events
+/// that have one cause. Channels that get plain digests of events are left out.
 fn subscriptions(directory: &Directory) -> Vec<Subscription<'_>> {
-    // The rehearsal of a restore has the channels of the production cluster, and must not send to them.
+    // A cluster that was restored as a rehearsal has copies of the production channels, and must not send to them.
     if directory.is_rehearsal() {
         return Vec::new();
     }
@@ -51,10 +52,10 @@ fn subscriptions(directory: &Directory) -> Vec<Subscription<'_>> {
     let mut subscriptions = Vec::new();
     for (key, rule) in &directory.rules {
         let (namespace, rule_name) = parts_of(key);
-        for channel in &rule.channels {
+        for channel_name in &rule.channels {
             let mailbox = MailboxId {
                 namespace: namespace.to_owned(),
-                channel: channel.clone(),
+                channel: channel_name.clone(),
                 rule: rule_id(key, rule),
             };
             let channel = directory.channels.get(&mailbox.channel_key());
@@ -84,10 +85,15 @@ pub(crate) async fn run(api: &ApiState, node: NodeId, mut directory: KnownDirect
         if directory.wait_for(has_subscriptions).await.is_err() {
             return std::future::pending().await;
         }
+
+        let last_subscription_removed = async {
+            // Discard the result, because it holds a read lock on the directory.
+            drop(directory.wait_for(|known| !has_subscriptions(known)).await);
+        };
         // Both loops are endless, and are dropped when the last subscription is removed.
         tokio::select! {
             biased;
-            _ = async { directory.wait_for(|known| !has_subscriptions(known)).await.is_ok() } => {}
+            () = last_subscription_removed => {}
             never = Box::pin(keep_reviewing(api)) => match never {},
             never = Box::pin(isolation::watch(api, node)) => match never {},
         }
@@ -101,16 +107,19 @@ async fn keep_reviewing(api: &ApiState) -> Infallible {
     loop {
         sleep(POLL_INTERVAL).await;
         let now = api.clock.monotonic();
+
+        // Early reviews are rate-limited, except on a node with a test clock.
         let may_review_early = now >= next_early_review || api.test_clock.is_some();
         let is_early_review = may_review_early && has_new_events(api);
-        if !is_early_review && now < next_review {
+        let is_regular_review_due = now >= next_review;
+        if !is_early_review && !is_regular_review_due {
             continue;
         }
 
         review(api).await;
         next_review = api.clock.monotonic() + REVIEW_INTERVAL;
         if is_early_review {
-            next_early_review = api.clock.monotonic() + BUSY_INTERVAL;
+            next_early_review = api.clock.monotonic() + EARLY_REVIEW_INTERVAL;
         }
     }
 }
@@ -132,8 +141,10 @@ pub(crate) async fn review(api: &ApiState) {
     }
 }
 
-/// Reviews the incidents of each mailbox (one rule's queue for one channel) whose group this node leads, and that has
-/// no unsent message. A review compares the incidents with the health report, and queues a notice if one is due.
+/// Compares the stored incidents of each subscription with the health report, and queues the notices that are due.
+///
+/// A subscription is one alert rule and one of its channels. Its mailbox holds the pending events and the outgoing
+/// message, and only the leader of the mailbox's Raft group reviews it.
 async fn review_all(api: &ApiState) {
     let Some(directory) = api.directory.known() else {
         return;
@@ -142,13 +153,12 @@ async fn review_all(api: &ApiState) {
         return;
     }
 
-    // Move pending events into the incident logs before the health report is read, so that the report is at least as
-    // new as they are.
     let mut to_review = Vec::new();
     let mut event_transfers = Vec::new();
     for subscription in subscriptions(&directory) {
         let id = &subscription.mailbox;
         let Some((mailbox, _)) = api.alerts.led_mailbox(id) else {
+            // This node does not lead the mailbox's Raft group, or cannot read its store.
             continue;
         };
         // A mailbox holds one message at a time, so the previous one must be sent first.
@@ -165,12 +175,16 @@ async fn review_all(api: &ApiState) {
         }
         to_review.push(subscription);
     }
+
+    // Move the pending events from the mailboxes to their incidents now. The health report is read afterwards, so that
+    // it is at least as new as the events.
     join_all(event_transfers).await;
 
     let review = Review {
         api,
         directory: &directory,
-        reports: Default::default(),
+        team_findings: OnceCell::new(),
+        operator_findings: OnceCell::new(),
     };
     for subscription in &to_review {
         review.review_mailbox(subscription).await;
@@ -180,8 +194,10 @@ async fn review_all(api: &ApiState) {
 struct Review<'a> {
     api: &'a ApiState,
     directory: &'a Directory,
-    /// The findings as teams see them, and as operators do. Each report is read at most once.
-    reports: [OnceCell<Vec<HealthFinding>>; 2],
+    /// The findings of the health report with only those cluster problems that stop tasks. Read on first use.
+    team_findings: OnceCell<Vec<HealthFinding>>,
+    /// The findings including all problems of the cluster and its nodes. Read on first use.
+    operator_findings: OnceCell<Vec<HealthFinding>>,
 }
 
 impl Review<'_> {
@@ -202,13 +218,13 @@ impl Review<'_> {
             return;
         };
 
-        // `evidence` bundles the inputs of the review. `observe` groups the report's findings and the new events by
-        // incident, and each affected task then adds its current state.
+        // Collect the current facts about each incident: health findings, new events, and the state of its task.
         let mut evidence = Evidence::new(id, rule_name, rule, self.directory, findings);
         evidence.absent_nodes = &absent_nodes;
         let mut observations = stored_incidents.observe(&evidence);
         self.add_task_states(id, &mut observations).await;
 
+        // Update the incidents from those facts. That yields a notice if the channel is due to hear of them.
         let mut updated_incidents = stored_incidents.clone();
         let mut notice = updated_incidents.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
         if let Some(notice) = &mut notice {
@@ -223,25 +239,31 @@ impl Review<'_> {
         }
     }
 
+    /// Returns the findings of the health report for all namespaces. The report is costly, so each of its two variants
+    /// is built at most once per review.
     async fn findings(&self, includes_cluster_problems: bool) -> &[HealthFinding] {
+        let cache = if includes_cluster_problems {
+            &self.operator_findings
+        } else {
+            &self.team_findings
+        };
+
         let read = async || {
-            Box::pin(build_health_report(
+            let only_namespace = None;
+            let report = Box::pin(build_health_report(
                 self.api,
-                None,
+                only_namespace,
                 includes_cluster_problems,
                 UrlVisibility::Masked,
             ))
-            .await
-            .findings
+            .await;
+            report.findings
         };
-        self.reports[usize::from(includes_cluster_problems)]
-            .get_or_init(read)
-            .await
+        cache.get_or_init(read).await
     }
 
-    /// Reads each task that has an incident, and adds its current state to `observations`, the facts that a review has
-    /// collected per incident. The state shows whether the task has recovered from what the mailbox's alert rule
-    /// reported.
+    /// Reads each task that has an incident, and adds its current state to `observations`. The state shows whether the
+    /// task has recovered.
     async fn add_task_states(&self, mailbox: &MailboxId, observations: &mut Observations) {
         let ids = observations.tasks().into_iter().filter_map(|id| task_id(mailbox, &id));
         let reads: Vec<_> = ids
@@ -253,6 +275,7 @@ impl Review<'_> {
                 Ok(Ok(view)) => observations.add_task(&view, mailbox.rule, self.api.clock.wall_ms()),
                 // The task was deleted.
                 Ok(Err(Failed::Rejected(_))) => {}
+                // The read has failed or timed out, so this review cannot tell whether the task has recovered.
                 _ => observations.add_unread_task(),
             }
         }
@@ -293,8 +316,8 @@ fn task_id(mailbox: &MailboxId, id: &str) -> Option<TaskId> {
     Some(TaskId::parse(id).ok()?.within(&namespace))
 }
 
-/// The id and the address of each node that does not respond, including those that gossip has forgotten but that still
-/// hold replicas. An address is empty if it is unknown, or if `shows_addresses` is false.
+/// Returns the id and the address of each node that does not respond. The address is empty if it is unknown, or if
+/// `shows_addresses` is false.
 async fn absent_nodes(api: &ApiState, shows_addresses: bool) -> Vec<(String, String)> {
     let observed = api.cluster.observe().await;
     let status = &observed.status;
@@ -304,7 +327,8 @@ async fn absent_nodes(api: &ApiState, shows_addresses: bool) -> Vec<(String, Str
         let address = match status.nodes.iter().find(|node| node.id == *id) {
             Some(node) if node.responds => continue,
             Some(node) if shows_addresses => node.peer.clone(),
-            _ => String::new(),
+            // `None` is a node that is no longer in the member list, but still holds replicas.
+            Some(_) | None => String::new(),
         };
         absent.push((id.clone(), address));
     }

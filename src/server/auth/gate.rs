@@ -47,24 +47,26 @@ enum AuditPolicy {
 }
 
 impl AuditPolicy {
-    /// Chooses the policy for an operation. Operators' actions are always logged. Writes to tasks can be very frequent,
-    /// so without the setting `audit_writes` only the rare and important ones are.
+    /// Chooses which requests to `operation` get an audit entry.
+    ///
+    /// Operators' actions always get one. Writes to tasks can be very frequent, so by default they get one only if they
+    /// change a recurring task or override a run's outcome. The setting `audit_writes` logs them all.
     fn of(operation: &Operation, audit: &Audit) -> Self {
-        // Scopes are ordered by privilege, and `None` (no token is needed) is the lowest. Reads that need `admin` are
-        // audited too: an export contains the headers of callbacks.
         let scope = operation.scope;
-        let is_write = operation.method != "GET" && scope > Some(Scope::Read);
+        let needs_more_than_read_access = scope > Some(Scope::Read);
+        let is_write = operation.method != "GET" && needs_more_than_read_access;
+        // Reads that need `admin` are audited too, because an export contains the headers of callbacks.
         let is_auditable = is_write || scope == Some(Scope::Admin);
         let may_override_outcome = OVERRIDING_OPERATIONS.contains(&operation.id);
         if !is_auditable && !may_override_outcome {
             return Self::Never;
         }
 
-        // `has_writes` holds for the scopes `operate` and `admin`, and with `audit_writes` for every scope.
         let is_always_logged = is_auditable && audit.has_writes(scope);
+        let writes_many_tasks = matches!(operation.id, "batch" | "bulk");
         if is_always_logged {
             Self::Always
-        } else if matches!(operation.id, "batch" | "bulk") {
+        } else if writes_many_tasks {
             Self::EachRecurringTask
         } else if may_override_outcome {
             Self::IfOverrideOrRecurringTask
@@ -76,8 +78,7 @@ impl AuditPolicy {
 
 /// Runs the handler `next` if the caller may use the endpoint, and writes the request's audit entries.
 ///
-/// A refusal is always passed to the audit log. For other requests, the operation's [`AuditPolicy`] decides. A
-/// [`Trail`] collects the actions of one request, and logs each with the request's details.
+/// A refusal is always passed to the audit log. For other requests, the operation's [`AuditPolicy`] decides.
 pub(crate) async fn pass<Fut: Future<Output = Response>>(
     endpoint: &Endpoint,
     context: &Context,
@@ -105,14 +106,12 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
         AuditPolicy::Never => next(request).await,
         AuditPolicy::Always => {
             let result_on_success = result_if_no_action_noted(operation, &request);
-            let request_details = Box::pin(describe_request(endpoint, context, &mut request)).await;
-            let trail = Trail::new(audit.clone(), clock.clone(), request_details);
+            let trail = Box::pin(start_trail(endpoint, context, &mut request)).await;
             Box::pin(trail.run_and_log(result_on_success, next(request))).await
         }
         AuditPolicy::EachRecurringTask => {
-            // The handler writes these entries itself, to a trail that it finds in a task-local variable.
-            let request_details = Box::pin(describe_request(endpoint, context, &mut request)).await;
-            let trail = Trail::new(audit.clone(), clock.clone(), request_details);
+            // Only the handler knows which of the tasks are recurring, so it writes the entries itself.
+            let trail = Box::pin(start_trail(endpoint, context, &mut request)).await;
             Box::pin(RecurringTrail::run_handler(trail, next(request))).await
         }
         AuditPolicy::IfOverrideOrRecurringTask => {
@@ -128,7 +127,7 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
         }
         AuditPolicy::IfRecurringTask => {
             // This is the busiest path and rarely needs an entry, so the request is described only afterwards, from a
-            // cheap copy. The handler reports the task, because a create does not have the task's id in its path.
+            // cheap copy.
             let saved_request = SavedRequest::of(&request);
             // Pinning the handler here keeps `run_and_detect_write` from holding several copies of it.
             let (response, recurring_task) = recurring::run_and_detect_write(pin!(next(request))).await;
@@ -136,11 +135,19 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
 
             let mut request_details =
                 Box::pin(describe_request(endpoint, context, &mut saved_request.into_request())).await;
+            // A create has no task id in its path, so use the task that the handler has written.
             request_details.task = Some(task.id().to_owned());
             request_details.namespace = Namespace::parse(task.namespace()).ok();
             Box::pin(record_completed(&context.server, request_details, response)).await
         }
     }
+}
+
+/// Creates the [`Trail`] that collects the actions of `request` for the audit log.
+async fn start_trail(endpoint: &Endpoint, context: &Context, request: &mut Request) -> Trail {
+    let request_details = describe_request(endpoint, context, request).await;
+    let server = &context.server;
+    Trail::new(server.audit.clone(), server.clock.clone(), request_details)
 }
 
 /// Writes the audit entry of a request whose handler has already responded.
@@ -199,34 +206,21 @@ fn parameter(request: &Request, wanted: &str) -> Option<String> {
 /// Collects the fields that all audit entries of a request share, such as caller, path and namespace.
 async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut Request) -> Note {
     let operation = &endpoint.operation;
-    let takes_namespace = endpoint.signature.has_namespace();
-
     // Everyday work on a namespace's tasks needs at most the scope `write`. Changing its settings needs a higher one.
-    let is_on_tasks = takes_namespace && operation.scope <= Some(Scope::Write);
-
-    let mut task = None;
-    let mut requested_namespace = None;
-    if let Ok(Path(segment)) = request.extract_parts::<Path<String>>().await {
-        if operation.path.starts_with("/v1/namespaces/{") {
-            requested_namespace = Some(segment);
-        } else if operation.path.starts_with("/v1/tasks/{") && TaskId::parse(&segment).is_ok() {
-            task = Some(segment);
-        }
-    }
-    if requested_namespace.is_none() && takes_namespace {
-        requested_namespace = parameter(request, "namespace");
-    }
+    let is_on_tasks = endpoint.signature.has_namespace() && operation.scope <= Some(Scope::Write);
+    let named_in_url = names_in_url(endpoint, request).await;
 
     let anonymous = Identified(Err(Unidentified::NoToken));
     let identified = request.extensions().get().unwrap_or(&anonymous);
-    let caller = identified.0.as_ref().ok();
+    let Identified(token_check) = identified;
+    let caller = token_check.as_ref().ok();
     // Several people may use one token, so a sign-on proxy can name the user in a header.
     let person = request.headers().get(PERSON);
     // The log's space is divided among parties: groups of callers, such as all tokens of one namespace.
     let party = Party::of(identified, request.uri().query().unwrap_or_default());
 
     let token_namespace = caller.and_then(|caller| caller.namespace.as_ref());
-    let namespace = match (requested_namespace, token_namespace) {
+    let namespace = match (named_in_url.namespace, token_namespace) {
         (Some(name), _) => Namespace::parse(&name).ok(),
         (None, Some(namespace)) => Some(namespace.clone()),
         (None, None) if is_on_tasks => Some(Namespace::default()),
@@ -242,8 +236,34 @@ async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut 
         request: context.id,
         namespace,
         action: action(operation),
-        task,
+        task: named_in_url.task,
     }
+}
+
+/// The task and the namespace that a request's URL names.
+struct NamesInUrl {
+    task: Option<String>,
+    namespace: Option<String>,
+}
+
+/// Reads the task id from a request's path, and the namespace from its path or query string. Ignores an invalid id.
+async fn names_in_url(endpoint: &Endpoint, request: &mut Request) -> NamesInUrl {
+    let route = endpoint.operation.path;
+
+    let mut task = None;
+    let mut namespace = None;
+    if let Ok(Path(segment)) = request.extract_parts::<Path<String>>().await {
+        if route.starts_with("/v1/namespaces/{") {
+            namespace = Some(segment);
+        } else if route.starts_with("/v1/tasks/{") && TaskId::parse(&segment).is_ok() {
+            task = Some(segment);
+        }
+    }
+
+    if namespace.is_none() && endpoint.signature.has_namespace() {
+        namespace = parameter(request, "namespace");
+    }
+    NamesInUrl { task, namespace }
 }
 
 /// Names the share (per-caller partition) of the audit log that an entry belongs to.
@@ -264,6 +284,7 @@ fn log_partition_name(party: &Party, operation: &Operation, is_on_tasks: bool) -
 fn loggable_path(endpoint: &Endpoint, uri: &Uri) -> String {
     let mut known_pairs = Vec::new();
     for pair in uri.query().unwrap_or_default().split('&') {
+        // Decode the pair to compare its name, but log it as it was sent.
         let mut decoded = form_urlencoded::parse(pair.as_bytes());
         if decoded.any(|(name, _)| endpoint.signature.has_query(&name)) {
             known_pairs.push(pair);

@@ -63,9 +63,10 @@ impl JsonSchema for CreateTask {
                 "callback": generator.subschema_for::<CreateTaskCallback>(),
             },
         });
-        // The top-level options mean the same as in a task of the `/v1` API. So does `delivery`, which is parsed
-        // separately and is therefore not in the list of options.
-        let top_level_options = option_names_with_path_prefix("").chain(["delivery"]);
+        // xcron also accepts optional fields of the `/v1` API here, such as `retry`, so copy their schemas from there.
+        // `delivery` is added by name, because it is parsed separately from the other options.
+        let no_prefix = "";
+        let top_level_options = option_names_with_path_prefix(no_prefix).chain(["delivery"]);
         copy_properties_from::<TaskSpec>(schema, top_level_options, generator)
     }
 }

@@ -16,14 +16,15 @@ impl FromStr for EarlierRelease {
     type Err = String;
 
     /// Parses a version such as `0.3.0` into its release number. Only versions older than this build are valid.
+    /// An empty string means that no release is set.
     fn from_str(text: &str) -> Result<Self, String> {
         if text.is_empty() {
             return Ok(Self(None));
         }
 
-        // `VERSIONS` lists the releases in order. They are numbered from 1 (`FIRST`), so the number of the previous
-        // release is also the count of earlier ones.
-        let earlier_versions = &VERSIONS[..usize::from(PREVIOUS)];
+        // Releases are numbered from 1, so the previous release's number is also the count of earlier releases.
+        let earlier_count = usize::from(PREVIOUS);
+        let earlier_versions = &VERSIONS[..earlier_count];
         for (release, version) in (FIRST..).zip(earlier_versions) {
             if *version == text {
                 return Ok(Self(Some(release)));

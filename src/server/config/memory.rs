@@ -28,6 +28,7 @@ fn budget(read: impl Fn(&Path) -> Option<String>) -> u64 {
     let meminfo = read(Path::new("/proc/meminfo"));
     let machine_bytes = meminfo.as_deref().and_then(total_bytes_in);
 
+    // A limit that the machine cannot reach counts as no limit.
     if let Some(limit) = lowest_cgroup_limit(read)
         && limit < machine_bytes.unwrap_or(UNLIMITED)
     {
@@ -48,23 +49,15 @@ fn total_bytes_in(meminfo: &str) -> Option<u64> {
 
 /// Returns the lowest memory limit among this process's cgroups (v1 and v2) and their ancestors.
 fn lowest_cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    // Each line is `id:controllers:/path`. With cgroups v2, the list of controllers is empty.
     let memberships = read(Path::new("/proc/self/cgroup"))?;
 
     let mut limits = Vec::new();
     for line in memberships.lines() {
-        let Some((controllers, path)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(":/")) else {
+        let Some((controllers, path)) = parse_cgroup_line(line) else {
             continue;
         };
-        let (root, files) = match controllers {
-            // Treat `memory.high` as a limit too. Above it the kernel throttles the process, and a throttled Raft
-            // leader cannot renew its leadership lease in time.
-            "" => ("/sys/fs/cgroup", ["memory.max", "memory.high"]),
-            // `memory.stat` also has the limit of ancestors that a container cannot see.
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", ["memory.limit_in_bytes", "memory.stat"])
-            }
-            _ => continue,
+        let Some((root, files)) = memory_limit_files(controllers) else {
+            continue;
         };
 
         // Check every ancestor up to the root, because a container may see its own cgroup mounted as the root.
@@ -72,14 +65,37 @@ fn lowest_cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             let directory = Path::new(root).join(cgroup);
             for file in files {
                 let text = read(&directory.join(file));
-                limits.extend(text.as_deref().and_then(limit_in));
+                limits.extend(text.as_deref().and_then(parse_limit));
             }
         }
     }
     limits.into_iter().min()
 }
 
-fn limit_in(text: &str) -> Option<u64> {
+/// Splits a line of `/proc/self/cgroup`, which has the form `id:controllers:/path`, into its controllers and its path.
+fn parse_cgroup_line(line: &str) -> Option<(&str, &str)> {
+    let (_id, rest) = line.split_once(':')?;
+    rest.split_once(":/")
+}
+
+/// Returns the mount point of the cgroup hierarchy with these `controllers`, and the names of the files that hold
+/// memory limits in it. Returns `None` if the hierarchy does not control memory.
+fn memory_limit_files(controllers: &str) -> Option<(&'static str, [&'static str; 2])> {
+    let is_cgroups_v2 = controllers.is_empty();
+    if is_cgroups_v2 {
+        // Treat `memory.high` as a limit too. Above it the kernel throttles the process, and a throttled Raft leader
+        // cannot renew its leadership lease in time.
+        Some(("/sys/fs/cgroup", ["memory.max", "memory.high"]))
+    } else if controllers.split(',').any(|name| name == "memory") {
+        // `memory.stat` includes the limit inherited from ancestors, whose directories a container cannot see.
+        Some(("/sys/fs/cgroup/memory", ["memory.limit_in_bytes", "memory.stat"]))
+    } else {
+        None
+    }
+}
+
+/// Parses the limit in a cgroup file: the inherited limit in `memory.stat`, or the single number in any other file.
+fn parse_limit(text: &str) -> Option<u64> {
     let inherited = text
         .lines()
         .find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
@@ -99,9 +115,10 @@ impl Config {
         }
         let available = self.memory_bytes.saturating_sub(FIXED_BYTES);
 
+        // If the operator has sized the cache, leave `memtable_bytes` alone too. The store then derives an automatic
+        // memtable size from the cache's size.
         if is_default("store.cache_bytes") {
             self.store.cache_bytes = (available / 16).clamp(16 * MIB, 128 * MIB);
-            // If the operator has sized the cache, this stays 0, and the store derives it from the cache's size.
             if self.store.memtable_bytes == 0 {
                 self.store.memtable_bytes = (available / 12).clamp(16 * MIB, 512 * MIB);
             }

@@ -10,7 +10,7 @@ use xcron_core::target::bare_target;
 pub const NODE_ORIGINS: &str = "{nodes}";
 
 /// The settings that are specific to one machine. Every setting that is not listed here is copied to joining nodes.
-const OF_MACHINE: [&str; 20] = [
+const MACHINE_SPECIFIC_KEYS: [&str; 20] = [
     "allow_remote",
     "connections_max",
     "data",
@@ -34,11 +34,13 @@ const OF_MACHINE: [&str; 20] = [
 ];
 
 impl Config {
-    /// The settings that do not depend on the machine, with their values in TOML. Secrets are masked, as in `xcron config show`.
+    /// Returns the settings that a joining node copies from this one, which are all that do not depend on the machine.
+    ///
+    /// Maps each key to its value in TOML. Secrets are masked, as in `xcron config show`.
     pub fn shared_settings(&self) -> BTreeMap<String, String> {
         let mut shared = self.clone();
         shared.public_url = PublicOrigins(self.shared_origins());
-        // Resolve `auto` here, because its meaning depends on this machine's `listen` address.
+        // `private_targets = auto` depends on this machine's `listen` address, so share the resolved value.
         shared.fire.private_targets = if self.allows_private_targets() {
             PrivateTargets::Allow
         } else {
@@ -47,7 +49,7 @@ impl Config {
 
         let settings = values(&shared).into_iter();
         settings
-            .filter(|(key, _)| !OF_MACHINE.contains(&key.as_str()))
+            .filter(|(key, _)| !MACHINE_SPECIFIC_KEYS.contains(&key.as_str()))
             .collect()
     }
 
@@ -78,12 +80,13 @@ impl Config {
     pub(crate) fn shared_origins(&self) -> Vec<String> {
         let mut origins = self.public_url.0.clone();
         let own_origin = self.origin_on(&self.host());
-        let Some(index) = origins.iter().position(|origin| Some(origin) == own_origin.as_ref()) else {
+        let Some(own_index) = origins.iter().position(|origin| Some(origin) == own_origin.as_ref()) else {
+            // The list does not name this node, so it is shared unchanged.
             return origins;
         };
+        NODE_ORIGINS.clone_into(&mut origins[own_index]);
 
         // One placeholder stands for all nodes, so the peers' origins are removed.
-        NODE_ORIGINS.clone_into(&mut origins[index]);
         for peer in &self.join.0 {
             if let Some(peer_origin) = self.origin_on(host_of(peer)) {
                 origins.retain(|origin| *origin != peer_origin);

@@ -7,13 +7,42 @@ use serde::{Deserialize, Deserializer};
 use crate::config::Config;
 use xcron_types::units::{read_bytes, read_millis, read_secs};
 
-/// Thresholds for the warning about a forgotten unit. Each entry has the suffix of a setting's key, the smallest
-/// plausible value, the setting's unit, and the unit that was probably meant.
-const PLAUSIBLE: [(&str, u64, &str, &str); 4] = [
-    ("memory_bytes", 16 << 20, "bytes", "MiB"),
-    ("_bytes", 64 << 10, "bytes", "MiB"),
-    ("timeout_ms", 100, "milliseconds", "s"),
-    ("keep_alive_ms", 100, "milliseconds", "s"),
+/// The smallest plausible value of the settings whose key ends with `key_suffix`.
+struct Threshold {
+    key_suffix: &'static str,
+    minimum: u64,
+    /// The unit of a plain number.
+    unit: &'static str,
+    /// The unit that was probably meant by a number below the minimum.
+    likely_unit: &'static str,
+}
+
+impl Threshold {
+    const fn bytes(key_suffix: &'static str, minimum: u64) -> Self {
+        Self {
+            key_suffix,
+            minimum,
+            unit: "bytes",
+            likely_unit: "MiB",
+        }
+    }
+
+    const fn millis(key_suffix: &'static str, minimum: u64) -> Self {
+        Self {
+            key_suffix,
+            minimum,
+            unit: "milliseconds",
+            likely_unit: "s",
+        }
+    }
+}
+
+/// Thresholds for the warning about a forgotten unit. The first one that matches a key applies.
+const THRESHOLDS: [Threshold; 4] = [
+    Threshold::bytes("memory_bytes", 16 << 20),
+    Threshold::bytes("_bytes", 64 << 10),
+    Threshold::millis("timeout_ms", 100),
+    Threshold::millis("keep_alive_ms", 100),
 ];
 
 /// Lets a flag accept units, by choosing its parser from its value name: `BYTES`, `MS` or `SECS`.
@@ -52,14 +81,14 @@ impl Config {
         for number in self.numbers() {
             let key = number.key;
             let value = number.value;
-            let Some((_, minimum, unit, likely_unit)) = PLAUSIBLE.iter().find(|(suffix, ..)| key.ends_with(suffix))
-            else {
+            let Some(threshold) = THRESHOLDS.iter().find(|threshold| key.ends_with(threshold.key_suffix)) else {
                 continue;
             };
 
-            // If another setting caps this one at a small value, that other setting gets the warning.
-            let is_capped = value == *number.range.end();
-            if value > 0 && value < *minimum && !is_capped {
+            // A value at its upper bound is small only because of the setting that bounds it, which gets the warning.
+            let is_at_upper_bound = value == *number.range.end();
+            if value > 0 && value < threshold.minimum && !is_at_upper_bound {
+                let Threshold { unit, likely_unit, .. } = threshold;
                 warnings.push(format!(
                     "{key} is only {value} {unit}; if you mean more, add a unit, as in {value}{likely_unit}"
                 ));

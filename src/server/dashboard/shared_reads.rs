@@ -42,7 +42,9 @@ struct Entry {
 }
 
 #[derive(Default)]
-pub(super) struct SharedReads(Mutex<Vec<Entry>>);
+pub(super) struct SharedReads {
+    entries: Mutex<Vec<Entry>>,
+}
 
 impl SharedReads {
     /// Returns the request's cache key. Returns `None` unless it is a `GET` from an authenticated caller that accepts a
@@ -67,28 +69,23 @@ impl SharedReads {
         };
 
         let fetch_response = async {
-            let (mut head, body) = call.await.into_parts();
-            let body = to_bytes(body, usize::MAX).await.unwrap_or_else(|_| {
-                head.status = StatusCode::INTERNAL_SERVER_ERROR;
-                Bytes::new()
-            });
-            // Extensions belong to the request that made the call, so other requests must not get copies of them.
-            head.extensions.clear();
+            let response = into_shareable(call.await).await;
 
-            // Errors and large responses go only to the requests that are already waiting.
-            if head.status != StatusCode::OK || body.len() > BYTES_MAX {
-                self.0.lock().retain(|entry| entry.key != key);
+            // Do not cache errors and large responses. The requests that are already waiting still get them.
+            if response.status() != StatusCode::OK || response.body().len() > BYTES_MAX {
+                self.entries.lock().retain(|entry| entry.key != key);
             }
-            (Response::from_parts(head, body), CACHE_TIME)
+            (response, CACHE_TIME)
         };
 
+        // The slot awaits `fetch_response` only if it has no fresh response, and no other request is fetching one.
         let response = cache_slot.get(clock, fetch_response).await;
         Response::clone(&response).map(Body::from)
     }
 
     /// Finds or creates the cache slot for `key`. Returns `None` if the cache, or the namespace's part of it, is full.
     fn slot_unless_full(&self, key: &Key, now: Duration) -> Option<Arc<Recent<Response<Bytes>>>> {
-        let mut entries = self.0.lock();
+        let mut entries = self.entries.lock();
         entries.retain(|entry| now < entry.last_requested + CACHE_TIME);
 
         if let Some(entry) = entries.iter_mut().find(|entry| entry.key == *key) {
@@ -109,6 +106,19 @@ impl SharedReads {
         });
         Some(response)
     }
+}
+
+/// Reads a response into memory, so that it can be copied for several requests. A failed read gives an empty 500.
+async fn into_shareable(response: Response) -> Response<Bytes> {
+    let (mut head, body) = response.into_parts();
+    let body = to_bytes(body, usize::MAX).await.unwrap_or_else(|_| {
+        head.status = StatusCode::INTERNAL_SERVER_ERROR;
+        Bytes::new()
+    });
+
+    // Extensions belong to the request that made the call, so other requests must not get copies of them.
+    head.extensions.clear();
+    Response::from_parts(head, body)
 }
 
 #[cfg(test)]

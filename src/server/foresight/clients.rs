@@ -39,9 +39,20 @@ struct Refusals {
     last_code: Code,
 }
 
+impl Refusals {
+    fn is_recent(&self, now_ms: u64) -> bool {
+        now_ms < self.last_ms + RECENT_MS
+    }
+
+    /// Whether the refusals are too many, over too long a time, to be left to the clients' retries.
+    fn is_persistent(&self) -> bool {
+        self.count >= REFUSALS_MIN && self.last_ms >= self.first_ms + REFUSED_MS_MIN
+    }
+}
+
 impl ClientTroubles {
-    /// Counts a refused create if its cause, such as a full quota, is likely to refuse the namespace's later creates
-    /// too.
+    /// Counts a refused request to create a task, for the health report. Only causes that are likely to affect the
+    /// namespace's later requests too are counted, such as a full quota.
     pub(crate) fn note_refused_create(&self, namespace: &str, code: &Code, now_ms: u64) {
         let may_affect_later_creates = matches!(
             code,
@@ -53,12 +64,12 @@ impl ClientTroubles {
 
         let mut by_namespace = self.refusals.lock();
         if by_namespace.len() >= NAMESPACES_MAX {
-            by_namespace.retain(|_, refusals| now_ms < refusals.last_ms + RECENT_MS);
+            by_namespace.retain(|_, refusals| refusals.is_recent(now_ms));
         }
 
         // After a long gap, the count starts again.
         let (count, first_ms) = match by_namespace.remove(namespace) {
-            Some(earlier) if now_ms < earlier.last_ms + RECENT_MS => (earlier.count + 1, earlier.first_ms),
+            Some(earlier) if earlier.is_recent(now_ms) => (earlier.count + 1, earlier.first_ms),
             _ => (1, now_ms),
         };
         let refusals = Refusals {
@@ -67,6 +78,8 @@ impl ClientTroubles {
             last_ms: now_ms,
             last_code: code.clone(),
         };
+
+        // If the map is still full, a new namespace is not tracked.
         if by_namespace.len() < NAMESPACES_MAX {
             by_namespace.insert(namespace.to_owned(), refusals);
         }
@@ -85,14 +98,15 @@ impl ClientTroubles {
         }
     }
 
-    /// Returns a finding for each namespace whose requests to create tasks have been refused repeatedly, for minutes.
+    /// Returns a health finding for each namespace whose requests to create tasks keep being refused. Forgets the
+    /// namespaces without a recent refusal.
     pub(crate) fn refused_creates(&self, now_ms: u64) -> Vec<HealthFinding> {
         let mut by_namespace = self.refusals.lock();
-        by_namespace.retain(|_, refusals| now_ms < refusals.last_ms + RECENT_MS);
+        by_namespace.retain(|_, refusals| refusals.is_recent(now_ms));
 
         let mut findings = Vec::new();
         for (namespace, refusals) in &*by_namespace {
-            if refusals.count < REFUSALS_MIN || refusals.last_ms < refusals.first_ms + REFUSED_MS_MIN {
+            if !refusals.is_persistent() {
                 continue;
             }
 
@@ -112,9 +126,10 @@ impl ClientTroubles {
 
     /// Returns a finding for each token that is in use although it has expired, or soon will.
     ///
-    /// Tokens keep real time, so `now_ms` must not come from a test clock.
+    /// Tokens expire by the real clock, so `now_ms` must not come from a test clock.
     pub(crate) fn expiring_tokens(&self, directory: &Directory, now_ms: u64) -> Vec<HealthFinding> {
         let mut uses = self.token_uses.lock();
+        // Forget the tokens that have been revoked.
         uses.retain(|name, _| directory.tokens.contains_key(name));
 
         let mut findings = Vec::new();
@@ -122,13 +137,14 @@ impl ClientTroubles {
             let token = &directory.tokens[name];
             let Some(expire_ms) = token.expire_ms else { continue };
             let life_ms = expire_ms.saturating_sub(token.created_ms);
+            // Warn for at most the last quarter of a token's life, so that a new token is not reported at once.
             let notice_ms = TOKEN_NOTICE_MS.min(life_ms / 4);
             let expires_at = rfc3339_ms(expire_ms);
 
             let is_used_after_expiry = used_ms >= expire_ms && now_ms < used_ms + RECENT_MS;
             let expires_soon = now_ms < expire_ms && expire_ms < now_ms + notice_ms;
             let is_in_use = now_ms < used_ms + DAY_MS;
-            // A token for less than a day is meant to expire, so it gets no advance warning.
+            // A token that lasts a day or less is meant to expire, so it gets no advance warning.
             let is_long_lived = life_ms > DAY_MS;
 
             let message = if is_used_after_expiry {

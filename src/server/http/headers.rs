@@ -59,7 +59,7 @@ impl Input for IfMatch {
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        condition(&request.parts.headers).map(Self)
+        parse_precondition(&request.parts.headers).map(Self)
     }
 }
 
@@ -74,7 +74,7 @@ impl Input for Conditions {
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        condition(&request.parts.headers).map(Self)
+        parse_precondition(&request.parts.headers).map(Self)
     }
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct NoConditions;
 impl Input for NoConditions {
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         let headers = &request.parts.headers;
-        match condition(headers)? {
+        match parse_precondition(headers)? {
             Condition::None if !headers.contains_key(IF_MATCH) => Ok(Self),
             _ => Err(ApiError::malformed(
                 "this endpoint does not support If-Match or If-None-Match",
@@ -95,7 +95,9 @@ impl Input for NoConditions {
 }
 
 /// Parses `If-Match` and `If-None-Match` into the precondition of a write.
-fn condition(headers: &HeaderMap) -> Result<Condition, ApiError> {
+///
+/// `If-Match: "3"` requires the task to be at revision 3. `If-None-Match: *` requires that it does not exist.
+fn parse_precondition(headers: &HeaderMap) -> Result<Condition, ApiError> {
     let revision = if_match(headers)?;
     let mut if_none_match = headers.get_all(IF_NONE_MATCH).iter();
     let Some(value) = if_none_match.next() else {

@@ -23,8 +23,9 @@ pub(crate) const BULK_READ_OPERATIONS: [&str; 11] = [
     "retryRuns",
 ];
 
-/// Runs the handler, and charges its response to the share of response memory that `tenant` (usually the caller's
-/// namespace) may use. Returns an error if that share is used up.
+/// Runs the handler within the limit on the memory that unsent responses may hold.
+///
+/// Each `tenant`, usually the caller's namespace, has a share of that memory. Returns an error if it is used up.
 pub(crate) async fn within_share<Fut: Future<Output = Response>>(
     operation: &Operation,
     tenant: Tenant,
@@ -36,14 +37,15 @@ pub(crate) async fn within_share<Fut: Future<Output = Response>>(
         return Ok(handler(request).await);
     }
 
+    // Charge the request's body to the same tenant.
     request.context.bodies.tenant = tenant;
-    // `answers` is the node's account of the memory that unsent responses hold.
+
     let response_memory = request.context.bodies.answers();
     let timeout = request.context.limit;
     let handler = handler(request);
 
     if BULK_READ_OPERATIONS.contains(&operation.id) {
-        // Reading many tasks takes much memory before there is any response, so wait for the worst case to be free.
+        // Reading many tasks takes much memory before there is any response, so reserve the worst case first.
         Box::pin(response_memory.reserve_then_run(tenant, timeout, handler)).await
     } else if operation.method == "GET" {
         // A read has no side effects, so it can still be refused once the size of its response is known.

@@ -23,8 +23,7 @@ impl Tenant {
         Self::Namespace(xxh3_64(namespace.as_bytes()))
     }
 
-    /// Returns the account whose memory budget covers a request and its response. Only a caller with access to all
-    /// namespaces can choose one with the `namespace` parameter.
+    /// Returns the tenant that is charged for the memory of a request and its response.
     pub(crate) fn of(request: &Request) -> Self {
         let caller = match request.extensions().get() {
             Some(Identified(Ok(caller))) => caller,
@@ -36,6 +35,7 @@ impl Tenant {
             return Self::named(namespace.as_str());
         }
 
+        // The caller has access to all namespaces, so charge the one that the request names, if any.
         let mut pairs = ::url::form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
         match pairs.find(|(name, _)| name == "namespace") {
             Some((_, namespace)) => Self::named(&namespace),

@@ -77,10 +77,10 @@ pub(super) async fn watch(api: &ApiState, node: NodeId) -> Infallible {
     }
 }
 
-/// Tells alert channels about outages of their home group, which is the Raft group that normally sends their alerts.
-/// A channel gets an alarm when that group has had no leader for a while, and an all-clear once it has one again.
+/// Sends each alert channel an alarm when the Raft group that normally sends its alerts has had no leader for a while,
+/// and an all-clear once it has one again.
 ///
-/// Takes the `outages` of the previous call, and returns those that go on, both by channel key.
+/// `outages` is the result of the previous call. Returns the outages that are still going on, by channel key.
 async fn update_outages(
     api: &ApiState,
     node: NodeId,
@@ -91,43 +91,63 @@ async fn update_outages(
     let status = &observed.status;
     let now = api.clock.monotonic();
 
-    // A channel gets one message, however many rules name it. A rule that covers the cluster gets more details, so sort
-    // such rules last, where they replace the others in the map.
-    let mut all_subscriptions = subscriptions(directory);
-    all_subscriptions.sort_by_key(|subscription| subscription.rule.covers_cluster(&subscription.mailbox.namespace));
-    let by_channel: BTreeMap<_, _> = all_subscriptions
-        .into_iter()
-        .map(|subscription| (subscription.mailbox.channel_key(), subscription))
-        .collect();
-
-    let mut checks = Vec::new();
-    for (key, subscription) in by_channel {
-        let outage = outages.remove(&key);
-        checks.push(async move {
-            let home_group = api.alerts.home_group(&subscription.mailbox.namespace);
-            if has_leader(status, home_group) {
-                // Only a channel that has heard of the outage needs the all-clear.
-                if let Some(outage) = outage
-                    && outage.is_announced
-                {
-                    let text = all_clear(now.saturating_sub(outage.since));
-                    let open_incidents = 0;
-                    send_outage_notice(api, directory, &subscription, text, open_incidents).await;
-                }
-                return None;
-            }
-
-            let mut outage = outage.unwrap_or_else(|| Outage::begin(now));
-            if now >= outage.next_message && is_designated_sender(node, status) {
-                let text = alarm(status, &subscription, now.saturating_sub(outage.since));
-                let open_incidents = 1;
-                let is_sent = send_outage_notice(api, directory, &subscription, text, open_incidents).await;
-                outage.note_attempt(is_sent, now);
-            }
+    let mut updates = Vec::new();
+    for (key, subscription) in one_subscription_per_channel(directory) {
+        let previous = outages.remove(&key);
+        updates.push(async move {
+            let outage = update_channel_outage(api, node, directory, status, &subscription, previous, now).await?;
             Some((key, outage))
         });
     }
-    join_all(checks).await.into_iter().flatten().collect()
+    join_all(updates).await.into_iter().flatten().collect()
+}
+
+/// Picks one subscription for each channel, by channel key, so that a channel gets one message however many rules name
+/// it. Prefers a rule that covers the cluster, because its message has more details.
+fn one_subscription_per_channel(directory: &Directory) -> BTreeMap<String, Subscription<'_>> {
+    // The preferred rules sort last, so they replace the others in the map.
+    let mut all_subscriptions = subscriptions(directory);
+    all_subscriptions.sort_by_key(|subscription| subscription.rule.covers_cluster(&subscription.mailbox.namespace));
+    all_subscriptions
+        .into_iter()
+        .map(|subscription| (subscription.mailbox.channel_key(), subscription))
+        .collect()
+}
+
+/// Checks whether the Raft group that sends one channel's alerts has a leader, and sends the channel an alarm or an
+/// all-clear if one is due.
+///
+/// `previous` is the outage that the last check found. Returns the ongoing outage, or `None` if the group has a leader.
+async fn update_channel_outage(
+    api: &ApiState,
+    node: NodeId,
+    directory: &Directory,
+    status: &ClusterStatus,
+    subscription: &Subscription<'_>,
+    previous: Option<Outage>,
+    now: Duration,
+) -> Option<Outage> {
+    let home_group = api.alerts.home_group(&subscription.mailbox.namespace);
+    if has_leader(status, home_group) {
+        // Only a channel that has heard of the outage needs the all-clear.
+        if let Some(outage) = previous
+            && outage.is_announced
+        {
+            let text = all_clear_text(now.saturating_sub(outage.since));
+            let open_incidents = 0;
+            send_outage_notice(api, directory, subscription, text, open_incidents).await;
+        }
+        return None;
+    }
+
+    let mut outage = previous.unwrap_or_else(|| Outage::begin(now));
+    if now >= outage.next_message && is_designated_sender(node, status) {
+        let text = alarm_text(status, subscription, now.saturating_sub(outage.since));
+        let open_incidents = 1;
+        let is_sent = send_outage_notice(api, directory, subscription, text, open_incidents).await;
+        outage.note_attempt(is_sent, now);
+    }
+    Some(outage)
 }
 
 fn has_leader(status: &ClusterStatus, group: Option<GroupId>) -> bool {
@@ -135,6 +155,7 @@ fn has_leader(status: &ClusterStatus, group: Option<GroupId>) -> bool {
     groups.any(|known| Some(GroupId(known.group)) == group && known.leader.is_some())
 }
 
+/// Whether this node has the lowest id among those that respond. Only that node sends, to avoid duplicate alarms.
 fn is_designated_sender(own: NodeId, status: &ClusterStatus) -> bool {
     let responding = status.nodes.iter().filter(|node| node.responds);
     responding
@@ -142,8 +163,9 @@ fn is_designated_sender(own: NodeId, status: &ClusterStatus) -> bool {
         .is_none_or(|node| node.id == NodeHex(own).to_string())
 }
 
-/// Words the message about a lost majority. Only an operator's rule gets details about the nodes.
-fn alarm(status: &ClusterStatus, subscription: &Subscription<'_>, outage_duration: Duration) -> String {
+/// Returns the text of the alarm about a lost Raft majority. It has details about the nodes only if the subscription's
+/// rule covers the cluster's problems.
+fn alarm_text(status: &ClusterStatus, subscription: &Subscription<'_>, outage_duration: Duration) -> String {
     let responding = status.nodes.iter().filter(|node| node.responds).count();
     let mut text = format!(
         "xcron: the cluster has lost its majority, as far as one node can see\n\n\
@@ -164,7 +186,7 @@ fn alarm(status: &ClusterStatus, subscription: &Subscription<'_>, outage_duratio
     text
 }
 
-fn all_clear(age: Duration) -> String {
+fn all_clear_text(age: Duration) -> String {
     format!(
         "xcron: resolved: the cluster has a majority again\n\nThis node found no leader for {}. Work that is late \
          because of that is reported separately.",
@@ -176,8 +198,10 @@ fn minutes(age: Duration) -> String {
     duration(age.as_secs() / 60 * 60_000)
 }
 
-/// Tells the subscription's channel that the cluster has lost or regained its majority. Nothing can be stored without
-/// one, so `text` is sent directly, in a single attempt. Returns whether the channel has accepted it.
+/// Sends `text`, an alarm or an all-clear about the cluster's majority, to the subscription's channel. Returns whether
+/// the channel has accepted it. `open_incidents` is 1 for an alarm and 0 for an all-clear.
+///
+/// Without a majority the message cannot be stored in a queue, so it is sent directly, in a single attempt.
 async fn send_outage_notice(
     api: &ApiState,
     directory: &Directory,

@@ -10,17 +10,18 @@ use xcron_storage::wal::{OpenError, WalError};
 /// Whether the node cannot go on with its log or its state.
 pub(super) fn needs_rejoin(error: &NodeError) -> bool {
     match error {
-        NodeError::Migration(error) => in_migration(error),
-        NodeError::Log(error) => in_log(error),
+        NodeError::Migration(error) => migration_needs_rejoin(error),
+        NodeError::Log(error) => log_needs_rejoin(error),
         NodeError::State(KvError::Damaged { .. }) => true,
-        NodeError::Groups(error) => in_group(error),
+        NodeError::Groups(error) => group_needs_rejoin(error),
         NodeError::Fault(text) => recommends_rejoin(text),
         _ => false,
     }
 }
 
-/// Whether a migration has failed because the node's data is damaged or can no longer be used.
-fn in_migration(error: &MigrationError) -> bool {
+/// Whether a migration has failed because the node's data is damaged or can no longer be used. The node then has to
+/// set that data aside, and rejoin its cluster.
+fn migration_needs_rejoin(error: &MigrationError) -> bool {
     match error {
         MigrationError::Damaged(_)
         | MigrationError::ChangingVoters(_)
@@ -30,31 +31,31 @@ fn in_migration(error: &MigrationError) -> bool {
         )
         | MigrationError::Log(WalError::Damaged { .. })
         | MigrationError::Kv(KvError::Damaged { .. }) => true,
-        MigrationError::Refused { cause, .. } => in_migration(cause),
-        MigrationError::OpenLog(error) => in_log(error),
-        MigrationError::Store(error) => in_store(error),
-        MigrationError::Groups(error) => in_group(error),
+        MigrationError::Refused { cause, .. } => migration_needs_rejoin(cause),
+        MigrationError::OpenLog(error) => log_needs_rejoin(error),
+        MigrationError::Store(error) => store_needs_rejoin(error),
+        MigrationError::Groups(error) => group_needs_rejoin(error),
         _ => false,
     }
 }
 
-fn in_log(error: &OpenError) -> bool {
+fn log_needs_rejoin(error: &OpenError) -> bool {
     matches!(
         error,
         OpenError::Damaged { .. } | OpenError::Failed(WalError::Damaged { .. })
     )
 }
 
-fn in_group(error: &StartError) -> bool {
+fn group_needs_rejoin(error: &StartError) -> bool {
     match error {
         StartError::StateBehindLog { .. } | StartError::LogBehindState { .. } => true,
-        StartError::Store(error) => in_store(error),
+        StartError::Store(error) => store_needs_rejoin(error),
         StartError::Raft { what, .. } => recommends_rejoin(what),
         StartError::Leaving(_) => false,
     }
 }
 
-fn in_store(error: &StoreError) -> bool {
+fn store_needs_rejoin(error: &StoreError) -> bool {
     match error {
         StoreError::Record { .. } | StoreError::Torn { .. } => true,
         StoreError::Kv(error) => matches!(error, KvError::Damaged { .. }),

@@ -31,10 +31,10 @@ fn listens_on_loopback(config: &Config) -> bool {
     config.listen.ip().to_canonical().is_loopback()
 }
 
-/// Sets up the signed URLs to which long jobs report.
+/// Sets up the signed URLs to which long-running jobs report their progress and outcome.
 ///
-/// Their origins (scheme, host and port) come from a function that is called for each use, because nodes come and go.
-/// With `members`, that function lists the host names of the cluster's current members.
+/// Nodes come and go, so `origins` is a function that lists the URLs' current origins (scheme, host and port). It asks
+/// `members` if that is given, and otherwise uses the configured or the nodes' own addresses.
 pub(super) fn report_urls<P>(
     config: &Config,
     world: &World<P>,
@@ -59,11 +59,7 @@ fn configured_or_node_origins<P>(config: &Config, world: &World<P>) -> Origins {
         return Arc::new(move || public.clone());
     }
 
-    let scheme = if config.tls_cert_file.as_os_str().is_empty() {
-        "http"
-    } else {
-        "https"
-    };
+    let scheme = config.scheme();
     let view = world.view.clone();
     let clock = world.clock.clone();
     // A node on loopback serves only its own machine, so its address needs no warning.
@@ -71,20 +67,20 @@ fn configured_or_node_origins<P>(config: &Config, world: &World<P>) -> Origins {
     let warning_limit = LogLimit::<()>::default();
 
     Arc::new(move || {
-        // A node that needs `public_url` and lacks it rejects tasks whose jobs report back. It may still have to run
-        // one, if another node accepted the task, or if the setting was removed later.
+        // Without `public_url`, this node refuses to create tasks that need report URLs. It can still get here for a
+        // task that another node created, or if the setting was removed later. Warn, but not on every call.
         if may_be_unreachable && let Some(omitted) = warning_limit.line((), clock.monotonic()) {
             tracing::warn!(
                 omitted,
                 "public_url is not set on this node, so report URLs use the nodes' own addresses, which receivers may not reach"
             );
         }
-        of_nodes(&view.borrow(), scheme)
+        node_origins(&view.borrow(), scheme)
     })
 }
 
-fn of_nodes(view: &ClusterView, scheme: &str) -> Vec<String> {
-    let members = members(view).into_iter().take(REPORT_ORIGINS_MAX);
+fn node_origins(view: &ClusterView, scheme: &str) -> Vec<String> {
+    let members = members_best_first(view).into_iter().take(REPORT_ORIGINS_MAX);
     members
         .map(|member| format!("{scheme}://{}", member.facts.api))
         .collect()
@@ -92,7 +88,7 @@ fn of_nodes(view: &ClusterView, scheme: &str) -> Vec<String> {
 
 /// Returns the nodes that a job may report to, best first: this node, the live nodes, and then dead nodes that may
 /// return before the job ends.
-fn members(view: &ClusterView) -> Vec<&Member> {
+fn members_best_first(view: &ClusterView) -> Vec<&Member> {
     let mut members: Vec<_> = view.members.values().filter(|member| !is_gone(view, member)).collect();
     members.sort_by_key(|member| (member.facts.node != view.me, !member.is_alive));
     members
@@ -129,7 +125,8 @@ pub(super) struct MemberOrigins {
     known: Mutex<BTreeMap<(NodeId, u64), String>>,
 }
 
-fn process_of(member: &Member) -> (NodeId, u64) {
+/// Identifies a member until its next restart: its node id and its incarnation number.
+fn incarnation_key(member: &Member) -> (NodeId, u64) {
     (member.facts.node, member.incarnation)
 }
 
@@ -154,41 +151,40 @@ impl MemberOrigins {
     pub(super) async fn follow(self: Arc<Self>, cluster: Cluster) {
         loop {
             let view = self.view.borrow().clone();
-            if !self.knows_all(&view) {
+            if !self.knows_all_live_origins(&view) {
                 self.refresh(&cluster, &view).await;
             }
             tokio::time::sleep(MEMBERS_INTERVAL).await;
         }
     }
 
-    /// Updates the origin (scheme, host and port) of each member's API. Each member is asked for its host, and is
-    /// assumed to use this node's scheme and port. Forgets the members that have left or restarted.
+    /// Asks each member for its host, and rebuilds the map of the members' API origins from the responses. Members are
+    /// assumed to use this node's scheme and port. The entries of members that have left or restarted are dropped.
     async fn refresh(&self, cluster: &Cluster, view: &ClusterView) {
         let settings_by_node = cluster.node_settings().await;
 
         let mut known = self.known.lock();
         let mut previous = std::mem::take(&mut *known);
         for member in view.members.values() {
-            let process = process_of(member);
+            let key = incarnation_key(member);
             let settings = settings_by_node.get(&NodeHex(member.facts.node).to_string());
             let reported_origin = settings.and_then(|settings| self.config.origin_on(&settings.host));
 
             // A member that has not responded keeps the origin that it reported earlier.
-            if let Some(origin) = reported_origin.or_else(|| previous.remove(&process)) {
-                known.insert(process, origin);
+            if let Some(origin) = reported_origin.or_else(|| previous.remove(&key)) {
+                known.insert(key, origin);
             }
         }
     }
 
-    fn knows_all(&self, view: &ClusterView) -> bool {
+    fn knows_all_live_origins(&self, view: &ClusterView) -> bool {
         let known = self.known.lock();
-        view.live().all(|member| known.contains_key(&process_of(member)))
+        view.live().all(|member| known.contains_key(&incarnation_key(member)))
     }
 
-    /// Lists the origins to which long jobs can report, without duplicates.
+    /// Lists the origins (scheme, host and port) to which long-running jobs can report, without duplicates.
     ///
-    /// `template` is the setting `public_url`, with one placeholder instead of the nodes that it named. The origins of
-    /// the current members fill that placeholder.
+    /// Expands `template`. For example, `[load balancer, {nodes}]` becomes `[load balancer, this node, peer]`.
     fn current(&self) -> Vec<String> {
         let view = self.view.borrow().clone();
         // All entries of the template but the one placeholder are fixed origins. The members get the remaining room.
@@ -199,17 +195,18 @@ impl MemberOrigins {
         for origin in &self.template {
             if origin == NODE_ORIGINS {
                 let known = self.known.lock();
-                let member_origins = members(&view)
+                let member_origins = members_best_first(&view)
                     .into_iter()
-                    .filter_map(|member| known.get(&process_of(member)).cloned());
+                    .filter_map(|member| known.get(&incarnation_key(member)).cloned());
                 origins.extend(member_origins.take(members_max));
             } else {
                 origins.push(origin.clone());
             }
         }
 
-        // While a member's host is unknown, also offer the nodes that the setting named. Release 0.3.0 reports no host.
-        if !self.knows_all(&view) {
+        // While a live member's host is unknown, fall back on the origins in `public_url` too. That can last, because a
+        // node of release 0.3.0 never reports its host.
+        if !self.knows_all_live_origins(&view) {
             origins.extend_from_slice(&self.config.public_url.0);
         }
 

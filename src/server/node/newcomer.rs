@@ -34,41 +34,17 @@ pub(super) fn begin<P>(world: &World<P>) -> Result<Awaited, IdentityError> {
     Ok(Mutex::new(waits.then(|| CHECKING.to_owned())))
 }
 
-/// Keeps a newly joined node unready until all dead voters are replaced, and writes the current reason to
-/// `unready_reason`. The wait happens only once, so that a later node failure does not make every node unready. Returns
-/// only if the file that records the wait across restarts cannot be removed.
+/// Keeps a newly joined node unready until all dead Raft voters are replaced, by setting `unready_reason`.
+///
+/// A marker on disk makes the wait continue after a restart. It is removed when the wait is over, so that a later node
+/// failure does not make this node unready again. Returns only if removing the marker fails.
 pub(super) async fn delay_readiness(node: &Node, unready_reason: &Awaited) -> IdentityError {
     let is_newly_joined = unready_reason.lock().is_some();
     if !is_newly_joined {
         return std::future::pending().await;
     }
 
-    // Both count consecutive checks that found no dead voter. A check is conclusive only if every group had a leader to
-    // ask. If some stay without a leader, the node eventually becomes ready anyway, but keeps checking.
-    let mut conclusive_checks = 0;
-    let mut checks_without_dead_voter = 0_u32;
-    while conclusive_checks < CONCLUSIVE_CHECKS_MIN {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let takeover = node.cluster.takeover().await;
-        conclusive_checks = if takeover == Takeover::Done {
-            conclusive_checks + 1
-        } else {
-            0
-        };
-
-        let reason = if let Takeover::Pending(reason) = takeover {
-            checks_without_dead_voter = 0;
-            Some(reason)
-        } else {
-            checks_without_dead_voter = checks_without_dead_voter.saturating_add(1);
-            if checks_without_dead_voter < CHECKS_BEFORE_READY_WITHOUT_LEADERS {
-                Some(CHECKING.to_owned())
-            } else {
-                None
-            }
-        };
-        *unready_reason.lock() = reason;
-    }
+    wait_for_dead_voters_to_be_replaced(node, unready_reason).await;
 
     let store = node.identity_store.clone();
     if let Err(error) = node.groups.blocking().run(move || store.mark_newcomer(false)).await {
@@ -77,4 +53,39 @@ pub(super) async fn delay_readiness(node: &Node, unready_reason: &Awaited) -> Id
 
     *unready_reason.lock() = None;
     std::future::pending().await
+}
+
+/// Polls the Raft groups until several checks in a row confirm that no group has a dead voter left to replace. Updates
+/// `unready_reason` after each check.
+///
+/// A group without a leader cannot be checked. If only such groups remain for a long time, this clears `unready_reason`
+/// so that the node becomes ready, but keeps polling.
+async fn wait_for_dead_voters_to_be_replaced(node: &Node, unready_reason: &Awaited) {
+    // Both count consecutive checks that found no dead voter. A check is conclusive if it covered every group.
+    let mut conclusive_checks = 0;
+    let mut checks_without_dead_voter = 0_u32;
+
+    while conclusive_checks < CONCLUSIVE_CHECKS_MIN {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match node.cluster.takeover().await {
+            // A dead node still votes.
+            Takeover::Pending(reason) => {
+                conclusive_checks = 0;
+                checks_without_dead_voter = 0;
+                *unready_reason.lock() = Some(reason);
+                continue;
+            }
+            Takeover::Done => conclusive_checks += 1,
+            // Some group has no leader.
+            _ => conclusive_checks = 0,
+        }
+
+        checks_without_dead_voter = checks_without_dead_voter.saturating_add(1);
+        let reason = if checks_without_dead_voter < CHECKS_BEFORE_READY_WITHOUT_LEADERS {
+            Some(CHECKING.to_owned())
+        } else {
+            None
+        };
+        *unready_reason.lock() = reason;
+    }
 }

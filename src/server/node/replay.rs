@@ -44,7 +44,7 @@ impl Replaying {
         if begins_group {
             let (store, mut meta) = GroupStore::open(self.kv.clone(), head.groups, head.group)?;
             // Start from the group's state in the backup, because the log's entries depend on it. The count of pending
-            // tasks and the digest start at 0, because restoring each row adds to them.
+            // tasks and the digest (a hash of the rows) start at 0, because restoring each row adds to them.
             meta.state = GroupState {
                 pending: 0,
                 digest: 0,
@@ -61,9 +61,10 @@ impl Replaying {
         Ok(group.store.restore_exactly(&mut group.meta, rows)?)
     }
 
-    /// Applies the log entries that are not in the store yet, and verifies each Raft group's digest (the hash of its
-    /// state) against the one that its leader recorded. Passes each task that the entries delete to `on_delete`, as it
-    /// was just before the deletion.
+    /// Applies the Raft log entries in `read` that are not in the store yet. `read` has one slice of entries per group.
+    ///
+    /// Fails if entries are missing, or if a group's digest (the hash of its state) then differs from the recorded one.
+    /// Calls `on_delete` with the last state of each task that the entries delete.
     pub fn replay_with(
         &mut self,
         read: &LogRead,
@@ -80,10 +81,11 @@ impl Replaying {
                 applied_index,
             } = group;
 
-            // A slice may overlap the entries that are applied already, or lie entirely before them.
-            let overlap = applied_index.checked_sub(slice.after).ok_or(BrokenBackup::Gap)?;
-            let overlap = usize::try_from(overlap).unwrap_or(usize::MAX);
-            let Some(entries) = slice.entries.get(overlap..) else {
+            // The slice starts after the log index `slice.after`. If that is beyond the store, entries are missing.
+            let already_applied = applied_index.checked_sub(slice.after).ok_or(BrokenBackup::Gap)?;
+            let already_applied = usize::try_from(already_applied).unwrap_or(usize::MAX);
+            let Some(entries) = slice.entries.get(already_applied..) else {
+                // The store is past the end of the slice, so the slice's digest does not apply either.
                 continue;
             };
 

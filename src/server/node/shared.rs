@@ -9,7 +9,7 @@ use xcron_types::cluster::NodeSettings;
 
 pub(super) struct OwnSettings {
     /// The settings and key fingerprints that change only with a restart.
-    fixed: NodeSettings,
+    at_startup: NodeSettings,
     secret: ClusterSecret,
     /// The path of the backup key, on a machine prepared by `xcron setup`. The node never uses that key, but reports
     /// its fingerprint because join files printed on this machine contain it.
@@ -19,15 +19,14 @@ pub(super) struct OwnSettings {
 impl OwnSettings {
     /// Collects the settings and key fingerprints that this node reports, so that they can be compared with its peers'.
     pub(super) fn new(config: &Config, secret: ClusterSecret, header_keys: &HeaderKeys) -> Self {
-        let mut fixed = NodeSettings::default();
-        fixed.host = config.host();
-        fixed.settings = config.shared_settings();
-        fixed
+        let mut at_startup = NodeSettings::default();
+        at_startup.host = config.host();
+        at_startup.settings = config.shared_settings();
+        at_startup
             .keys
             .insert(NodeSettings::HEADER_KEYS.to_owned(), header_keys.fingerprints());
 
-        // Only on a machine prepared by `xcron setup` is the place of the backup key known: that command puts it in
-        // the directory of the TLS certificate.
+        // `xcron setup` puts the backup key next to the TLS certificate. On other machines, its location is unknown.
         let backup_key_file = if config.is_set_up() {
             Some(config.tls_cert_file.with_file_name(NodeSettings::BACKUP_KEYS))
         } else {
@@ -35,14 +34,14 @@ impl OwnSettings {
         };
 
         Self {
-            fixed,
+            at_startup,
             secret,
             backup_key_file,
         }
     }
 
     pub(super) fn current(&self) -> NodeSettings {
-        let mut settings = self.fixed.clone();
+        let mut settings = self.at_startup.clone();
         settings
             .keys
             .insert(NodeSettings::SECRET.to_owned(), self.secret.fingerprints());

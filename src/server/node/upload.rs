@@ -78,6 +78,27 @@ fn has_guessable_key(secret: &ClusterSecret) -> bool {
     secret.fingerprints().iter().any(|key| key.public)
 }
 
+/// Checks that this node may restore a backup whose cluster secret has the fingerprints `backup_fingerprints`.
+///
+/// Signatures of callbacks derive from the secret. So a different `secret` needs the operator's consent
+/// (`allows_other_secret`), and must not be guessable.
+fn check_secret(
+    secret: &ClusterSecret,
+    backup_fingerprints: &[String],
+    allows_other_secret: bool,
+) -> Result<(), InitError> {
+    if !is_other_secret(backup_fingerprints, &fingerprints_as_in_backups(secret)) {
+        return Ok(());
+    }
+    if !allows_other_secret {
+        return Err(failed(OTHER_SECRET));
+    }
+    if has_guessable_key(secret) {
+        return Err(failed(format!("the new cluster secret is refused: {PEM_REFUSAL}")));
+    }
+    Ok(())
+}
+
 fn is_upload(file_name: &str) -> bool {
     file_name
         .strip_prefix(UPLOAD_PREFIX)
@@ -125,6 +146,16 @@ impl Uploads {
         self.destination.lock().is_none() && self.node.get().is_some()
     }
 
+    /// Waits a limited time until the node has inspected its data directory. The API accepts requests before that.
+    async fn wait_for_startup(&self) {
+        for _ in 0..START_POLLS_MAX {
+            if self.node.get().is_some() {
+                break;
+            }
+            tokio::time::sleep(START_POLL_INTERVAL).await;
+        }
+    }
+
     /// Moves a verified restore into the data directory of the node that is bootstrapping the cluster. Returns `None`
     /// if no restore is ready.
     pub(super) fn adopt(&self, identity: &mut Identity) -> Option<Result<(), IdentityError>> {
@@ -136,8 +167,8 @@ impl Uploads {
         Some(data.adopt(&data_path, identity))
     }
 
-    /// Checks the first step of a backup's upload, and starts the thread that receives the other steps and restores
-    /// them. The restored cluster starts with its runs on hold.
+    /// Starts the upload `id` of a backup. Checks its first `step`, and spawns the thread that receives and restores
+    /// the other steps. The restored cluster starts with its runs on hold.
     fn begin(self: &Arc<Self>, id: u32, step: RestoreStep) -> Result<Upload, InitError> {
         let RestoreStep::Begin {
             groups,
@@ -145,6 +176,7 @@ impl Uploads {
             allows_other_secret,
         } = step
         else {
+            // The client is continuing an upload that this node no longer knows.
             return Err(failed(
                 "the node has restarted, or another restore has begun; start again",
             ));
@@ -154,15 +186,7 @@ impl Uploads {
         let Destination { config, secret, .. } = self.destination.lock().clone().ok_or_else(not_waiting)?;
         let node = *self.node.get().ok_or_else(not_waiting)?;
 
-        // Signatures of callbacks derive from the cluster secret, so changing it needs the operator's consent.
-        if is_other_secret(&provenance.secrets, &fingerprints_as_in_backups(&secret)) {
-            if !allows_other_secret {
-                return Err(failed(OTHER_SECRET));
-            }
-            if has_guessable_key(&secret) {
-                return Err(failed(format!("the new cluster secret is refused: {PEM_REFUSAL}")));
-            }
-        }
+        check_secret(&secret, &provenance.secrets, allows_other_secret)?;
 
         // Restore into a subdirectory, so that a failed upload leaves the node's own data untouched.
         let config = Config {
@@ -213,14 +237,18 @@ impl Uploads {
         };
         restoring.finish(expected_inventory).await.map_err(failed)?;
 
-        // A newer upload drops this one's sender, which closes the channel.
         let _bootstrap_guard = self.bootstrap_lock.lock().await;
+        // A newer upload drops this one's sender, which closes the channel.
         if steps.is_closed() {
             return Err(failed("another restore has begun"));
         }
+        self.bootstrap_from_restore(config).await
+    }
 
-        // Offer the restore to the node's startup code, and ask that to bootstrap ("found") the cluster. The startup
-        // code empties `verified` if it uses the restore.
+    /// Has the node bootstrap a cluster from the verified restore in `config.data`. Fails if the node has become a
+    /// member of another cluster in the meantime. The caller must hold `bootstrap_lock`.
+    async fn bootstrap_from_restore(&self, config: &Config) -> Result<Founded, InitError> {
+        // The node's startup code does the bootstrap. It takes the restore out of `verified` if it uses it.
         *self.verified.lock() = Some(VerifiedRestore {
             data_path: config.data.clone(),
             groups: config.groups,
@@ -228,7 +256,7 @@ impl Uploads {
         let bootstrap_result = self.init.found().await;
 
         match (self.verified.lock().take(), bootstrap_result) {
-            // The node has bootstrapped an empty cluster in the meantime, and is now a member of that one.
+            // The restore was not taken, so the result describes a cluster that already existed.
             (Some(_unused_restore), Ok(existing)) => Err(InitError::Member(existing.cluster)),
             (_, result) => result,
         }
@@ -240,7 +268,8 @@ impl Restores for Uploads {
         self.current.try_lock().map_or(true, |current| current.is_some())
     }
 
-    /// Accepts step `step_number` of the upload `id`. Returns the new cluster once the restore has finished.
+    /// Accepts one step of the backup upload `id`. Returns the new cluster once the restore has finished, and `None`
+    /// while it is still in progress.
     fn take(
         self: Arc<Self>,
         id: u32,
@@ -248,13 +277,7 @@ impl Restores for Uploads {
         step: RestoreStep,
     ) -> BoxFuture<'static, Result<Option<Founded>, InitError>> {
         Box::pin(async move {
-            // The API accepts requests before the node has inspected its data directory, so wait for that.
-            for _ in 0..START_POLLS_MAX {
-                if self.node.get().is_some() {
-                    break;
-                }
-                tokio::time::sleep(START_POLL_INTERVAL).await;
-            }
+            self.wait_for_startup().await;
 
             let mut current = self.current.lock().await;
             let Some(upload) = current.as_mut().filter(|upload| upload.id == id) else {

@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_mins(1);
 /// whole interval.
 const RECHECK: Duration = Duration::from_secs(2);
 /// The further pause if the obstacle is in the health report, which costs more to read.
-const REPORT_PAUSE: Duration = Duration::from_secs(10);
+const HEALTH_REPORT_BACKOFF: Duration = Duration::from_secs(10);
 
 /// Calls `watchdog_url`, if it is set, once a minute while the cluster can start runs. Runs until the future is
 /// dropped.
@@ -37,13 +37,11 @@ pub(super) async fn run(node: &Node, api: &ApiState, readiness: &Verdicts, clien
     Box::pin(keep_calling(obstacle, || client.ping(url.clone()))).await
 }
 
-/// Returns a reason to withhold the regular call of `watchdog_url`, if there is one. That URL is a dead man's switch:
-/// an external monitor alerts when the calls stop. `readiness` has the results of this node's latest check of itself.
-///
-/// Pauses before it returns a reason from the health report, so that the caller's retries do not read that costly
-/// report too often.
+/// Returns the reason why `watchdog_url` must not be called now, or `None` if the node and the cluster are healthy.
+/// That URL is a dead man's switch: an external monitor alerts when the calls stop.
 async fn find_obstacle(node: &Node, api: &ApiState, readiness: &Verdicts) -> Option<&'static str> {
     let can_fire = node.cluster.can_leaders_fire().await;
+    // A problem that this node has found in its own readiness check takes precedence.
     let local_obstacle = *readiness.obstacle.lock();
     if local_obstacle.is_some() {
         return local_obstacle;
@@ -52,6 +50,13 @@ async fn find_obstacle(node: &Node, api: &ApiState, readiness: &Verdicts) -> Opt
         return Some("a group has no leader that responds and can start runs");
     }
 
+    find_obstacle_in_health_report(api).await
+}
+
+/// Builds the cluster's health report, and returns a reason from it to withhold the watchdog call, if there is one.
+///
+/// Sleeps before it returns a reason, because the caller checks again soon and the report is costly to build.
+async fn find_obstacle_in_health_report(api: &ApiState) -> Option<&'static str> {
     let only_namespace = None;
     let sees_cluster = true;
     let report = Box::pin(build_health_report(
@@ -66,7 +71,7 @@ async fn find_obstacle(node: &Node, api: &ApiState, readiness: &Verdicts) -> Opt
     let cluster_settings = api.directory.known().unwrap_or_default();
     let obstacle = critical_health_or_stuck_alerts(&report, &cluster_settings);
     if obstacle.is_some() {
-        sleep(REPORT_PAUSE).await;
+        sleep(HEALTH_REPORT_BACKOFF).await;
     }
     obstacle
 }
@@ -86,24 +91,29 @@ fn critical_health_or_stuck_alerts(report: &HealthReport, directory: &Directory)
         }
     }
 
-    // A channel is stuck if it is failing and has unsent events, which `count` counts. A failure alone is too little:
-    // it may be an email that went out to all recipients but one.
-    let is_stuck = |(namespace, channel): &(&str, &str)| {
-        report.findings.iter().any(|finding| {
-            finding.kind == FindingKind::Channel
-                && finding.count > 0
-                && finding.namespace.as_deref() == Some(namespace)
-                && finding.name.as_deref() == Some(channel)
-        })
-    };
-
-    if !operator_channels.is_empty() && operator_channels.iter().all(is_stuck) {
+    let are_all_stuck = operator_channels
+        .iter()
+        .all(|(namespace, channel)| is_channel_stuck(report, namespace, channel));
+    if !operator_channels.is_empty() && are_all_stuck {
         return Some("the operator's alerts cannot be delivered");
     }
     None
 }
 
-/// Makes `call` once per interval, but holds it back for as long as there is an `obstacle`.
+/// Whether the health report shows that an alert channel is failing and has unsent events.
+///
+/// A failure alone is not enough: it may be an email that went out to all recipients but one.
+fn is_channel_stuck(report: &HealthReport, namespace: &str, channel: &str) -> bool {
+    report.findings.iter().any(|finding| {
+        let unsent_events = finding.count;
+        finding.kind == FindingKind::Channel
+            && unsent_events > 0
+            && finding.namespace.as_deref() == Some(namespace)
+            && finding.name.as_deref() == Some(channel)
+    })
+}
+
+/// Calls the watchdog URL through `call` once per interval. Waits for as long as `obstacle` returns a reason not to.
 async fn keep_calling<O, C>(obstacle: impl Fn() -> O, call: impl Fn() -> C) -> Infallible
 where
     O: Future<Output = Option<&'static str>>,

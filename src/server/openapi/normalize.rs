@@ -65,7 +65,9 @@ fn merge_one_of_constants_into_enum(schema: &mut Map<String, Value>) {
                     bullets.push(format!("- `{name}`: {about}"));
                 }
             }
+            // The variants without a doc comment share one entry, which is already an `enum`.
             (_, Value::Array(undocumented)) => names.extend_from_slice(undocumented),
+            // This variant is not a plain string, so the schema must stay a `oneOf`.
             _ => return,
         }
     }
@@ -79,18 +81,21 @@ fn merge_one_of_constants_into_enum(schema: &mut Map<String, Value>) {
     schema.insert("description".to_owned(), description.trim().into());
 }
 
-/// Rewrites a nullable map as `anyOf` the map and null, which is the form that nullable named objects have.
+/// Rewrites the schema of a nullable map from `type: [object, null]` to `anyOf: [map, null]`. Nullable structs already
+/// have that form.
 fn split_nullable_map(schema: &mut Map<String, Value>) {
     if schema.get("type") != Some(&json!(["object", "null"])) {
         return;
     }
 
+    // Everything but the description moves into the inner schema.
     let mut map = std::mem::take(schema);
     schema.extend(map.remove_entry("description"));
 
     // A map with nullable values belongs to a merge patch, where a null removes an entry. The patch may therefore have
     // more entries than its result, so the limit on the number of entries must not apply to it.
     let value_schema = map.get("additionalProperties");
+    // A nullable type is written as a pair, such as `["string", "null"]`.
     let has_nullable_values = value_schema.is_some_and(|values| values["type"][1] == "null");
     if has_nullable_values {
         map.remove("maxProperties");
@@ -113,18 +118,20 @@ fn mark_timestamps(schema: &mut Map<String, Value>) {
 
 /// Removes `null` from the schema of an optional field, because a query string cannot express it.
 pub(super) fn without_null(mut schema: Value) -> Value {
-    if let Some([kind, null]) = schema["type"].as_array().map(Vec::as_slice)
+    // `type: [T, "null"]` becomes `type: T`.
+    if let Some([value_type, null]) = schema["type"].as_array().map(Vec::as_slice)
         && null == "null"
     {
-        schema["type"] = kind.clone();
+        schema["type"] = value_type.clone();
     }
 
     if let Some(names) = schema.get_mut("enum").and_then(Value::as_array_mut) {
         names.retain(|name| !name.is_null());
     }
 
+    // `anyOf: [S, {type: "null"}]` becomes `S`.
     match schema["anyOf"].as_array().map(Vec::as_slice) {
-        Some([kind, null]) if null["type"] == "null" => kind.clone(),
+        Some([value_schema, null]) if null["type"] == "null" => value_schema.clone(),
         _ => schema,
     }
 }

@@ -47,15 +47,17 @@ const RENAMED: &[(&str, &str)] = &[
     ("WrittenOrExplained", "WriteResponse"),
 ];
 
-/// Adds a deprecated copy of each renamed schema under its old name. A `$ref` would not do, because the Python
-/// generator creates no class for one.
+/// Adds the schemas of earlier releases to the OpenAPI document, so that generated clients keep their class names.
+///
+/// A renamed schema gets a deprecated copy under its old name. A `$ref` would not do, because the Python generator
+/// creates no class for one.
 pub(super) fn add_to(schemas: &mut Map<String, Value>) {
     for (old, new) in RENAMED {
         let mut copy = schemas[*new].clone();
         copy["deprecated"] = true.into();
         copy["description"] = format!("Renamed to `{new}`.").into();
-        let taken = schemas.insert((*old).to_owned(), copy);
-        debug_assert!(taken.is_none(), "{old} is the name of an earlier schema");
+        let replaced = schemas.insert((*old).to_owned(), copy);
+        debug_assert!(replaced.is_none(), "{old} is the name of an earlier schema");
     }
 
     // Release 0.1.0 also had a schema and a field that have no successor.

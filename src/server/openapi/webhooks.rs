@@ -20,6 +20,18 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
     });
     let common_parameters: Vec<_> = common_parameters.collect();
 
+    json!({
+        "callback": callback(&common_parameters),
+        "batch": batched_callback(generator),
+        "alert": alert(generator),
+        "result": result_notification(&common_parameters, generator),
+    })
+}
+
+/// Describes the request that delivers one run, as an OpenAPI path item. `common_parameters` are the headers that it
+/// shares with result notifications.
+#[inline]
+fn callback(common_parameters: &[Value]) -> Value {
     let optional_parameters = JOB_HEADERS
         .iter()
         .chain(xcron_types::webhook::PERIOD_HEADERS.iter())
@@ -33,60 +45,66 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
     });
     let response_headers: Map<_, _> = response_headers.collect();
 
-    json!({
-        "callback": {"post": {
-            "operationId": "callback",
-            "summary": "A task is due",
-            "description": "Sent to `callback.url`. The task chooses the method, the body and further headers. By default it is a `POST` of \
-                            JSON, delivered at least once.",
-            "parameters": callback_parameters,
-            "requestBody": {"description": "`callback.body`, byte for byte.", "content": {JSON: {"schema": {}}}},
-            "responses": {
-                "2XX": {"description": "The run is delivered. `callback.success` can list other statuses.", "headers": response_headers},
-                "202": {"description": "With `callback.completion`, the job is running. Otherwise like `2XX`.", "headers": response_headers},
-                "410": {"description": "The run has failed, and the task ends."},
-                "default": {"description": "The attempt is retried, honouring `Retry-After`.", "headers": response_headers},
-            },
-        }},
-        "batch": batch(generator),
-        "alert": {"post": {
-            "operationId": "alert",
-            "summary": "An alert rule has a message",
-            "description": "Sent to the `url` of a channel of the kind `webhook`, at least once.",
-            "parameters": [
-                required_header(&("webhook-id", "Identifies the message, and is the same on every attempt. Deduplicate on it.")),
-                required_header(&("webhook-timestamp", "The start of the attempt, in Unix seconds.")),
-                optional_header(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces. Only with `sign_with`.")),
-                required_header(&("xcron-namespace", "The namespace of the rule.")),
-            ],
-            "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<AlertNotification>()}}},
-            "responses": {
-                "2XX": {"description": "The message is delivered."},
-                "default": {"description": "The attempt has failed. The next one honours `Retry-After`."},
-            },
-        }},
-        "result": {"post": {
-            "operationId": "result",
-            "summary": "A run has an outcome",
-            "description": "Sent to `callback.on_result.url`, with a `webhook-id` of its own and up to 3 attempts.",
-            "parameters": common_parameters,
-            "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<ResultNotification>()}}},
-            "responses": {
-                "2XX": {"description": "The notification is delivered."},
-                "default": {"description": "The attempt has failed."},
-            },
-        }},
-    })
+    json!({"post": {
+        "operationId": "callback",
+        "summary": "A task is due",
+        "description": "Sent to `callback.url`. The task chooses the method, the body and further headers. By default it is a `POST` of \
+                        JSON, delivered at least once.",
+        "parameters": callback_parameters,
+        "requestBody": {"description": "`callback.body`, byte for byte.", "content": {JSON: {"schema": {}}}},
+        "responses": {
+            "2XX": {"description": "The run is delivered. `callback.success` can list other statuses.", "headers": response_headers},
+            "202": {"description": "With `callback.completion`, the job is running. Otherwise like `2XX`.", "headers": response_headers},
+            "410": {"description": "The run has failed, and the task ends."},
+            "default": {"description": "The attempt is retried, honouring `Retry-After`.", "headers": response_headers},
+        },
+    }})
+}
+
+/// Describes the request that sends an alert to a webhook channel, as an OpenAPI path item.
+#[inline]
+fn alert(generator: &mut SchemaGenerator) -> Value {
+    json!({"post": {
+        "operationId": "alert",
+        "summary": "An alert rule has a message",
+        "description": "Sent to the `url` of a channel of the kind `webhook`, at least once.",
+        "parameters": [
+            required_header(&("webhook-id", "Identifies the message, and is the same on every attempt. Deduplicate on it.")),
+            required_header(&("webhook-timestamp", "The start of the attempt, in Unix seconds.")),
+            optional_header(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces. Only with `sign_with`.")),
+            required_header(&("xcron-namespace", "The namespace of the rule.")),
+        ],
+        "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<AlertNotification>()}}},
+        "responses": {
+            "2XX": {"description": "The message is delivered."},
+            "default": {"description": "The attempt has failed. The next one honours `Retry-After`."},
+        },
+    }})
+}
+
+/// Describes the request that announces a run's outcome, as an OpenAPI path item. `common_parameters` are the headers
+/// that it shares with callbacks.
+#[inline]
+fn result_notification(common_parameters: &[Value], generator: &mut SchemaGenerator) -> Value {
+    json!({"post": {
+        "operationId": "result",
+        "summary": "A run has an outcome",
+        "description": "Sent to `callback.on_result.url`, with a `webhook-id` of its own and up to 3 attempts.",
+        "parameters": common_parameters,
+        "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<ResultNotification>()}}},
+        "responses": {
+            "2XX": {"description": "The notification is delivered."},
+            "default": {"description": "The attempt has failed."},
+        },
+    }})
 }
 
 /// Describes the request that delivers several runs at once, as an OpenAPI path item.
 #[inline]
-fn batch(generator: &mut SchemaGenerator) -> Value {
+fn batched_callback(generator: &mut SchemaGenerator) -> Value {
     let run_count_header = BATCH_HEADERS[0];
     let timeout_header = BATCH_HEADERS[1];
 
-    // This operation replaces the one named `callback`, which delivers a single run. There, the status 410 ends the
-    // task, whereas no status does so for a batch.
     json!({"post": {
         "operationId": "callbackBatch",
         "summary": "Several tasks are due",

@@ -1,5 +1,6 @@
 //! The actions on one task: pause, resume, run, touch, skip-next and backfill. None of them changes its definition.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -26,7 +27,7 @@ use xcron_cluster::router::Failed;
 use xcron_core::features::periods::notes;
 use xcron_core::features::periods::request::to_backfill;
 use xcron_core::intent::{Condition, Intent, When, Written, dues_to_backfill};
-use xcron_core::task::{Definition, TaskView};
+use xcron_core::task::{Definition, Task, TaskState, TaskView};
 use xcron_schedule::Day;
 use xcron_types::id::TaskId;
 use xcron_types::imports::TaskPosition;
@@ -110,17 +111,13 @@ static RUN: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/run")
 };
 
-/// Starts a run now, outside the schedule. With `identify`, the response also names that run.
-///
-/// Repeating a period (`again`) or not waiting for parent tasks (`ignore_needs`) requires a note that explains why.
+/// Handles a request to run a task now, outside its schedule. If the request sets `identify`, the response names the
+/// new run.
 async fn run(
     State(api): Shared,
     Action(mut action, request): Action<RunPeriod, BODY_OPTIONAL>,
 ) -> Result<WithExtension<WithEtag<Json<Widened<RunTaskResponse, Notes>>>, Change>, ApiError> {
-    let is_override = request.again == Some(true) || request.ignore_needs == Some(true);
-    if is_override || request.note.is_some() {
-        check_note(request.note.as_deref().unwrap_or_default(), "why this run is needed")?;
-    }
+    check_run_note(&request)?;
 
     let must_identify = request.identify;
     let (audit_change, intent) = if has_period_options(&request) {
@@ -133,10 +130,10 @@ async fn run(
     let error_words = action.error_wording_with_retry_warning("run");
 
     // The new run is found by its idempotency key, so the write needs one even if the client has sent none.
+    if action.idempotency_key.is_none() {
+        action.idempotency_key = Some(random_key(api.entropy.as_ref()));
+    }
     // The task stores that key hashed together with the request.
-    action
-        .idempotency_key
-        .get_or_insert_with(|| random_key(api.entropy.as_ref()));
     let stored_key = bind_key_to_request(action.idempotency_key, "run", Condition::None, &action.body)
         .expect("the key was just set");
 
@@ -157,6 +154,16 @@ async fn run(
     Ok(WithExtension(WithEtag(revision, body_with_notes), audit_change))
 }
 
+/// Validates the note that explains a manual run. The note is required to repeat a period (`again`) or to run without
+/// waiting for parent tasks (`ignore_needs`), and is otherwise optional.
+fn check_run_note(request: &RunPeriod) -> Result<(), ApiError> {
+    let is_note_required = request.again == Some(true) || request.ignore_needs == Some(true);
+    if is_note_required || request.note.is_some() {
+        check_note(request.note.as_deref().unwrap_or_default(), "why this run is needed")?;
+    }
+    Ok(())
+}
+
 /// Whether the request sets any option besides `identify`. All of those concern a period, and belong in the audit log.
 fn has_period_options(request: &RunPeriod) -> bool {
     let mut plain_request = RunPeriod::default();
@@ -175,7 +182,7 @@ static TOUCH: Operation = Operation {
 
 /// Moves the task's next run to the time `at`, or to `after` from now.
 ///
-/// The response warns if that changes the date which the placeholder `{{due}}` puts into the task's callback.
+/// A callback can contain its run's date, through the placeholder `{{due}}`. The response warns if that date changes.
 async fn touch(
     State(api): Shared,
     Action(action, request): Action<TouchRequest, BODY_REQUIRED>,
@@ -252,14 +259,13 @@ static BACKFILL: Operation = Operation {
 
 /// Queues runs for the past due times of a recurring task in `range`. If there are too many for one request,
 /// `next_from` in the response says where to continue.
-///
-/// A task with a ledger (the record of which days, weeks or months are done) runs only its failed and missed periods.
 async fn backfill(
     State(api): Shared,
     Query(query): Query<WriteQuery>,
     Action(action, range): Action<BackfillRange, BODY_REQUIRED>,
 ) -> Result<WithEtag<Json<Widened<BackfillResponse, Backfilled>>>, ApiError> {
     let range_error = || Err(must_be("from", "before `to`").into());
+    // Two timestamps can be compared before the task is read.
     if matches!((range.from, range.to), (DateOrTime::Time(from), DateOrTime::Time(to)) if from >= to) {
         return range_error();
     }
@@ -274,61 +280,117 @@ async fn backfill(
 
     // A plain date needs the task's time zone, so its order can be checked only now.
     let from_ms = instant_ms(range.from, &task.definition);
-    let mut to_ms = instant_ms(range.to, &task.definition);
+    let to_ms = instant_ms(range.to, &task.definition);
     if from_ms >= to_ms {
         return range_error();
     }
     attach_calendar(&api, action.timeout, id.namespace(), &mut task.definition.bounds).await?;
 
     let error_words = action.error_wording_with_retry_warning("backfilled");
-    let mut details = Backfilled::default();
-    let warnings = &mut details.notes.notes;
-    let (run_count, next_from_ms) = if state.ledger.is_some() {
-        let periods = to_backfill(&task, &state, from_ms..to_ms)
-            .map_err(|rejection| error_words.error(Failed::Rejected(rejection)))?;
-        if periods.is_empty() {
-            warnings.push(NO_PERIOD_TO_BACKFILL.to_owned());
-        }
-
-        let period_count = periods.len();
-        details.periods = Some(periods);
-        (period_count, None)
+    // A ledger records which of the task's periods (days, weeks or months) are done.
+    let plan = if state.ledger.is_some() {
+        plan_period_backfill(&task, &state, from_ms..to_ms, &error_words)?
     } else {
-        // End the backfill's range before the task's next due time. The schedule will still run that due time, however
-        // late it is, so including it would run it twice.
-        if let Some(next_due_ms) = state.next_due_ms
-            && state.pause.is_none()
-        {
-            to_ms = to_ms.min(next_due_ms);
-        }
-        to_ms = to_ms.min(api.clock.wall_ms());
-
-        let note = notes::of_backfill(&task.definition);
-        let search =
-            move || dues_to_backfill(&task, from_ms, to_ms).map_err(|error| ApiError::new(Code::BadSchedule, error));
-        let due_times = offload_if_slow(&api, id.namespace(), search).await?;
-        if !due_times.is_empty() {
-            warnings.extend(note);
-        }
-        // One request queues at most `REPLAYS_MAX` runs. The next request continues at the due time after those.
-        (due_times.len().min(REPLAYS_MAX), due_times.get(REPLAYS_MAX).copied())
+        plan_due_time_backfill(&api, id.namespace(), task, &state, from_ms..to_ms).await?
     };
 
     let mut revision = state.revision;
-    if run_count > 0 && query.dry_run != Some(true) {
-        let to_ms = next_from_ms.unwrap_or(to_ms);
-        let intent = Intent::Backfill { from_ms, to_ms };
+    if plan.run_count > 0 && query.dry_run != Some(true) {
+        let intent = Intent::Backfill {
+            from_ms,
+            to_ms: plan.to_ms,
+        };
         revision = action.write(&api, "backfill", intent, error_words).await?.revision;
     }
 
     let response = BackfillResponse {
         id: id.id().to_owned(),
         revision,
-        fires: run_count,
-        next_from: next_from_ms.map(Timestamp::from_millis),
+        fires: plan.run_count,
+        next_from: plan.next_from_ms.map(Timestamp::from_millis),
     };
     // `Widened` serialises both structs as one JSON object.
-    Ok(WithEtag(revision, Json(Widened::new(response, details))))
+    Ok(WithEtag(revision, Json(Widened::new(response, plan.details))))
+}
+
+/// The part of a backfill that one request queues.
+struct BackfillPlan {
+    run_count: usize,
+    /// The exclusive end of the range to queue, which may be earlier than the requested end.
+    to_ms: u64,
+    /// Where the next request continues, if the range has too many runs for one.
+    next_from_ms: Option<u64>,
+    /// The periods and warnings for the response.
+    details: Backfilled,
+}
+
+/// Plans the backfill of a task that records which periods (days, weeks or months) are done. Only the failed and missed
+/// periods in `range_ms` run.
+fn plan_period_backfill(
+    task: &Task,
+    state: &TaskState,
+    range_ms: Range<u64>,
+    error_words: &Words,
+) -> Result<BackfillPlan, ApiError> {
+    let to_ms = range_ms.end;
+    let periods =
+        to_backfill(task, state, range_ms).map_err(|rejection| error_words.error(Failed::Rejected(rejection)))?;
+    let run_count = periods.len();
+
+    let mut details = Backfilled::default();
+    if periods.is_empty() {
+        let warnings = &mut details.notes.notes;
+        warnings.push(NO_PERIOD_TO_BACKFILL.to_owned());
+    }
+    details.periods = Some(periods);
+
+    Ok(BackfillPlan {
+        run_count,
+        to_ms,
+        next_from_ms: None,
+        details,
+    })
+}
+
+/// Plans a backfill with one run for each past due time in `range_ms`, up to the limit for one request.
+async fn plan_due_time_backfill(
+    api: &ApiState,
+    namespace: &str,
+    task: Task,
+    state: &TaskState,
+    range_ms: Range<u64>,
+) -> Result<BackfillPlan, ApiError> {
+    let from_ms = range_ms.start;
+    let mut to_ms = range_ms.end;
+
+    // End the range before the task's next due time. Unless the task is paused, the schedule will still run that due
+    // time, however late it is, so including it would run it twice.
+    if let Some(next_due_ms) = state.next_due_ms
+        && state.pause.is_none()
+    {
+        to_ms = to_ms.min(next_due_ms);
+    }
+    to_ms = to_ms.min(api.clock.wall_ms());
+
+    let warning = notes::of_backfill(&task.definition);
+    let search =
+        move || dues_to_backfill(&task, from_ms, to_ms).map_err(|error| ApiError::new(Code::BadSchedule, error));
+    let due_times = offload_if_slow(api, namespace, search).await?;
+
+    let mut details = Backfilled::default();
+    if !due_times.is_empty() {
+        let warnings = &mut details.notes.notes;
+        warnings.extend(warning);
+    }
+
+    // One request queues at most `REPLAYS_MAX` runs. The next request continues at the due time after those.
+    let next_from_ms = due_times.get(REPLAYS_MAX).copied();
+    Ok(BackfillPlan {
+        run_count: due_times.len().min(REPLAYS_MAX),
+        to_ms: next_from_ms.unwrap_or(to_ms),
+        next_from_ms,
+        details,
+    })
 }
 
 const NO_PERIOD_TO_BACKFILL: &str =
@@ -379,15 +441,13 @@ impl<T: DeserializeOwned + JsonSchema + Send, const NEEDS_BODY: bool> Input for 
 
         let timeout = request.context.limit;
         let fields = json::parse_optional(&body)?;
-        Ok(Self(
-            PreparedAction {
-                id,
-                timeout,
-                idempotency_key,
-                body,
-            },
-            fields,
-        ))
+        let action = PreparedAction {
+            id,
+            timeout,
+            idempotency_key,
+            body,
+        };
+        Ok(Self(action, fields))
     }
 }
 

@@ -24,8 +24,8 @@ pub(crate) enum Party {
 }
 
 impl Party {
-    /// Returns the group of callers whose share of connections and audit log space a request uses. The query string
-    /// supplies the namespace on a node that needs no token.
+    /// Returns the party that a request counts against. A party is a set of callers that share one allowance of
+    /// connections and of audit log space.
     pub(crate) fn of(Identified(token_check): &Identified, query: &str) -> Self {
         let caller = match token_check {
             Ok(caller) => caller,
@@ -42,6 +42,7 @@ impl Party {
             return Self::Token(caller.name.clone());
         }
 
+        // This node needs no token, so only the query string can tell the namespaces apart.
         let mut parameters = ::url::form_urlencoded::parse(query.as_bytes());
         let namespace = match parameters.find(|(name, _)| name == "namespace") {
             Some((_, value)) => Namespace::parse(&value).unwrap_or_default(),

@@ -61,15 +61,15 @@ impl Trail {
         CURRENT_TRAIL.try_with(Self::clone).ok()
     }
 
-    /// Runs a handler, and writes its actions to the audit log. `default_result` is the result to log if the handler
-    /// succeeds without noting any action.
+    /// Runs a handler, and writes one audit entry for each action ([`Deed`]) that it adds to this trail.
+    ///
+    /// If the handler adds no action, the request still gets one entry. On success, its result is `default_result`.
     pub(crate) async fn run_and_log(self, default_result: &str, handler: impl Future<Output = Response>) -> Response {
         let response = CURRENT_TRAIL.scope(self.clone(), handler).await;
 
         // Dropping the trail before this point logs the request as cancelled. Now there is a response to log instead.
         self.0.logs_cancellation_on_drop.store(false, Ordering::Relaxed);
 
-        // Each `Deed` is one action, and becomes one entry. Every audited request gets at least one.
         let mut deeds = self.take_unlogged_deeds();
         if deeds.is_empty() {
             deeds.push(Deed {
@@ -174,8 +174,8 @@ pub(crate) fn result<T>(written: &Result<T, ApiError>) -> &str {
     }
 }
 
-/// Derives the result for a request's audit log entry from its response, for a handler that has recorded no result
-/// itself. A success gets `default_result`, except that "nothing done" becomes "begun" while work may continue.
+/// Returns the result to log for a request whose handler has recorded none: the error code for a failure, and normally
+/// `default_result` for a success.
 fn result_of_response<'a>(response: &'a Response, default_result: &'a str) -> &'a str {
     if let Some(ProblemCode(code)) = response.extensions().get() {
         return code;
@@ -184,7 +184,8 @@ fn result_of_response<'a>(response: &'a Response, default_result: &'a str) -> &'
         return "failed";
     }
 
-    // A background operation or a stream may still write after its handler has returned.
+    // A background operation or a stream may still write after its handler has returned. It is then too early to log
+    // that nothing was done.
     let is_streamed = response.body().size_hint().exact().is_none();
     let is_still_running = response.status() == StatusCode::ACCEPTED || is_streamed;
     if is_still_running && default_result == NOTHING_DONE {

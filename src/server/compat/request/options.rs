@@ -30,12 +30,13 @@ pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definit
             continue;
         };
 
-        // Try each option alone, on a copy of the definition. Only `secret_headers` also needs `headers`.
-        let trial = match headers {
+        // Validate each option alone, by applying it to a copy of the definition. `secret_headers` refers to entries of
+        // `headers`, so those two are tried together.
+        let trial_body = match headers {
             Some(headers) if path == SECRET_HEADERS => json_body_with(&[headers, option]),
             _ => json_body_with(&[option]),
         };
-        if add_options(&trial, &mut definition.clone()).is_ok() {
+        if add_options(&trial_body, &mut definition.clone()).is_ok() {
             valid.push(option);
         } else {
             invalid_paths.push(path.to_owned());

@@ -25,8 +25,9 @@ use xcron_types::limits::{
 };
 use xcron_types::problem::Code;
 
-/// How long a list request waits for memory that is held by responses which clients have not read yet.
-const UNREAD_WAIT: Duration = Duration::from_millis(900);
+/// How long a list request waits for memory before it checks whether to give up. If unread responses hold the memory,
+/// it gives up at the first check.
+const WAIT_STEP: Duration = Duration::from_millis(900);
 const LIMIT: (usize, usize) = (ANSWERS_BYTES_MAX, ANSWERS_SHARE_PERCENT);
 const RETRY_AFTER_MS: u64 = 1_000;
 
@@ -44,9 +45,17 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct ListQueue {
-    first: tokio::sync::Mutex<()>,
+    /// Held by the request at the head of the queue.
+    head: tokio::sync::Mutex<()>,
     /// Each running list handler holds a clone, so the reference count shows whether any is running.
-    collecting: Arc<()>,
+    running_handlers: Arc<()>,
+}
+
+impl ListQueue {
+    fn has_running_handlers(&self) -> bool {
+        // The queue holds one reference, and each running list handler holds another.
+        Arc::strong_count(&self.running_handlers) > 1
+    }
 }
 
 /// The memory reservation of one response. Released on drop.
@@ -81,7 +90,7 @@ impl ResponseMemory {
         let _reserved = self
             .wait_for_list_memory(&queue, Account::Lists(tenant), wait_max)
             .await?;
-        let _collecting = queue.collecting.clone();
+        let _running = queue.running_handlers.clone();
         Ok(self.charge(Account::Lists(tenant), handler.await).await)
     }
 
@@ -93,7 +102,7 @@ impl ResponseMemory {
         handler: impl Future<Output = Response>,
     ) -> Result<Response, ApiError> {
         if !self.fits(Account::Others(tenant), 0) {
-            return Err(full());
+            return Err(share_full_error());
         }
         Ok(self.charge(Account::Others(tenant), handler.await).await)
     }
@@ -103,7 +112,9 @@ impl ResponseMemory {
         let Some(bytes) = counted_bytes(&response) else {
             return Ok(response);
         };
-        let held = self.reserve(Account::Others(tenant), bytes).ok_or_else(full)?;
+        let held = self
+            .reserve(Account::Others(tenant), bytes)
+            .ok_or_else(share_full_error)?;
         Ok(attach_reservation(response, held).await)
     }
 
@@ -116,39 +127,42 @@ impl ResponseMemory {
         attach_reservation(response, held).await
     }
 
-    /// Waits for the memory to build one page of a list. Waits up to `wait_max` while the tenant's other list handlers
-    /// are running, because they finish soon. Gives up after one `UNREAD_WAIT` if unread responses hold the memory,
-    /// because clients may never read them.
+    /// Waits in the tenant's `queue` until the memory to build one page of a list is free, and reserves it.
+    ///
+    /// Keeps waiting, up to `wait_max`, as long as other list handlers of the tenant are running, because they finish
+    /// soon. Otherwise unread responses hold the memory. Clients may never read those, so the wait fails early.
     async fn wait_for_list_memory(
         &self,
         queue: &ListQueue,
         account: Account,
         wait_max: Option<Duration>,
     ) -> Result<Reservation, ApiError> {
-        let mut reserving = pin!(async {
-            let _head_of_queue = queue.first.lock().await;
-            loop {
-                let released = self.0.released.notified();
-                match self.reserve(account, LIST_COLLECTING_BYTES) {
-                    Some(reservation) => return reservation,
-                    None => released.await,
-                }
-            }
-        });
+        let mut reserving = pin!(self.reserve_in_queue_order(queue, account));
 
         let mut waited = Duration::ZERO;
         loop {
-            if let Ok(reservation) = timeout(UNREAD_WAIT, &mut reserving).await {
+            if let Ok(reservation) = timeout(WAIT_STEP, &mut reserving).await {
                 return Ok(reservation);
             }
-            waited += UNREAD_WAIT;
+            waited += WAIT_STEP;
 
-            // The queue holds one reference, and each running list handler holds another.
-            let has_running_lists = Arc::strong_count(&queue.collecting) > 1;
-            let will_free_up = has_running_lists || self.fits(account, LIST_COLLECTING_BYTES);
-            let is_out_of_time = wait_max.is_some_and(|wait_max| waited + UNREAD_WAIT > wait_max);
-            if !will_free_up || is_out_of_time {
-                return Err(full());
+            let is_worth_waiting = queue.has_running_handlers() || self.fits(account, LIST_COLLECTING_BYTES);
+            let next_wait_is_too_long = wait_max.is_some_and(|wait_max| waited + WAIT_STEP > wait_max);
+            if !is_worth_waiting || next_wait_is_too_long {
+                return Err(share_full_error());
+            }
+        }
+    }
+
+    /// Reserves the memory for one page of a list, after the earlier requests in `queue`. Waits without a time limit.
+    async fn reserve_in_queue_order(&self, queue: &ListQueue, account: Account) -> Reservation {
+        let _head_of_queue = queue.head.lock().await;
+        loop {
+            // Subscribe before trying, so that a release in between is not missed.
+            let released = self.0.released.notified();
+            match self.reserve(account, LIST_COLLECTING_BYTES) {
+                Some(reservation) => return reservation,
+                None => released.await,
             }
         }
     }
@@ -193,7 +207,7 @@ async fn attach_reservation(response: Response, held: Reservation) -> Response {
     Response::from_parts(parts, Body::from(Bytes::from_owner(counted)))
 }
 
-fn full() -> ApiError {
+fn share_full_error() -> ApiError {
     let message = format!(
         "unread responses fill this namespace's share of answers_bytes; nothing was done: read them, or retry in {RETRY_AFTER_MS} ms"
     );
@@ -268,7 +282,7 @@ mod tests {
         let handler = async || {
             let _running = running.clone();
             assert!(Arc::strong_count(&running) - 1 <= TURNS);
-            tokio::time::sleep(2 * UNREAD_WAIT).await;
+            tokio::time::sleep(2 * WAIT_STEP).await;
             response(0)
         };
         let lists = join_all((0..10 * TURNS).map(|_| responses.reserve_then_run(A, None, handler()))).await;
@@ -282,8 +296,8 @@ mod tests {
             (0..TURNS).map(|_| responses.reserve_then_run(A, None, pending())),
         ));
         assert!((&mut hanging).now_or_never().is_none());
-        let list = responses.reserve_then_run(A, Some(3 * UNREAD_WAIT), ready(response(0)));
-        assert!(timeout(4 * UNREAD_WAIT, list).await.expect("in time").is_err());
+        let list = responses.reserve_then_run(A, Some(3 * WAIT_STEP), ready(response(0)));
+        assert!(timeout(4 * WAIT_STEP, list).await.expect("in time").is_err());
         drop(hanging);
         assert!(page(&responses, A).now_or_never().is_some_and(|page| page.is_ok()));
     }

@@ -9,7 +9,22 @@ use xcron_runtime::metrics::PageFormat;
 #[derive(Default, PartialEq, PartialOrd)]
 struct Preference {
     weight: f32,
-    specificity: u8,
+    specificity: Specificity,
+}
+
+/// How exactly a media range names a format, from least to most specific.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Specificity {
+    #[default]
+    NoMatch,
+    /// `*/*`
+    AnyType,
+    /// For example, `text/*`.
+    AnySubtype,
+    /// For example, `text/plain`.
+    Subtype,
+    /// For example, `text/plain;version=0.0.4`.
+    Version,
 }
 
 /// Chooses `OpenMetrics`, unless the client prefers the Prometheus text format. A client that accepts neither also gets
@@ -34,23 +49,21 @@ pub(super) fn format(headers: &HeaderMap) -> PageFormat {
 fn preference(ranges: &[&str], kind: &str, subtype: &str, versions: &[&str]) -> Preference {
     ranges
         .iter()
-        .filter_map(|range| of_range(range, kind, subtype, versions))
+        .filter_map(|range| match_range(range, kind, subtype, versions))
         .max_by(|a, b| a.specificity.cmp(&b.specificity).then(a.weight.total_cmp(&b.weight)))
         .unwrap_or_default()
 }
 
-/// Returns the weight and specificity of one media range of `Accept`. Returns `None` if the range is malformed, or is
-/// for another type or version.
-///
-/// The specificity rises from `*/*` through `text/*` and `text/plain` to a range that names a version.
-fn of_range(range: &str, kind: &str, subtype: &str, versions: &[&str]) -> Option<Preference> {
+/// Matches one media range of `Accept`, such as `text/*;q=0.5`, against the media type `kind/subtype` in any of
+/// `versions`. Returns the client's preference for that type, or `None` if the range is malformed or does not match.
+fn match_range(range: &str, kind: &str, subtype: &str, versions: &[&str]) -> Option<Preference> {
     let range = range.to_ascii_lowercase();
     let mut parts = split(&range, ';');
 
     let mut specificity = match parts.next()?.split_once('/')? {
-        ("*", "*") => 1,
-        media_type if media_type == (kind, "*") => 2,
-        media_type if media_type == (kind, subtype) => 3,
+        ("*", "*") => Specificity::AnyType,
+        media_type if media_type == (kind, "*") => Specificity::AnySubtype,
+        media_type if media_type == (kind, subtype) => Specificity::Subtype,
         _ => return None,
     };
 
@@ -58,7 +71,7 @@ fn of_range(range: &str, kind: &str, subtype: &str, versions: &[&str]) -> Option
     for (name, value) in parts.filter_map(|parameter| parameter.split_once('=')) {
         match (name.trim(), value.trim().trim_matches('"')) {
             ("q", value) => weight = value.parse().ok().filter(|weight| (0.0..=1.0).contains(weight))?,
-            ("version", version) if versions.contains(&version) => specificity = 4,
+            ("version", version) if versions.contains(&version) => specificity = Specificity::Version,
             ("version", _) => return None,
             _ => {}
         }

@@ -14,6 +14,7 @@ use tower_service::Service as _;
 use tracing::warn;
 use uuid::Uuid;
 
+use crate::auth::access::Identified;
 use crate::auth::access::party::Party;
 use crate::http::context::finish;
 use crate::http::context::{Context, Server, new_id};
@@ -67,8 +68,6 @@ impl Admission {
         }
 
         let caller = access.identify(headers, uri.path(), source.client.ip());
-        // Concurrency is limited per party: a group of callers, such as those of one namespace. On a node that needs
-        // no token, only the query string names the namespace.
         let party = Party::of(&caller, uri.query().unwrap_or_default());
         let context = Context {
             id: new_id(parts.entropy.as_ref()),
@@ -81,14 +80,8 @@ impl Admission {
             server: server.clone(),
         };
 
-        // The guard refuses unsafe requests, such as those of foreign web pages. Most need only its quick check.
-        let refusal = if parts.guard.is_ordinary(&request, accepted_host) {
-            None
-        } else {
-            parts.guard.refuse(&request, source.is_trusted, context.id)
-        };
-        // A request that passes the guard must also fit into its party's share of the concurrent requests.
-        let (permits, refusal) = match refusal {
+        // The request must be safe, and must fit into the concurrency limit of its party (its group of callers).
+        let (permits, refusal) = match self.refusal_if_unsafe(&request, accepted_host, &source, context.id) {
             Some(refusal) => (Permits::default(), Some(refusal)),
             None => match self.shares.take(&request, &caller, &party) {
                 Ok(permits) => (permits, None),
@@ -101,18 +94,13 @@ impl Admission {
         };
 
         // A streamed response ends when its token is revoked.
-        let token_check = &caller.0;
+        let Identified(token_check) = &caller;
         let wait_for_revocation = if token_check.is_ok() {
             Some(access.revoked(headers))
         } else {
             None
         };
-        let revoked = async move {
-            match wait_for_revocation {
-                Some(wait_for_revocation) => wait_for_revocation.await,
-                None => std::future::pending().await,
-            }
-        };
+        let revoked = wait_or_pend_forever(wait_for_revocation);
 
         let Context { id, client, .. } = context;
         request.extensions_mut().insert(caller);
@@ -132,6 +120,23 @@ impl Admission {
             metrics.note_status(response.status());
             Ok(until_end(response, busy, revoked))
         })
+    }
+
+    /// Returns the response that refuses an unsafe request, such as one from a foreign web page. Returns `None` if the
+    /// request may pass.
+    fn refusal_if_unsafe(
+        &self,
+        request: &Request<Incoming>,
+        accepted_host: &AcceptedHost,
+        source: &Source,
+        request_id: Uuid,
+    ) -> Option<Response> {
+        let guard = &self.parts.guard;
+        // Most requests pass this quick check, and skip the full one.
+        if guard.is_ordinary(request, accepted_host) {
+            return None;
+        }
+        guard.refuse(request, source.is_trusted, request_id)
     }
 
     /// Returns the full API once the node has joined a cluster. Requests that create a cluster stay with the routes
@@ -157,6 +162,14 @@ impl Admission {
             );
             audit.record_forwarded(clock.wall_ms());
         }
+    }
+}
+
+/// Waits for `event`. Never completes if there is none.
+async fn wait_or_pend_forever(event: Option<impl Future<Output = ()>>) {
+    match event {
+        Some(event) => event.await,
+        None => std::future::pending().await,
     }
 }
 

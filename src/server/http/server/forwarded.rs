@@ -9,10 +9,10 @@ use hyper::header::{FORWARDED, HeaderMap, HeaderName, VIA};
 
 use xcron_runtime::networks::Networks;
 
-const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// Placeholder address for a client whose proxy gave no valid address. Such a client must not inherit the rights of the
 /// proxy's own address.
@@ -35,7 +35,14 @@ impl Source {
     /// Determines the client of a request that arrived from `peer`, over TLS if `has_tls`. Forwarding headers are used
     /// only if `peer` is in `proxies`.
     pub(super) fn of(headers: &HeaderMap, peer: SocketAddr, has_tls: bool, proxies: &Networks) -> Self {
-        let proxy_headers = [FOR, PROTO, HOST, REAL_IP, FORWARDED, VIA];
+        let proxy_headers = [
+            X_FORWARDED_FOR,
+            X_FORWARDED_PROTO,
+            X_FORWARDED_HOST,
+            X_REAL_IP,
+            FORWARDED,
+            VIA,
+        ];
         let is_forwarded = headers.keys().any(|name| proxy_headers.contains(name));
         let is_trusted = is_forwarded && proxies.contains(peer.ip());
 
@@ -47,9 +54,9 @@ impl Source {
         };
 
         if is_trusted {
-            source.client = client(headers, proxies);
+            source.client = forwarded_client(headers, proxies);
             // Use the first value, which comes from the proxy that the client connected to.
-            if let Some(scheme) = list(headers, PROTO).next() {
+            if let Some(scheme) = header_elements(headers, X_FORWARDED_PROTO).next() {
                 source.is_secure = scheme.eq_ignore_ascii_case(b"https");
             }
         }
@@ -59,9 +66,9 @@ impl Source {
 
 /// Returns the last address in `X-Forwarded-For` that is not a trusted proxy. Each proxy appends its peer's address, so
 /// that one is the client, and the client could have forged everything before it.
-fn client(headers: &HeaderMap, proxies: &Networks) -> SocketAddr {
+fn forwarded_client(headers: &HeaderMap, proxies: &Networks) -> SocketAddr {
     let mut client = UNNAMED;
-    for hop in list(headers, FOR).rev() {
+    for hop in header_elements(headers, X_FORWARDED_FOR).rev() {
         let Some(hop) = address(hop) else { return UNNAMED };
         client = hop;
         if !proxies.contains(hop.ip()) {
@@ -72,7 +79,7 @@ fn client(headers: &HeaderMap, proxies: &Networks) -> SocketAddr {
 }
 
 /// Returns the comma-separated elements of all headers with this name.
-fn list(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &[u8]> {
+fn header_elements(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &[u8]> {
     let values = headers.get_all(name).into_iter();
     let elements = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     elements.map(<[u8]>::trim_ascii).filter(|element| !element.is_empty())

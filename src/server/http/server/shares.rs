@@ -81,7 +81,6 @@ impl Shares {
         caller: &Identified,
         party: &Party,
     ) -> Result<Permits, LimitReached> {
-        let pools = &self.0;
         let path = request.uri().path();
 
         // Health checks need no permit, because they read no body and respond immediately.
@@ -89,7 +88,8 @@ impl Shares {
             return Ok(Permits::default());
         }
 
-        let caller = caller.0.as_ref().ok();
+        let Identified(token_check) = caller;
+        let caller = token_check.as_ref().ok();
         let mut token_stream_permit = None;
         let mut party_stream_permit = None;
         if let Some(caller) = caller
@@ -99,13 +99,12 @@ impl Shares {
             party_stream_permit = Some(self.take_stream(party)?);
         }
 
-        let mut permit = Pool::take(&pools.requests, party, |held, free| is_within_share(party, held, free));
+        let mut permit = self.take_request(party);
 
         // An admin must be able to revoke the very token that has used up the pool.
         let is_revocation = request.method() == Method::DELETE && path.starts_with(TOKENS_PATH);
         if permit.is_none() && is_revocation && caller.is_some_and(|caller| caller.scope == Scope::Admin) {
-            // One party gets at most about half of this reserve, which leaves room for other admins.
-            permit = Pool::take(&pools.revocations, party, |held, free| held < free);
+            permit = self.take_reserved_for_revocation(party);
         }
         let permit = permit.ok_or_else(|| LimitReached::Requests(party.clone()))?;
 
@@ -114,6 +113,17 @@ impl Shares {
             _stream: party_stream_permit,
             _token_stream: token_stream_permit,
         })
+    }
+
+    /// Takes a permit for one request. Returns `None` if `party` has used up its share.
+    fn take_request(&self, party: &Party) -> Option<Permit<Party>> {
+        Pool::take(&self.0.requests, party, |held, free| is_within_share(party, held, free))
+    }
+
+    /// Takes one of the permits that are reserved for revoking tokens. One party gets at most about half of them, which
+    /// leaves room for other admins.
+    fn take_reserved_for_revocation(&self, party: &Party) -> Option<Permit<Party>> {
+        Pool::take(&self.0.revocations, party, |held, free| held < free)
     }
 
     /// Counts an event stream against its token. Returns `None` on a node that needs no token.

@@ -41,13 +41,15 @@ impl Messenger for ClusterMessenger {
         let channel = channel.clone();
         let message = message.clone();
         Box::pin(async move {
-            match sending.await {
-                Err(failure) => cluster
-                    .send_alert_through_peer(key, channel, message)
-                    .await
-                    .map(Receipt::from_untyped_reply)
-                    .ok_or(failure),
-                sent => sent,
+            let own_failure = match sending.await {
+                Ok(receipt) => return Ok(receipt),
+                Err(failure) => failure,
+            };
+
+            match cluster.send_alert_through_peer(key, channel, message).await {
+                // A peer passes on only the text of the channel's reply.
+                Some(reply_text) => Ok(Receipt::from_untyped_reply(reply_text)),
+                None => Err(own_failure),
             }
         })
     }

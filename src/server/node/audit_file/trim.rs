@@ -28,20 +28,19 @@ pub(super) fn retire(path: &Path, bytes_max: u64) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-/// Concatenates `files` into `merged`, without the oldest entries of the shares that exceed their part of `bytes_max`.
+/// Concatenates the audit log `files` into `merged`, and drops enough entries to fit into `bytes_max`.
+///
+/// Each entry belongs to a share, which stands for a group of callers. Only the largest shares lose entries, oldest
+/// first, so that a busy caller cannot push out the entries of the others.
 fn merge(files: [&Path; 2], merged: &Path, bytes_max: u64) -> io::Result<()> {
-    // The size in bytes of each share (per-caller partition) of the audit log. The second pass counts these down.
-    let mut remaining_bytes = BTreeMap::<String, u64>::new();
-    for_each_line(files, |line| {
-        *remaining_bytes.entry(share_of(line).into_owned()).or_default() += line.len() as u64 + 1;
-        Ok(())
-    })?;
-
+    let mut remaining_bytes = bytes_per_share(files)?;
     let share_bytes_max = fair_cap(remaining_bytes.values().copied().collect(), bytes_max);
+
+    // The name of the largest share is only for the log message.
     let largest = remaining_bytes.iter().max_by_key(|(_, bytes)| **bytes);
     let largest = largest.map(|(share, _)| share.clone());
 
-    // Entries come oldest first, so a share's entries are dropped until the rest of them fits.
+    // Entries come oldest first. Drop a share's entries until its remaining ones fit under the cap.
     let mut file = BufWriter::new(File::create(merged)?);
     let mut dropped = 0_u64;
     for_each_line(files, |line| {
@@ -54,7 +53,7 @@ fn merge(files: [&Path; 2], merged: &Path, bytes_max: u64) -> io::Result<()> {
         } else {
             dropped += 1;
         }
-        *share_bytes = share_bytes.saturating_sub(line.len() as u64 + 1);
+        *share_bytes = share_bytes.saturating_sub(size_with_newline(line));
         Ok(())
     })?;
     file.into_inner()?.sync_all()?;
@@ -66,6 +65,20 @@ fn merge(files: [&Path; 2], merged: &Path, bytes_max: u64) -> io::Result<()> {
         "the audit log is full: dropped the oldest entries of the largest shares"
     );
     Ok(())
+}
+
+/// Sums the sizes of the entries in `files` by the name of their share.
+fn bytes_per_share(files: [&Path; 2]) -> io::Result<BTreeMap<String, u64>> {
+    let mut sizes = BTreeMap::<String, u64>::new();
+    for_each_line(files, |line| {
+        *sizes.entry(share_of(line).into_owned()).or_default() += size_with_newline(line);
+        Ok(())
+    })?;
+    Ok(sizes)
+}
+
+fn size_with_newline(line: &[u8]) -> u64 {
+    line.len() as u64 + 1
 }
 
 fn for_each_line(files: [&Path; 2], mut visit: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {

@@ -42,40 +42,44 @@ pub(in crate::node) async fn run(
     failure: Failure,
     interval: Duration,
 ) {
-    let start = |group| -> LeaderLoop { Box::pin(trim_when_short(group, space.clone(), view.clone(), interval)) };
+    let start =
+        |group| -> LeaderLoop { Box::pin(trim_while_disk_is_full(group, space.clone(), view.clone(), interval)) };
     supervise("trimming histories", &groups, &failure, &start).await;
 }
 
 /// Frees disk space in one Raft group whenever the disk of a replica is nearly full at two consecutive checks. Each
 /// time, removes the older half of every task's history, and of the group's lists of runs.
-async fn trim_when_short(
+async fn trim_while_disk_is_full(
     group: LedGroup,
     space: Space,
     view: watch::Receiver<Arc<ClusterView>>,
     interval: Duration,
 ) -> Result<Infallible, StoreError> {
-    let mut short_before = BTreeSet::new();
+    let mut full_at_last_check = BTreeSet::new();
     loop {
         tokio::time::sleep(interval).await;
         let view = view.borrow().clone();
-        let short_now = nodes_with_nearly_full_disk(&view, &space);
-        let short_nodes = &short_now & &short_before;
-        short_before = short_now;
+        let full_now = nodes_with_nearly_full_disk(&view, &space);
+        let full_at_both_checks = &full_now & &full_at_last_check;
+        full_at_last_check = full_now;
 
         // Trimming goes through the Raft log, so every replica must be new enough to decode the operation.
         let replicas = group.members().members.into_keys().collect();
-        if !must_trim(&replicas, &short_nodes, |node| supported_log_version(&view, node)) {
+        if !must_trim(&replicas, &full_at_both_checks, |node| {
+            supported_log_version(&view, node)
+        }) {
             continue;
         }
 
-        // A node trims one group at a time. The work belongs to no namespace, hence the empty name.
-        let _permit = group.turn("").await;
+        // The permit makes this node trim one group at a time.
+        let no_namespace = "";
+        let _permit = group.turn(no_namespace).await;
         let removed_pages = halve_task_histories(&group).await?;
         if removed_pages > 0 {
             tracing::warn!(
                 group = group.id().0,
                 fires = removed_pages * HISTORY_PAGE_OUTCOMES as u64,
-                nodes = ?short_nodes.iter().map(|node| format!("{node:016x}")).collect::<Vec<_>>(),
+                nodes = ?full_at_both_checks.iter().map(|node| format!("{node:016x}")).collect::<Vec<_>>(),
                 "a disk is full except for its reserve: removed the older half of each task's history in the group. \
                  This repeats until there is space"
             );
@@ -112,39 +116,20 @@ fn must_trim(
             .all(|node| log_version_of(*node) >= Some(Feature::HistoryTrim.since()))
 }
 
-/// Removes the older half of each task's history pages, and returns the number of pages removed. Stops early if this
-/// node loses the leadership.
+/// Removes the older half of each task's history pages, and returns the number of pages removed. Stops early if a Raft
+/// proposal fails, as when this node loses the leadership.
 pub(in crate::node) async fn halve_task_histories(group: &Group) -> Result<u64, StoreError> {
-    let store = group.store();
     // The empty key starts at the first task, and `None` means that all tasks have been visited.
     let mut cursor = Some(Vec::new());
     let mut removed = 0;
 
     while cursor.is_some() {
-        let mut trims = Vec::new();
-        let mut batch_pages = 0;
-        while trims.len() < TASKS_AT_ONCE
-            && batch_pages < PAGES_AT_ONCE
-            && let Some(from) = cursor.take()
-        {
-            let (task, next_cursor) = store.next_with_history(&from)?;
-            cursor = next_cursor;
+        let trims = plan_next_trims(group, &mut cursor).await?;
 
-            if let Some(key) = task
-                && let Some(state) = store.state(key)?
-            {
-                let pages_to_remove = state.pages.count().div_ceil(2);
-                let first_kept = state.pages.first + pages_to_remove;
-                trims.push((Op::Trim { key, first: first_kept }, pages_to_remove));
-                batch_pages += pages_to_remove;
-            }
-            tokio::task::yield_now().await;
-        }
-
-        let replies = join_all(trims.iter().map(|(op, _)| group.propose_waiting(op))).await;
-        for ((_, pages_to_remove), reply) in trims.iter().zip(&replies) {
+        let replies = join_all(trims.iter().map(|trim| group.propose_waiting(&trim.op))).await;
+        for (trim, reply) in trims.iter().zip(&replies) {
             if matches!(reply, Ok(Reply::Done)) {
-                removed += u64::from(*pages_to_remove);
+                removed += u64::from(trim.pages_to_remove);
             }
         }
         if replies.iter().any(Result::is_err) {
@@ -152,6 +137,42 @@ pub(in crate::node) async fn halve_task_histories(group: &Group) -> Result<u64, 
         }
     }
     Ok(removed)
+}
+
+/// The Raft operation that removes the oldest pages of one task's history.
+struct HistoryTrim {
+    op: Op<'static>,
+    pages_to_remove: u32,
+}
+
+/// Returns one batch of operations, each of which removes the older half of a task's history.
+///
+/// Starts at the store key in `cursor`, and advances it. It becomes `None` after the group's last task.
+async fn plan_next_trims(group: &Group, cursor: &mut Option<Vec<u8>>) -> Result<Vec<HistoryTrim>, StoreError> {
+    let store = group.store();
+    let mut trims = Vec::new();
+    let mut batch_pages = 0;
+
+    while trims.len() < TASKS_AT_ONCE
+        && batch_pages < PAGES_AT_ONCE
+        && let Some(from) = cursor.take()
+    {
+        // The scan limits its work, so it may advance without finding a task.
+        let (task, next_cursor) = store.next_with_history(&from)?;
+        *cursor = next_cursor;
+
+        if let Some(key) = task
+            && let Some(state) = store.state(key)?
+        {
+            let pages_to_remove = state.pages.count().div_ceil(2);
+            let first_kept = state.pages.first + pages_to_remove;
+            let op = Op::Trim { key, first: first_kept };
+            trims.push(HistoryTrim { op, pages_to_remove });
+            batch_pages += pages_to_remove;
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(trims)
 }
 
 #[cfg(test)]
