@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use askama::Template;
 
+use crate::error::PageError;
 use crate::fields;
 use crate::format::grouped;
 use crate::visit::{PageResult, Visit};
@@ -40,31 +41,40 @@ pub(crate) async fn tokens(visit: Arc<Visit>) -> PageResult {
 pub(crate) async fn change_token(visit: Arc<Visit>) -> PageResult {
     if let Some(name) = visit.fields.given("revoke") {
         visit.api.revoke_token(name).await?;
-        // `done=edit` makes the next page show the general success message.
+        // `done=edit` makes the next page show "Saved."
         return Ok(visit.redirect_to("/tokens?done=edit"));
     }
 
-    let mut created = None;
-    let mut secrets = Vec::new();
-    if let Some(secret_to_show) = visit.fields.given("sign_with") {
-        let request = visit.api.get_secret(secret_to_show);
-        secrets = visit.in_namespace(request).await?.secrets;
+    // The other two forms show a secret. They render the page directly, because a redirect would lose the secret.
+    let mut new_token_secret = None;
+    let mut signing_secrets = Vec::new();
+    if let Some(signing_secret_name) = visit.fields.given("sign_with") {
+        let request = visit.api.get_secret(signing_secret_name);
+        signing_secrets = visit.in_namespace(request).await?.secrets;
     } else {
-        // The token's namespace is in the form field `only`, because `namespace` already selects the page's namespace.
-        let mut pairs = visit.fields.among(&["name", "scope", "expires_in"]);
-        pairs.extend(visit.fields.given("only").map(|only| ("namespace", only)));
-        let token = fields::parse(&pairs)?;
-        created = Some(visit.api.create_token(&token).await?.token);
+        new_token_secret = Some(create_token(&visit).await?);
     }
 
     let page = Tokens {
         v: &visit,
         // Ignore a failure to list the tokens, because this page is the only chance to show the new token's secret.
         list: visit.api.list_tokens().await.unwrap_or_default().tokens,
-        created,
-        secrets,
+        created: new_token_secret,
+        secrets: signing_secrets,
     };
     Ok(visit.show(visit.t("Tokens"), &page))
+}
+
+/// Creates the token that the submitted form describes, and returns its secret.
+async fn create_token(visit: &Visit) -> Result<String, PageError> {
+    let mut settings = visit.fields.among(&["name", "scope", "expires_in"]);
+    // The form calls the token's namespace `only`, because the field `namespace` selects the page's namespace.
+    if let Some(namespace) = visit.fields.given("only") {
+        settings.push(("namespace", namespace));
+    }
+
+    let request = fields::parse(&settings)?;
+    Ok(visit.api.create_token(&request).await?.token)
 }
 
 #[derive(Template)]
@@ -93,21 +103,22 @@ fn edit_path(namespace: &str, quota: &Quota) -> String {
     path.trim_end_matches('&').to_owned()
 }
 
+/// Shows the namespaces and their quotas. A visitor who is limited to one namespace does not see the cluster's default
+/// quota, and the page is then titled "Quota".
 pub(crate) async fn namespaces(visit: Arc<Visit>) -> PageResult {
     let list = visit.api.list_namespaces().await?.namespaces;
-    let (title, default) = if visit.has_cluster_wide_access() {
+    let (title, default_quota) = if visit.has_cluster_wide_access() {
         (visit.t("Namespaces"), Some(visit.api.get_default_quota().await?.quota))
     } else {
         (visit.t("Quota"), None)
     };
-    Ok(visit.show(
-        title,
-        &Namespaces {
-            v: &visit,
-            list,
-            default,
-        },
-    ))
+
+    let page = Namespaces {
+        v: &visit,
+        list,
+        default: default_quota,
+    };
+    Ok(visit.show(title, &page))
 }
 
 pub(crate) async fn set_quota(visit: Arc<Visit>) -> PageResult {

@@ -11,6 +11,7 @@ use crate::format::{excerpt, grouped};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
 use xcron_types::alerts::{AlertRule, Channel, ChannelKind, ChannelTest, ListedMessage};
+use xcron_types::json::Bounded;
 use xcron_types::language::Phrase;
 use xcron_types::tokens::Scope;
 
@@ -35,7 +36,8 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     show(&visit, None).await
 }
 
-/// Renders the alerts page. `tested` is the result of a test message that was just sent.
+/// Loads and renders the alerts page. `tested` is the result of the test message, if the visitor has just sent one to a
+/// channel.
 async fn show(visit: &Visit, tested: Option<ChannelTest>) -> PageResult {
     let (channels, rules) = try_join(
         visit.in_namespace(visit.api.list_channels()).into_future(),
@@ -54,7 +56,8 @@ async fn show(visit: &Visit, tested: Option<ChannelTest>) -> PageResult {
     Ok(visit.show(visit.t("Alerts"), &page))
 }
 
-/// Fetches the latest messages of the selected rule, or of the first few rules. Returns `None` if any request fails.
+/// Fetches the latest alert messages, newest first. They come from the rule named by the parameter `rule`, or else from
+/// the first few rules. Returns `None` if any request fails.
 async fn latest_messages(visit: &Visit, rules: &[AlertRule]) -> Option<Vec<ListedMessage>> {
     let selected_name = visit.fields.given("rule");
     let requests: Vec<_> = rules
@@ -114,7 +117,8 @@ impl Alerts<'_> {
         let mut conditions = Vec::new();
 
         if let Some(failed) = when.failed {
-            conditions.push(match failed.after.map_or(1, |after| after.0) {
+            let failures_in_a_row = failed.after.map_or(1, |Bounded(count)| count);
+            conditions.push(match failures_in_a_row {
                 1 => visit.t("A run fails"),
                 count => visit.t("{} runs fail in a row").with(count),
             });
@@ -142,11 +146,12 @@ impl Alerts<'_> {
         conditions
     }
 
-    /// The badge for one kind of alert event, with the count if there are several, as in "Failed × 3".
+    /// Builds the coloured badge for `count` alert events of one kind. It shows the count if there are several, as in
+    /// "Failed × 3". An unknown kind is shown untranslated.
     fn event(&self, kind: &str, count: impl Arg<u64>) -> Badge {
         let visit = self.v;
         let count = count.value();
-        let (tone, text) = match kind {
+        let (colour_class, text) = match kind {
             "failed" => ("bad", visit.t("Failed")),
             "overdue" | "still_overdue" => ("bad", visit.t("Overdue")),
             "lost" => ("bad", visit.t("Lost")),
@@ -162,8 +167,8 @@ impl Alerts<'_> {
         };
 
         match count {
-            0 | 1 => Badge::new(tone, text),
-            count => Badge::new(tone, format!("{text} × {}", grouped(count))),
+            0 | 1 => Badge::new(colour_class, text),
+            count => Badge::new(colour_class, format!("{text} × {}", grouped(count))),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use crate::fields::encoded;
 use crate::findings::{Finding, Remedy, Severity, Subject};
 use crate::format::{excerpt, grouped};
+use crate::language::Locale;
 use crate::visit::Visit;
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding, HealthReport};
 use xcron_types::json::Date;
@@ -16,34 +17,59 @@ use xcron_types::tokens::Scope;
 /// Maximum number of rows per namespace and kind of finding. The last row summarises any further tasks.
 const ROWS_MAX: usize = 5;
 
-/// Builds the overview's rows from a health report. `runs` are recent runs in the visitor's namespace, from which the
-/// receivers' responses are quoted.
-pub(crate) fn of_report(visit: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<Finding> {
-    // Group similar findings. Recurring tasks come first, because `false` sorts before `true`.
-    let mut groups = BTreeMap::<_, Vec<&HealthFinding>>::new();
-    for finding in &report.findings {
-        if !repeats_open_failure(report, finding) {
-            let is_one_shot = !finding.recurring;
-            let cause = shared_cause(report, finding);
-            let key = (is_one_shot, finding.kind, &finding.namespace, cause);
-            groups.entry(key).or_default().push(finding);
+/// What went wrong with a one-shot task. Findings with equal values are grouped on the overview.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RootCause<'r> {
+    /// Why the oldest affected run is unfinished, such as `retrying`.
+    state: Option<&'r str>,
+    /// How the last attempt ended, such as `http_503`.
+    last_error: Option<&'r str>,
+}
+
+impl<'r> RootCause<'r> {
+    fn of(finding: &'r HealthFinding) -> Self {
+        Self {
+            state: finding.cause.as_deref(),
+            last_error: finding.reason.as_deref(),
         }
     }
+}
 
-    // Each group gets a limited number of rows. Its last row also counts the runs of the findings that got none.
+/// Turns the findings of a health report into the overview's rows. Rows quote receivers' responses from `recent_runs`.
+///
+/// Each group of similar findings gets a limited number of rows. The group's last row stands in for the findings that
+/// did not fit, as in "(and 12 more of other tasks)".
+pub(crate) fn overview_rows(visit: &Visit, report: &HealthReport, recent_runs: &[Run]) -> Vec<Finding> {
     let mut rows = Vec::new();
-    for findings in groups.into_values() {
-        let row_count = findings.len().min(rows_max(findings[0]));
-        let (shown, summarised) = findings.split_at(row_count);
-        let summarised_runs = summarised.iter().map(|finding| finding.count).sum();
+    for group in group_similar_findings(report) {
+        let row_count = group.len().min(rows_max(group[0]));
+        let (shown, hidden) = group.split_at(row_count);
+        let hidden_run_count = hidden.iter().map(|finding| finding.count).sum();
 
         for (index, finding) in shown.iter().enumerate() {
             let is_last = index + 1 == row_count;
-            let other_runs = if is_last { summarised_runs } else { 0 };
-            rows.push(row(visit, finding, other_runs, runs));
+            let hidden_runs = if is_last { hidden_run_count } else { 0 };
+            rows.push(build_row(visit, finding, hidden_runs, recent_runs));
         }
     }
     rows
+}
+
+/// Groups the report's findings by kind and namespace. Findings about one-shot tasks are also grouped by root cause,
+/// and come after those about recurring tasks.
+fn group_similar_findings(report: &HealthReport) -> impl Iterator<Item = Vec<&HealthFinding>> {
+    let mut groups = BTreeMap::<_, Vec<&HealthFinding>>::new();
+    for finding in &report.findings {
+        if repeats_open_failure(report, finding) {
+            continue;
+        }
+
+        let is_one_shot = !finding.recurring;
+        let cause = if is_one_shot { root_cause(report, finding) } else { None };
+        let key = (is_one_shot, finding.kind, &finding.namespace, cause);
+        groups.entry(key).or_default().push(finding);
+    }
+    groups.into_values()
 }
 
 /// The number of rows for a group of findings that begins with `first`.
@@ -70,70 +96,75 @@ fn repeats_open_failure(report: &HealthReport, finding: &HealthFinding) -> bool 
     })
 }
 
-/// Returns the key by which health findings about one-shot tasks share a row on the overview: their cause and reason.
-/// `None` for a recurring task.
+/// Returns the root cause under which a finding about one-shot tasks is grouped.
 ///
-/// A summary of unnamed tasks has no cause, so it joins the most common one among the named tasks that fit its reason.
-/// If none fits, the summary gets its own row.
-fn shared_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Option<[&'r Option<String>; 2]> {
-    if finding.recurring {
-        return None;
-    }
-    if finding.task.is_some() {
-        return Some([&finding.cause, &finding.reason]);
+/// The report lists only some tasks individually, and sums up the rest in findings without a `task`. Such a summary
+/// takes the most common root cause of the similar tasks that are listed. Returns `None` if there are no such tasks.
+fn root_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Option<RootCause<'r>> {
+    let is_summary = finding.task.is_none();
+    if !is_summary {
+        return Some(RootCause::of(finding));
     }
 
-    let mut tasks_by_cause = BTreeMap::<_, usize>::new();
+    let mut task_counts = BTreeMap::<_, usize>::new();
     for other in &report.findings {
-        let is_named_one_shot = other.task.is_some() && !other.recurring;
-        let is_alike = other.kind == finding.kind && other.namespace == finding.namespace;
-        let fits_reason = finding.reason.is_none() || other.reason == finding.reason;
-        if is_named_one_shot && is_alike && fits_reason {
-            *tasks_by_cause.entry([&other.cause, &other.reason]).or_default() += 1;
+        let is_listed_one_shot = other.task.is_some() && !other.recurring;
+        let is_similar = other.kind == finding.kind && other.namespace == finding.namespace;
+        let has_matching_error = finding.reason.is_none() || other.reason == finding.reason;
+        if is_listed_one_shot && is_similar && has_matching_error {
+            *task_counts.entry(RootCause::of(other)).or_default() += 1;
         }
     }
 
-    let (most_common, _) = tasks_by_cause.into_iter().max_by_key(|(_, tasks)| *tasks)?;
+    let (most_common, _) = task_counts.into_iter().max_by_key(|(_, count)| *count)?;
     Some(most_common)
 }
 
-/// Converts a `HealthFinding` from the server into a row of the overview, which the dashboard calls a `Finding`.
-///
-/// `other_runs` is the number of other tasks' runs that the row also summarises. If one of the recent `runs` has the
-/// same task and reason, the row quotes the receiver's response.
-fn row(visit: &Visit, finding: &HealthFinding, other_runs: u64, runs: &[Run]) -> Finding {
+/// Builds the overview's row for one finding of the health report. `hidden_runs` counts the runs of further tasks that
+/// have no row of their own, and that this row stands in for.
+fn build_row(visit: &Visit, finding: &HealthFinding, hidden_runs: u64, recent_runs: &[Run]) -> Finding {
     let other_namespace = finding.namespace.as_deref().filter(|name| *name != visit.namespace());
-    let text = description(visit, finding, other_runs);
-    let (action_label, action) = suggested_action(visit, finding, other_runs, other_namespace);
+
+    let mut text = description(visit, finding, hidden_runs);
+    if let Some(namespace) = other_namespace {
+        text = visit.t("Namespace {}: {}").with(namespace).with(&text).into();
+    }
+    let (action_label, action) = suggested_action(visit, finding, hidden_runs, other_namespace);
     let mut row = Finding::new(severity(finding), text, action_label, action);
 
-    // The recent runs, and the link to a task, exist only for the visitor's own namespace.
-    let mut quote = None;
-    if let Some(namespace) = other_namespace {
-        let row_text = &row.what;
-        row.what = visit.t("Namespace {}: {}").with(namespace).with(row_text).into();
-    } else if let Some(task) = &finding.task {
-        let run = runs
-            .iter()
-            .find(|run| run.task == *task && run.reason == finding.reason);
-        quote = run.and_then(|run| run.excerpt.as_ref());
+    // Task links and `recent_runs` cover only the namespace that the visitor is viewing.
+    let task_in_view = match other_namespace {
+        Some(_) => None,
+        None => finding.task.as_deref(),
+    };
 
-        // Setting `task` links the row to the task's page. A row that suggests a command may be about a deleted task.
-        if matches!(row.remedy, Remedy::Page(_)) {
-            row.task = Some(task.clone());
-        }
+    // Link the row to the task's page, unless the row suggests a command: then the task may have been deleted.
+    if matches!(row.remedy, Remedy::Page(_)) {
+        row.task = task_in_view.map(str::to_owned);
     }
 
     if finding.kind == FindingKind::Channel {
-        quote = finding.reason.as_ref();
+        let channel_error = finding.reason.as_ref();
+        row.quote = channel_error.map(excerpt).unwrap_or_default();
+    } else if let Some(task) = task_in_view {
+        row.quote = quote_response(recent_runs, task, finding.reason.as_deref());
     }
-    row.quote = quote.map(excerpt).unwrap_or_default();
     row
 }
 
-/// Chooses how prominently the overview shows a finding. A broken alert channel is at least an error.
+/// Returns an excerpt of the receiver's response to the first of `runs` that belongs to `task` and ended with `reason`.
+/// Returns an empty string if there is none.
+fn quote_response(runs: &[Run], task: &str, reason: Option<&str>) -> String {
+    let run = runs
+        .iter()
+        .find(|run| run.task == task && run.reason.as_deref() == reason);
+    let response = run.and_then(|run| run.excerpt.as_ref());
+    response.map(excerpt).unwrap_or_default()
+}
+
+/// Chooses how prominently the overview shows a finding.
 fn severity(finding: &HealthFinding) -> Severity {
-    // A faulty node looks the same here as on the cluster's page.
+    // A dead node, a full disk or a wrong clock is always critical, as it is on the cluster page.
     if let Some(problem) = &finding.problem
         && Subject::of(problem).is_faulty_node()
     {
@@ -142,60 +173,66 @@ fn severity(finding: &HealthFinding) -> Severity {
 
     match (finding.severity, finding.kind) {
         (FindingSeverity::Critical, _) => Severity::Critical,
+        // A broken alert channel counts as an error, because it hides other problems.
         (FindingSeverity::Unfinished, _) | (_, FindingKind::Channel) => Severity::Error,
         (FindingSeverity::Note, _) => Severity::Notice,
         _ => Severity::Warning,
     }
 }
 
-/// Words a finding in the visitor's language and time zone. `other_runs` counts the runs of other tasks that have no
-/// row of their own in the overview, and that this text must therefore mention.
-fn description(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> String {
+/// Describes a finding in the visitor's language and time zone. `hidden_runs` counts the runs of further tasks that
+/// have no row of their own in the overview, so that the text can mention them.
+fn description(visit: &Visit, finding: &HealthFinding, hidden_runs: u64) -> String {
+    // The name of the affected channel, calendar or flow.
     let name = finding.name.as_deref().unwrap_or_default();
 
     match finding.kind {
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
-            describe_unfinished_runs(visit, finding, other_runs)
+            describe_unfinished_runs(visit, finding, hidden_runs)
         }
         FindingKind::ExpiredFailures => {
             let text = visit.t("Failed runs whose tasks have expired unresolved: {}");
             text.with(grouped(finding.count)).into()
         }
         FindingKind::Channel if !name.is_empty() => visit.t("Alerts are not reaching channel {}.").with(name).into(),
-        FindingKind::Calendar => about_calendar(visit, finding, name),
+        FindingKind::Calendar => describe_expiring_calendar(visit, finding, name),
         FindingKind::Flow if finding.cause.as_deref() == Some("paused") => {
             visit.t("{} is paused: its callbacks are queued.").with(name).into()
         }
         FindingKind::Flow => visit.t("{} is not responding to callbacks.").with(name).into(),
-        FindingKind::NoAlertRule => about_rules(visit, finding),
-        _ => visit.times.localize_timestamps(&finding.text(visit.locale.0)),
+        FindingKind::NoAlertRule => describe_missing_alert_rule(visit, finding),
+        _ => {
+            let Locale(language) = visit.locale;
+            visit.times.localize_timestamps(&finding.text(language))
+        }
     }
 }
 
-/// Returns the label of a finding's suggested action, and that action: a page to open or a command to run. `other_runs`
-/// counts the runs of other tasks that share the row. `other_namespace` is the finding's namespace if it differs from
-/// the visitor's.
+/// Suggests what to do about a finding. Returns a label, and a page to open or a command to run.
+///
+/// `hidden_runs` counts the runs of further tasks that the finding's row stands in for. `other_namespace` is the
+/// finding's namespace, if the visitor is viewing a different one.
 fn suggested_action(
     visit: &Visit,
     finding: &HealthFinding,
-    other_runs: u64,
+    hidden_runs: u64,
     other_namespace: Option<&str>,
 ) -> (Phrase<'static>, Remedy) {
     let name = finding.name.as_deref().unwrap_or_default();
     let task = finding.task.as_deref().unwrap_or_default();
     let cause = finding.cause.as_deref();
-    // `Remedy::Pattern` displays a shell command in which the visitor may have to fill in placeholders.
-    let show_command = || Remedy::Pattern(finding.command.clone().unwrap_or_default());
+    let command_to_fill_in = || Remedy::Pattern(finding.command.clone().unwrap_or_default());
 
     let (label, path) = match finding.kind {
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
-            // "retired" means that the task was deleted or has lost its `period`, so no page shows its periods.
-            if cause == Some("retired") {
-                return (visit.t("To list its periods:"), show_command());
+            // If the task was deleted or no longer has a `period`, only the CLI can show its old periods.
+            let no_longer_has_periods = cause == Some("retired");
+            if no_longer_has_periods {
+                return (visit.t("To list its periods:"), command_to_fill_in());
             }
-            link_to_unfinished_runs(visit, finding, other_runs)
+            link_to_unfinished_runs(visit, finding, hidden_runs)
         }
-        FindingKind::ExpiredFailures => return (visit.t("Once the work is done, run:"), show_command()),
+        FindingKind::ExpiredFailures => return (visit.t("Once the work is done, run:"), command_to_fill_in()),
         FindingKind::Channel if !name.is_empty() => (visit.t("Check the channel"), "/alerts".to_owned()),
         FindingKind::Calendar => (visit.t("Add holidays"), format!("/calendars/{}", encoded(name))),
         FindingKind::Flow if cause == Some("paused") => {
@@ -217,12 +254,11 @@ fn suggested_action(
     (label, Remedy::Page(link))
 }
 
-/// Returns the label and the path of the best page for a health finding's unfinished runs. If its row also stands for
-/// `other_runs` of further tasks, a page that can retry them all is preferred, where there is one.
-///
-/// The finding's `cause` is the state that its runs are in, and `reason` is the error of the last attempt.
-fn link_to_unfinished_runs(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> (Phrase<'static>, String) {
-    if other_runs > 0 {
+/// Chooses the page that best helps with a finding's unfinished runs, and returns a label and the page's path.
+/// `hidden_runs` counts the runs of further tasks that the finding's row stands in for.
+fn link_to_unfinished_runs(visit: &Visit, finding: &HealthFinding, hidden_runs: u64) -> (Phrase<'static>, String) {
+    // If the row covers several tasks, prefer a page that can retry all their runs at once.
+    if hidden_runs > 0 {
         if finding.kind == FindingKind::OpenFailures {
             return (visit.t("Review and retry"), "/failed".to_owned());
         }
@@ -233,16 +269,17 @@ fn link_to_unfinished_runs(visit: &Visit, finding: &HealthFinding, other_runs: u
 
     let task_page = format!("/tasks/{}", encoded(finding.task.as_deref().unwrap_or_default()));
 
-    // A run's own page explains the finding only if an attempt has gone wrong, which `reason` then describes.
-    let is_single_failed_run = finding.reason.is_some() && finding.periods.is_empty() && finding.count == 1;
+    // A run's page shows its attempts, so link to it if the finding is about one run with a failed attempt.
+    let has_failed_attempt = finding.reason.is_some();
+    let is_single_run = finding.periods.is_empty() && finding.count == 1;
     match &finding.fire_id {
-        Some(run) if is_single_failed_run => (visit.t("See why"), format!("{task_page}/runs/{run}")),
+        Some(run) if has_failed_attempt && is_single_run => (visit.t("See why"), format!("{task_page}/runs/{run}")),
         Some(_) => (visit.t("See why"), task_page),
         None => (visit.t("View all"), "/runs".to_owned()),
     }
 }
 
-fn about_rules(visit: &Visit, finding: &HealthFinding) -> String {
+fn describe_missing_alert_rule(visit: &Visit, finding: &HealthFinding) -> String {
     let text = match finding.cause.as_deref() {
         Some("cluster") => {
             visit.t("No alert rule covers the cluster, so nobody is told about a dead node or a full disk.")
@@ -269,22 +306,21 @@ fn cause_text(visit: &Visit, finding: &HealthFinding) -> String {
     }
 }
 
-/// Describes a task's overdue, failed or retrying runs in the visitor's language. `other_runs` counts the runs of other
-/// tasks that share the row.
-fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, other_runs: u64) -> String {
+/// Describes a task's overdue, failed or retrying runs in the visitor's language. `hidden_runs` counts the runs of
+/// further tasks that have no row of their own, so that the text can mention them.
+fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, hidden_runs: u64) -> String {
+    // For a transactional timer, `name` is the key that its application gave it.
     let task = finding.name.as_ref().or(finding.task.as_ref());
-    let (Some(task), Some(since)) = (task, finding.since) else {
+    let (Some(task), Some(oldest_due_at)) = (task, finding.since) else {
+        // Fall back to the server's English text.
         return finding.message.clone();
     };
-    let due = visit.times.absolute(since);
+    let due = visit.times.absolute(oldest_due_at);
 
     let has_periods = !finding.periods.is_empty();
-    let mut periods = finding.periods.join(", ");
-    if finding.count > finding.periods.len() as u64 {
-        periods.push_str(", …");
-    }
+    let periods = list_periods(finding);
 
-    // The last placeholder of each sentence is for the cause.
+    // Each sentence ends with a placeholder for the cause, which is filled after the `match`.
     let sentence = match finding.kind {
         FindingKind::Retrying => visit.t("A run of {} is being retried: {}").with(task),
         FindingKind::Overdue if has_periods => visit
@@ -302,15 +338,24 @@ fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, other_runs: 
             .with(task),
     };
     let sentence = sentence.with(cause_text(visit, finding));
-    if other_runs == 0 {
+    if hidden_runs == 0 {
         return sentence.into();
     }
 
     let summary = visit.t("{} (and {} more of other tasks)");
-    summary.with(sentence).with(grouped(other_runs)).into()
+    summary.with(sentence).with(grouped(hidden_runs)).into()
 }
 
-fn about_calendar(visit: &Visit, finding: &HealthFinding, name: &str) -> String {
+/// Joins the labels of a finding's periods with commas. Adds an ellipsis if the finding counts more than it lists.
+fn list_periods(finding: &HealthFinding) -> String {
+    let mut periods = finding.periods.join(", ");
+    if finding.count > finding.periods.len() as u64 {
+        periods.push_str(", …");
+    }
+    periods
+}
+
+fn describe_expiring_calendar(visit: &Visit, finding: &HealthFinding, name: &str) -> String {
     let last_day = finding
         .since
         .and_then(|at| at.to_string().get(..10)?.parse::<Date>().ok());

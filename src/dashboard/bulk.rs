@@ -33,20 +33,12 @@ struct Progress<'a> {
 /// Handles `POST /tasks`: shows the preview of a bulk action, or starts the action once it is confirmed.
 pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     let action = visit.fields.get("action").parse().map_err(|_| visit.unknown_action())?;
-    let filter_fields = visit.fields.among(FILTERS);
-    let mut bulk = BulkRequest::new(tasks::filter(&filter_fields)?, action);
-    if bulk.filter.order.take() == Some(ListOrder::Due) {
-        // A list ordered by due time omits tasks without a next run, so the bulk action must omit them too.
-        bulk.filter.due_after.get_or_insert(Timestamp::from_millis(0));
-    }
-    if action == BulkAction::Pause {
-        bulk.note = visit.fields.given("note").map(str::to_owned);
-    }
-
-    // The preview's form sends back a token. For an irreversible action, the visitor must also type the number of
-    // tasks.
+    let mut bulk = request_from_form(&visit, action)?;
     let is_irreversible = matches!(action, BulkAction::Delete | BulkAction::Run);
+
+    // The preview page's form sends back a confirmation token. Without one, this is a request for the preview.
     if let Some(confirmation_token) = visit.fields.given("confirm") {
+        // To confirm an irreversible action, the visitor must also type the number of affected tasks.
         let previewed_count = visit.fields.get("count");
         let typed_count = visit.fields.get("typed");
         if !is_irreversible || typed_count == previewed_count {
@@ -63,6 +55,24 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
         is_irreversible,
     };
     Ok(visit.show(visit.t("Confirm the bulk action"), &page))
+}
+
+/// Builds the request that applies `action` to the same tasks as the visitor's filtered list shows.
+fn request_from_form(visit: &Visit, action: BulkAction) -> Result<BulkRequest, PageError> {
+    let filter_fields = visit.fields.among(FILTERS);
+    let mut bulk = BulkRequest::new(tasks::filter(&filter_fields)?, action);
+
+    // The request does not keep the list's order. However, a list ordered by due time omits tasks without a next run.
+    // Any lower bound on the due time omits the same tasks.
+    let list_order = bulk.filter.order.take();
+    if list_order == Some(ListOrder::Due) && bulk.filter.due_after.is_none() {
+        bulk.filter.due_after = Some(Timestamp::from_millis(0));
+    }
+
+    if action == BulkAction::Pause {
+        bulk.note = visit.fields.given("note").map(str::to_owned);
+    }
+    Ok(bulk)
 }
 
 pub(crate) async fn progress(visit: Arc<Visit>) -> PageResult {

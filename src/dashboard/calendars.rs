@@ -20,8 +20,10 @@ use xcron_types::json;
 use xcron_types::tokens::Scope;
 
 const CHANGES_SHOWN: usize = 30;
-/// The first and last year in which a calendar can have dates.
-const YEARS: (i16, i16) = (1970, 2199);
+/// The first year in which a calendar can have dates.
+const FIRST_YEAR: i16 = 1970;
+/// The last year in which a calendar can have dates.
+const LAST_YEAR: i16 = 2199;
 
 #[derive(Template)]
 #[template(path = "calendars.html")]
@@ -69,7 +71,7 @@ pub(crate) async fn list(visit: Arc<Visit>) -> PageResult {
     Ok(visit.show(visit.t("Calendars"), &Calendars { v: &visit, list }))
 }
 
-/// Deletes a calendar, or creates an empty one and opens its page.
+/// Handles the forms of the calendar list: deletes the named calendar, or creates an empty one and opens its page.
 pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
     let name = visit.fields.get("name");
     if visit.fields.is("do", "delete-calendar") {
@@ -77,6 +79,7 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
         return Ok(visit.redirect_to("/calendars?done=remove"));
     }
 
+    // `put_calendar` would overwrite an existing calendar of the same name.
     let existing = visit.in_namespace(visit.api.list_calendars()).await?.calendars;
     if existing.iter().any(|calendar| calendar.name == name) {
         return Err(PageError::new(
@@ -88,21 +91,23 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
     visit
         .in_namespace(visit.api.put_calendar(name, &CalendarDefinition::default()))
         .await?;
-    Ok(crate::frame::redirect(&path(&visit, name, "")))
+    Ok(visit.redirect_to(format!("/calendars/{}", encoded(name))))
 }
 
 impl<'a> CalendarPage<'a> {
-    /// Loads the calendar, and applies a submitted form to a draft of it.
+    /// Loads the stored calendar and makes a draft copy of it. If the form was submitted, the draft gets its changes.
     async fn read(visit: &'a Visit) -> Result<Self, PageError> {
         let stored = visit.in_namespace(visit.api.get_calendar(&visit.id)).await?;
         let year = visit.fields.get("year").parse().unwrap_or(visit.times.today().year());
-        let year = year.clamp(YEARS.0, YEARS.1);
+        let year = year.clamp(FIRST_YEAR, LAST_YEAR);
 
         let mut draft = stored.definition.clone();
         if visit.is_post {
             draft.weekend = Some(visit.fields.all("weekend").map(str::to_owned).collect());
+            // An invalid date is dropped here so that the page can still be shown. `submit` reports it.
             draft.valid_until = read_date(visit.fields.get("valid_until")).ok().map(json::Date);
 
+            // The form has a checkbox named `off` for each day of the year, with the date as its value.
             let days_off: Vec<&str> = visit.fields.all("off").collect();
             let is_off = |day: Date| days_off.contains(&day.to_string().as_str());
             apply_days_off(&mut draft, &stored.definition, year, is_off);
@@ -152,8 +157,8 @@ fn days_of(year: i16) -> impl Iterator<Item = Date> {
         .take_while(move |day| day.year() == year)
 }
 
-/// Updates `draft` for each day of `year` on which the form (`is_off`) differs from the stored calendar. All other
-/// dates are left unchanged.
+/// Applies to `draft` the days of `year` that the visitor has switched between business day and day off. `is_off` gives
+/// each day's state in the submitted form. Days whose state is the same as in `stored` are left unchanged.
 fn apply_days_off(
     draft: &mut CalendarDefinition,
     stored: &CalendarDefinition,
@@ -161,12 +166,17 @@ fn apply_days_off(
     is_off: impl Fn(Date) -> bool,
 ) {
     for day in days_of(year).filter(|day| is_off(*day) != is_day_off(stored, day)) {
-        draft.holidays.retain(|other| other.0 != day);
-        draft.workdays.retain(|other| other.0 != day);
-        match (is_off(day), is_weekend(draft, day.weekday())) {
-            (true, false) => draft.holidays.push(json::Date(day)),
-            (false, true) => draft.workdays.push(json::Date(day)),
-            _ => {}
+        let entry = json::Date(day);
+        draft.holidays.retain(|holiday| *holiday != entry);
+        draft.workdays.retain(|workday| *workday != entry);
+
+        // A calendar lists only the exceptions to its normal week.
+        let should_be_off = is_off(day);
+        let is_normally_off = is_weekend(draft, day.weekday());
+        if should_be_off && !is_normally_off {
+            draft.holidays.push(entry);
+        } else if !should_be_off && is_normally_off {
+            draft.workdays.push(entry);
         }
     }
 }
@@ -175,31 +185,24 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     Ok(CalendarPage::read(&visit).await?.show())
 }
 
-/// Saves the draft if the visitor has reviewed exactly this change. Otherwise shows its effect for review.
+/// Handles the form that edits a calendar. The visitor first gets a preview of the runs that the edit would move, and
+/// can then save exactly that edit.
 pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     let mut page = CalendarPage::read(&visit).await?;
     if let Some(Err(error)) = visit.fields.given("valid_until").map(read_date) {
         return Err(PageError::bad_request(format!("`valid_until` {error}")));
     }
+
+    // The field `version` identifies the stored calendar on which the visitor's edit is based.
     if !visit.fields.is("version", &page.version()) {
         let detail = visit.t("Somebody else has saved this calendar in the meantime.");
         return Err(PageError::new(StatusCode::PRECONDITION_FAILED, detail));
     }
 
-    // The field `compared` holds the checksum of the draft whose effect the visitor was last shown.
+    // The field `compared` holds the checksum of the draft that the visitor has last previewed.
     let is_reviewed = visit.fields.is("compared", &page.checksum());
     if visit.fields.is("do", "save") && is_reviewed {
-        let saved = visit
-            .in_namespace(visit.api.put_calendar(&visit.id, &page.draft))
-            .await?;
-        // Select the success message. "partly" means that some Raft groups have not confirmed the change yet.
-        let notice = if saved.unconfirmed_groups.is_empty() {
-            "edit"
-        } else {
-            "partly"
-        };
-        let year_page = path(&visit, &visit.id, &format!("?year={}", page.year));
-        return Ok(visit.redirect_with_success(notice, &year_page));
+        return save_draft(&visit, &page.draft, page.year).await;
     }
 
     page.effect = visit
@@ -207,6 +210,17 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
         .await?
         .effect;
     Ok(page.show())
+}
+
+/// Stores `draft` as the calendar named in the URL, and redirects to that calendar's page for `year`.
+async fn save_draft(visit: &Visit, draft: &CalendarDefinition, year: i16) -> PageResult {
+    let saved = visit.in_namespace(visit.api.put_calendar(&visit.id, draft)).await?;
+
+    // The message "partly" warns that some Raft groups have not confirmed the change yet. "edit" just says "Saved."
+    let is_confirmed = saved.unconfirmed_groups.is_empty();
+    let message_key = if is_confirmed { "edit" } else { "partly" };
+    let year_page = path(visit, &visit.id, &format!("?year={year}"));
+    Ok(visit.redirect_with_success(message_key, &year_page))
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ const BOTTOM: u64 = 124;
 /// Minimum height of a bar segment in pixels, so that one failure stays visible beside a million successes.
 const HEIGHT_MIN: u64 = 3;
 const TICKS_MAX: usize = 8;
+const DAY_MINUTES: u64 = 24 * 60;
 
 /// One stacked bar, which shows the runs of one time interval.
 pub(crate) struct Bar {
@@ -53,14 +54,16 @@ impl Chart {
         }
     }
 
-    /// Charts the finished runs by result. Each bar links to the list of its runs.
+    /// Charts the finished runs by result, with one bar for each time bucket. Each bar links to the list of its runs.
     pub(crate) fn of_stats(visit: &Visit, stats: &Stats) -> Self {
-        let step_ms = stats.step.as_millis();
+        let bucket_ms = stats.step.as_millis();
 
         let mut bars = Vec::with_capacity(stats.buckets.len());
         for StatsBucket { at, counts } in &stats.buckets {
-            // The first bucket may begin in the middle of a step, but every bucket ends with one.
-            let until = Timestamp::from_millis((at.as_millis() / step_ms + 1) * step_ms);
+            // Buckets end at multiples of their length. `at + bucket_ms` would be wrong for the first bucket, which
+            // may start late.
+            let bucket_number = at.as_millis() / bucket_ms;
+            let until = Timestamp::from_millis((bucket_number + 1) * bucket_ms);
             let title = visit
                 .t("{}: {} succeeded, {} failed, {} skipped")
                 .with(visit.times.absolute(at))
@@ -70,6 +73,7 @@ impl Chart {
 
             bars.push(Bar {
                 at: *at,
+                // The colour class and the value of each segment, from the bottom up.
                 parts: vec![
                     ("good", counts.delivered),
                     ("off", counts.skipped),
@@ -112,37 +116,41 @@ fn round_up(value: u64) -> u64 {
     steps.find(|step| *step >= value.max(4)).unwrap_or(value)
 }
 
-/// Labels each bar that begins a new interval of the viewer's clock, such as an hour or a day.
+/// Returns the labels of the time axis, each with the index of its bar. Labels fall on round times in the visitor's
+/// time zone, such as every full hour or every midnight.
 fn time_ticks(visit: &Visit, bars: &[Bar]) -> Vec<(usize, String)> {
-    const DAY_MINUTES: u64 = 24 * 60;
     let [first, .., last] = bars else {
         return Vec::new();
     };
+    let spacing_minutes = tick_spacing_minutes(last.at.as_millis() - first.at.as_millis());
 
-    // Choose the shortest interval that does not crowd the axis.
-    let span_minutes = (last.at.as_millis() - first.at.as_millis()) / 60_000;
-    let interval_minutes = [10, 30, 60, 240]
-        .into_iter()
-        .find(|minutes| span_minutes / minutes < TICKS_MAX as u64)
-        .unwrap_or(DAY_MINUTES);
-
+    // Divide each day into slots of `spacing_minutes`, and label a bar if it is in another slot than the bar before it.
     let mut ticks = Vec::new();
-    let mut previous_interval = None;
+    let mut previous_slot = None;
     for (index, bar) in bars.iter().enumerate() {
         let local = visit.times.zoned(bar.at);
         let minute_of_day = i64::from(local.hour()) * 60 + i64::from(local.minute());
-        let interval = (local.date(), minute_of_day.unsigned_abs() / interval_minutes);
+        let slot = (local.date(), minute_of_day.unsigned_abs() / spacing_minutes);
 
-        if previous_interval.is_some_and(|previous| previous != interval) {
-            let label = match interval_minutes {
+        if previous_slot.is_some_and(|previous| previous != slot) {
+            let label = match spacing_minutes {
                 DAY_MINUTES => visit.times.weekday(local.weekday()).into(),
                 _ => visit.times.clock(bar.at),
             };
             ticks.push((index, label));
         }
-        previous_interval = Some(interval);
+        previous_slot = Some(slot);
     }
     ticks
+}
+
+/// Chooses the shortest round distance between labels that does not crowd an axis of `span_ms`. It is at most a day.
+fn tick_spacing_minutes(span_ms: u64) -> u64 {
+    let span_minutes = span_ms / 60_000;
+    [10, 30, 60, 240]
+        .into_iter()
+        .find(|spacing| span_minutes / spacing < TICKS_MAX as u64)
+        .unwrap_or(DAY_MINUTES)
 }
 
 #[cfg(test)]

@@ -34,10 +34,19 @@ struct Question<'a> {
     run: Option<ManualRun>,
 }
 
+/// The translated texts of a confirmation page.
+struct Wording {
+    title: Phrase<'static>,
+    /// Explains what the action will do.
+    effect: Phrase<'static>,
+    button: Phrase<'static>,
+}
+
 /// Details for confirming "Run now": the request that would be sent, and any unresolved failure, which a manual run
 /// does not retry.
 struct ManualRun {
     method: Method,
+    /// Whether a long job of the task is still running.
     is_beside_job: bool,
     request: Option<RenderedRequest>,
     /// The formatted due time and the page URL of the task's latest open failure, if it has one.
@@ -50,12 +59,16 @@ impl ManualRun {
     /// Collects what the visitor should know before running a task by hand: the request that would be sent, and whether
     /// an earlier run is still running, is waiting for a retry or has failed.
     async fn of(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
-        let latest_failure = failed::of_task(visit, &task.id).await?.pop();
-        let oldest_waiting = failed::waiting_runs(visit, &task.id).await?.pop();
+        let mut failures_oldest_first = failed::of_task(visit, &task.id).await?;
+        let latest_failure = failures_oldest_first.pop();
+        let mut waiting_newest_first = failed::waiting_runs(visit, &task.id).await?;
+        let oldest_waiting = waiting_newest_first.pop();
+
+        // Without a run id, the API renders the request that a manual run would send now.
         let request = visit.in_namespace(visit.api.get_request(&task.id, None)).await.ok();
 
         let times = visit.times.of(&task.definition.schedule);
-        let label_and_link = |fire_id: Option<&str>, due_at: Timestamp| {
+        let due_time_and_link = |fire_id: Option<&str>, due_at: Timestamp| {
             let link = visit.run_page(&task.id, fire_id, due_at);
             (times.absolute(due_at), link)
         };
@@ -64,8 +77,8 @@ impl ManualRun {
             is_beside_job: !task.running.is_empty(),
             method: task.definition.callback.method.unwrap_or_default(),
             request,
-            waiting: oldest_waiting.map(|run| label_and_link(Some(&run.fire_id), run.due_at)),
-            open: latest_failure.map(|run| label_and_link(run.fire_id.as_deref(), run.due_at)),
+            waiting: oldest_waiting.map(|run| due_time_and_link(Some(&run.fire_id), run.due_at)),
+            open: latest_failure.map(|run| due_time_and_link(run.fire_id.as_deref(), run.due_at)),
         })
     }
 }
@@ -90,156 +103,181 @@ async fn about_task<'a>(visit: &'a Visit, action: &'a str, subject: &'a str) -> 
     let (id, run_or_period) = subject.split_once(' ').unwrap_or((subject, ""));
     let task_request = visit.api.tasks().get(id);
     let task = visit.in_namespace(task_request).await?;
-    let has_period = task.definition.period.is_some();
+    let wording = task_wording(visit, action, &task)?;
 
-    let (title, effect, button) = wording(visit, action, &task)?;
-    let effect = match action {
-        "run" if has_period => visit.t("This runs the oldest period that has failed or was missed."),
-        "pause" | "skip-next" if has_period => visit.t("No period is lost: a later due time catches up."),
-        _ => effect,
-    };
-
-    let manual_run = if action == "run" && !has_period {
+    // For a task with periods, "run" takes up an unfinished period, so the warnings about an extra run do not apply.
+    let manual_run = if action == "run" && task.definition.period.is_none() {
         Some(ManualRun::of(visit, &task).await?)
     } else {
         None
     };
 
-    // A deleted task has no page to return to, so its list is shown instead.
-    let returns_to_task = visit.back().is_none_or(|back| back.starts_with("/tasks/"));
-    let next_page = if action == "delete" && returns_to_task {
-        Some(visit.link_to(section_of(&task)))
+    // The visitor normally returns to the page that they came from. A deleted task has no page, so show a list instead.
+    let would_return_to_task = visit.back().is_none_or(|back| back.starts_with("/tasks/"));
+    let next_page = if action == "delete" && would_return_to_task {
+        let task_list_path = section_of(&task);
+        Some(visit.link_to(task_list_path))
     } else {
         visit.back().map(str::to_owned)
     };
 
     Ok(Question {
         v: visit,
-        title: title.with(title_of(&task)),
-        effect,
-        button,
+        title: wording.title.with(title_of(&task)),
+        effect: wording.effect,
+        button: wording.button,
         is_destructive: matches!(action, "delete" | "cancel-run"),
         submit_url: visit.task_url(id),
         run: manual_run,
+        // The field `fire_id` also carries a period.
         fields: vec![("do", action), ("fire_id", run_or_period)],
         next_page,
     })
 }
 
-/// The translated texts for confirming an action on a task: the title, the description of its effect, and the button's
-/// label. The caller fills the title's last `{}` with the task's name.
-fn wording<'a>(
-    visit: &'a Visit,
-    action: &str,
-    task: &TaskInfo,
-) -> Result<(Phrase<'a>, Phrase<'a>, Phrase<'a>), PageError> {
-    let schedule = &task.definition.schedule;
-    let callback = &task.definition.callback;
-
+/// Returns the texts for confirming an action on a task. The caller fills the title's last `{}` with the task's name.
+fn task_wording(visit: &Visit, action: &str, task: &TaskInfo) -> Result<Wording, PageError> {
     match action {
-        "run" => {
-            let effect = visit.t("This sends {} {} now. The schedule stays as it is.");
-            let effect = effect.with(callback.method.unwrap_or_default()).with(&callback.url);
-            Ok((visit.t("Run {} now?"), effect, visit.t("Run now")))
-        }
-        "skip-next" => {
-            let effect = if schedule.is_recurring() {
-                visit.t("The run due at {} will not happen. Later runs stay as they are.")
-            } else {
-                visit.t("The run due at {} will not happen, and the task finishes.")
-            };
-            let next_due = task.next_due_at.map(|at| visit.times.of(schedule).absolute(at));
-            let effect = effect.with(next_due.unwrap_or_default());
-            Ok((visit.t("Skip the next run of {}?"), effect, visit.t("Skip run")))
-        }
-        "pause" => {
-            let effect = if schedule.is_recurring() {
-                visit.t("Runs that are due during the pause are skipped.")
-            } else {
-                visit.t("The run waits until the pause ends.")
-            };
-            Ok((visit.t("Pause {}?"), effect, visit.t("Pause")))
-        }
-        "cancel-run" => {
-            let effect = visit.t("There are no further attempts, and a running job is told to stop at its next heartbeat. The schedule stays as it is.");
-            Ok((visit.t("Cancel this run of {}?"), effect, visit.t("Cancel run")))
-        }
-        "resolve" => {
-            let effect = visit.t("Nothing is sent, and the run cannot be retried afterwards.");
-            Ok((visit.t("Resolve this failure of {}?"), effect, visit.t("Resolve")))
-        }
+        "run" => Ok(Wording {
+            title: visit.t("Run {} now?"),
+            effect: effect_of_run(visit, task),
+            button: visit.t("Run now"),
+        }),
+        "skip-next" => Ok(Wording {
+            title: visit.t("Skip the next run of {}?"),
+            effect: effect_of_skip(visit, task),
+            button: visit.t("Skip run"),
+        }),
+        "pause" => Ok(Wording {
+            title: visit.t("Pause {}?"),
+            effect: effect_of_pause(visit, task),
+            button: visit.t("Pause"),
+        }),
+        "cancel-run" => Ok(Wording {
+            title: visit.t("Cancel this run of {}?"),
+            effect: visit.t("There are no further attempts, and a running job is told to stop at its next heartbeat. The schedule stays as it is."),
+            button: visit.t("Cancel run"),
+        }),
+        "resolve" => Ok(Wording {
+            title: visit.t("Resolve this failure of {}?"),
+            effect: visit.t("Nothing is sent, and the run cannot be retried afterwards."),
+            button: visit.t("Resolve"),
+        }),
         "resolve-period" => {
-            // The period's label is the last word of the field `what`.
+            // The parameter `what` looks like `resolve-period my-task 2027-03-02`.
             let period = visit.fields.get("what").rsplit(' ').next().unwrap_or_default();
-            let effect = visit.t("Nothing is sent. The period counts as done, and tasks that wait for it go on.");
-            Ok((
-                visit.t("Resolve period {} of {}?").with(period),
-                effect,
-                visit.t("Resolve"),
-            ))
+            Ok(Wording {
+                title: visit.t("Resolve period {} of {}?").with(period),
+                effect: visit.t("Nothing is sent. The period counts as done, and tasks that wait for it go on."),
+                button: visit.t("Resolve"),
+            })
         }
-        "delete" => {
-            let effect = visit.t("The task stops running and its history is deleted. This cannot be undone.");
-            Ok((visit.t("Delete {}?"), effect, visit.t("Delete")))
-        }
+        "delete" => Ok(Wording {
+            title: visit.t("Delete {}?"),
+            effect: visit.t("The task stops running and its history is deleted. This cannot be undone."),
+            button: visit.t("Delete"),
+        }),
         _ => Err(visit.unknown_action()),
+    }
+}
+
+/// Explains to the visitor what running the task by hand will do.
+fn effect_of_run(visit: &Visit, task: &TaskInfo) -> Phrase<'static> {
+    if task.definition.period.is_some() {
+        return visit.t("This runs the oldest period that has failed or was missed.");
+    }
+
+    let callback = &task.definition.callback;
+    let effect = visit.t("This sends {} {} now. The schedule stays as it is.");
+    effect.with(callback.method.unwrap_or_default()).with(&callback.url)
+}
+
+/// Explains to the visitor what skipping the task's next run will do.
+fn effect_of_skip(visit: &Visit, task: &TaskInfo) -> Phrase<'static> {
+    if task.definition.period.is_some() {
+        return visit.t("No period is lost: a later due time catches up.");
+    }
+
+    let schedule = &task.definition.schedule;
+    let effect = if schedule.is_recurring() {
+        visit.t("The run due at {} will not happen. Later runs stay as they are.")
+    } else {
+        visit.t("The run due at {} will not happen, and the task finishes.")
+    };
+    let next_due = task.next_due_at.map(|at| visit.times.of(schedule).absolute(at));
+    effect.with(next_due.unwrap_or_default())
+}
+
+/// Explains to the visitor what pausing the task will do.
+fn effect_of_pause(visit: &Visit, task: &TaskInfo) -> Phrase<'static> {
+    if task.definition.period.is_some() {
+        visit.t("No period is lost: a later due time catches up.")
+    } else if task.definition.schedule.is_recurring() {
+        visit.t("Runs that are due during the pause are skipped.")
+    } else {
+        visit.t("The run waits until the pause ends.")
     }
 }
 
 /// Builds the confirmation page for an action on the node, token, flow, channel, alert rule or calendar called `name`.
 /// Returns `None` for any other action.
 fn about_setting<'a>(visit: &'a Visit, action: &'a str, name: &'a str) -> Option<Question<'a>> {
-    let (path, effect) = match action {
-        "drain" => (
-            "/cluster",
-            visit.t("All replicas move off this node, and then it stops."),
-        ),
-        "revoke" => (
-            "/tokens",
-            visit.t("Programs that use it lose access at once. This cannot be undone."),
-        ),
-        "pause-flow" => ("/flows", visit.t("Its callbacks are queued until you resume it.")),
-        "delete-channel" => (
-            "/alerts",
-            visit.t("The channel and its secrets are deleted. This cannot be undone."),
-        ),
-        "delete-rule" => (
-            "/alerts",
-            visit.t("The rule stops alerting, and its unsent messages are dropped."),
-        ),
-        "delete-calendar" => (
-            "/calendars",
-            visit.t("The calendar and its dates are deleted. This cannot be undone."),
-        ),
+    let wording = setting_wording(visit, action, name)?;
+
+    // Once confirmed, the form is posted to the page that performs the action, with the inputs that it expects.
+    let (submit_path, hidden_inputs) = match action {
+        "drain" => ("/cluster", vec![("node", name), ("sure", "yes")]),
+        "revoke" => ("/tokens", vec![("revoke", name)]),
+        "pause-flow" => ("/flows", vec![("do", "pause"), ("name", name)]),
+        "delete-channel" | "delete-rule" => ("/alerts", vec![("do", action), ("name", name)]),
+        "delete-calendar" => ("/calendars", vec![("do", action), ("name", name)]),
         _ => return None,
-    };
-
-    let (title, button) = match action {
-        "drain" => (visit.t("Drain node {}?").with(short(name)), visit.t("Drain")),
-        "revoke" => (visit.t("Revoke token {}?").with(name), visit.t("Revoke")),
-        "pause-flow" => (visit.t("Pause {}?").with(name), visit.t("Pause")),
-        _ => (visit.t("Delete {}?").with(name), visit.t("Delete")),
-    };
-
-    // The hidden inputs that the form handler at `path` expects.
-    let fields = match action {
-        "drain" => vec![("node", name), ("sure", "yes")],
-        "revoke" => vec![("revoke", name)],
-        "pause-flow" => vec![("do", "pause"), ("name", name)],
-        _ => vec![("do", action), ("name", name)],
     };
 
     Some(Question {
         v: visit,
-        title,
-        effect,
-        button,
+        title: wording.title,
+        effect: wording.effect,
+        button: wording.button,
         is_destructive: action != "pause-flow",
-        submit_url: visit.link_to(path),
-        fields,
+        submit_url: visit.link_to(submit_path),
+        fields: hidden_inputs,
         next_page: None,
         run: None,
     })
+}
+
+/// Returns the texts for confirming an action on the node, token, flow, channel, alert rule or calendar called `name`.
+/// Returns `None` for any other action.
+fn setting_wording(visit: &Visit, action: &str, name: &str) -> Option<Wording> {
+    let deletion = |effect: Phrase<'static>| Wording {
+        title: visit.t("Delete {}?").with(name),
+        effect,
+        button: visit.t("Delete"),
+    };
+
+    let wording = match action {
+        "drain" => Wording {
+            title: visit.t("Drain node {}?").with(short(name)),
+            effect: visit.t("All replicas move off this node, and then it stops."),
+            button: visit.t("Drain"),
+        },
+        "revoke" => Wording {
+            title: visit.t("Revoke token {}?").with(name),
+            effect: visit.t("Programs that use it lose access at once. This cannot be undone."),
+            button: visit.t("Revoke"),
+        },
+        "pause-flow" => Wording {
+            title: visit.t("Pause {}?").with(name),
+            effect: visit.t("Its callbacks are queued until you resume it."),
+            button: visit.t("Pause"),
+        },
+        "delete-channel" => deletion(visit.t("The channel and its secrets are deleted. This cannot be undone.")),
+        "delete-rule" => deletion(visit.t("The rule stops alerting, and its unsent messages are dropped.")),
+        "delete-calendar" => deletion(visit.t("The calendar and its dates are deleted. This cannot be undone.")),
+        _ => return None,
+    };
+    Some(wording)
 }
 
 impl Question<'_> {

@@ -58,34 +58,42 @@ pub(crate) async fn empty_form(visit: &Visit, edited: Option<&TaskInfo>) -> Form
     task_form::form(visit, &names, edited.is_none())
 }
 
-/// Builds the task form from the submitted fields or the query string. `kind=cron&value=X` is shorthand for setting the
-/// field `cron` to X.
+/// Builds the form for a new task, filled from the submitted fields or from the query string of a link.
+///
+/// The field `kind` names the type of schedule, such as `cron` or `after`. The field with that name holds the schedule.
+/// A link may pass the schedule as `value` instead: `kind=cron&value=X` sets the field `cron` to X.
 async fn submitted_form(visit: &Visit) -> Form {
     let mut form = empty_form(visit, None).await;
-    form.read(visit);
+    form.read_input(visit);
 
-    // Without a `kind`, a `value` is read as a delay.
-    let value = visit.fields.get("value");
-    form.set_if_empty("kind", if value.is_empty() { "cron" } else { "after" });
+    // A blank form starts as a cron schedule. A `value` without a `kind` is a delay, such as `30m`.
+    let linked_schedule = visit.fields.get("value");
+    let default_kind = if linked_schedule.is_empty() { "cron" } else { "after" };
+    form.set_if_empty("kind", default_kind);
     let kind = form.get("kind").to_owned();
-    form.set_if_empty(&kind, value);
+    form.set_if_empty(&kind, linked_schedule);
 
-    // Defaults apply only to a fresh form, so that the visitor can clear them.
-    if visit.is_post {
-        return form;
+    // A submitted form gets no further defaults, so that the visitor can clear them.
+    if !visit.is_post {
+        prefill_defaults(visit, &mut form, &kind);
     }
+    form
+}
 
-    // A link that supplies a schedule must mean the same in every browser, so it gets no default time zone.
-    let has_schedule = !form.get(&kind).is_empty();
+/// Fills in the default time zone and retry policy of a new task. `schedule_kind` is the type of its schedule, and also
+/// the name of the field that holds the schedule.
+fn prefill_defaults(visit: &Visit, form: &mut Form, schedule_kind: &str) {
+    // If a link has supplied the schedule, the browser's time zone must not change what that schedule means.
+    let has_schedule = !form.get(schedule_kind).is_empty();
     if !has_schedule {
         form.set_if_empty("timezone", visit.times.browser_name());
     }
 
-    // With a fixed delay, the next run waits for the previous one, so days of retries would stall the task.
-    if kind != "fixed_delay" && visit.server.supports_persistent_retry() {
+    // Persistent retries can go on for days. They would stall a task with a fixed delay, whose next run waits for the
+    // previous one.
+    if schedule_kind != "fixed_delay" && visit.server.supports_persistent_retry() {
         form.set_if_empty("retry", "persistent");
     }
-    form
 }
 
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
@@ -99,24 +107,28 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 /// Handles the form's buttons: creates the task, or shows the form again with a preview or a test call's result.
 pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     let form = submitted_form(&visit).await;
-    let tested = match visit.fields.get("do") {
+    let test_result = match visit.fields.get("do") {
         "preview" => None,
         "test" => Some(test(&visit, &form, visit.fields.given("id")).await?),
-        // The form comes back with a warning, whose button sends `create-anyway`.
+        // If the callback has a `{{placeholder}}` that would be sent as it is, show the form again. The page then warns
+        // about it, and offers the button `create-anyway`.
         "create" if task_form::unfilled_placeholder(&form).is_some() => None,
-        "create" | "create-anyway" => {
-            // The form's JSON replaces the empty `TaskSpec` as the request's body.
-            let json = form.to_json(&visit)?;
-            let request = visit.api.tasks().create(&TaskSpec::default()).json(json);
-            let task = visit.with_idempotency_key(request).await?;
-            return Ok(redirect(&visit.task_url_with(&task.id, "?done=create")));
-        }
+        "create" | "create-anyway" => return create_task(&visit, &form).await,
         _ => return Err(visit.unknown_action()),
     };
 
     let mut page = FormPage::new(&visit, form, None).await;
-    page.tested = tested;
+    page.tested = test_result;
     Ok(visit.show(visit.t("New task"), &page))
+}
+
+/// Creates the task that the form describes, and redirects to its page.
+async fn create_task(visit: &Visit, form: &Form) -> PageResult {
+    // The form's JSON replaces the empty `TaskSpec` as the request's body.
+    let json = form.to_json(visit)?;
+    let request = visit.api.tasks().create(&TaskSpec::default()).json(json);
+    let task = visit.with_idempotency_key(request).await?;
+    Ok(redirect(&visit.task_url_with(&task.id, "?done=create")))
 }
 
 /// Sets `id` in a JSON request body.
@@ -138,10 +150,13 @@ pub(crate) async fn test(visit: &Visit, form: &Form, id: Option<&str>) -> Result
     Ok(visit.in_namespace(request).await?)
 }
 
-/// Fetches the upcoming runs of the schedule in the form. Also returns whether the first run is in a crowded second:
-/// one in which so many other tasks are due that it may start late.
-async fn preview(visit: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, bool), PageError> {
-    let json = with_id(&form.json_of_paths(visit, |path| path.starts_with("schedule."))?, id);
+/// Fetches the upcoming runs of the schedule in the form. The returned flag is true if the page should warn that many
+/// other tasks are due in the same second as the first run, which may then start late.
+async fn fetch_preview(visit: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, bool), PageError> {
+    let schedule_json = form.json_of_paths(visit, |path| path.starts_with("schedule."))?;
+    let json = with_id(&schedule_json, id);
+
+    // The form's JSON replaces the empty `PreviewRequest` as the request's body.
     let request = visit
         .api
         .tasks()
@@ -152,7 +167,7 @@ async fn preview(visit: &Visit, form: &Form, id: Option<&str>) -> Result<(Previe
         .param("language", visit.locale.tag())
         .await?;
 
-    // Jitter moves a run out of a crowded second anyway.
+    // A task with jitter needs no warning, because it starts at an offset from its due time.
     let is_crowded = match preview.next.first() {
         Some(first) if form.get("jitter").is_empty() => is_crowded_second(visit, first.at).await,
         _ => false,
@@ -177,15 +192,16 @@ async fn is_crowded_second(visit: &Visit, at: Timestamp) -> bool {
 }
 
 impl<'a> FormPage<'a> {
-    /// Builds the page around a form, and previews its schedule if one has been entered.
+    /// Builds the page that shows a task form, with a preview of the schedule if one has been entered. `stored` is the
+    /// task being edited, or `None` for a new task.
     pub(crate) async fn new(visit: &'a Visit, form: Form, stored: Option<&'a TaskInfo>) -> Self {
         let id = stored.map(|task| task.id.as_str()).or(visit.fields.given("id"));
 
-        // Each kind of schedule has a field of the same name.
+        // `kind` names the field that holds the schedule, such as `cron`. A manual task needs no such field.
         let kind = form.get("kind");
         let has_schedule = kind == "manual" || !form.get(kind).is_empty();
         let preview = if has_schedule {
-            Some(preview(visit, &form, id).await)
+            Some(fetch_preview(visit, &form, id).await)
         } else {
             None
         };

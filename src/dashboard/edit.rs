@@ -60,7 +60,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     }
     let mut form = stored_form(&v, &task).await;
     if v.is_post {
-        form.read(&v);
+        form.read_input(&v);
     }
     Ok(show(&v, &task, &FormPage::new(&v, form, Some(&task)).await))
 }
@@ -94,7 +94,7 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
     // Both sides pass through the form, so a value that it shows in another way is no change.
     let mut form = stored_form(&v, &task).await;
     let before = parse(&form.to_json(&v)?)?;
-    form.read(&v);
+    form.read_input(&v);
     let (mut tested, mut review) = (None, None);
     match v.fields.get("do") {
         "preview" => {}

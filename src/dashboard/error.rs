@@ -32,14 +32,16 @@ impl PageError {
 impl From<Error> for PageError {
     /// Converts a failed API call into the error that a page shows. It keeps the API's error status, or else uses 500.
     fn from(error: Error) -> Self {
-        let status = error.status().filter(|status| !status.is_success());
-        let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        // A response that could not be decoded may have a 2xx status, which an error page must not use.
+        let error_status = error.status().filter(|status| !status.is_success());
+        let status = error_status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
 
         match error {
-            Error::Unknown { source, .. } => (*source).into(),
+            // A write may or may not have been applied. Show the error of its last attempt.
+            Error::Unknown { source, .. } => Self::from(*source),
             Error::Invalid(detail) => Self::bad_request(detail),
             Error::Rejected { problem, .. } => {
-                // The API names a field by a JSON pointer, and a form by a dotted path.
+                // Convert the JSON pointer `/callback/url` to `callback.url`, which is how a form names the field.
                 let pointer = problem.errors.first().map(|error| &error.pointer);
                 let field = pointer.map(|pointer| pointer.trim_start_matches('/').replace('/', "."));
                 Self {

@@ -34,7 +34,7 @@ type FailedFire = xcron_types::fires::FailedFire<TrackedOutcome>;
 pub(crate) struct Failures {
     pub(crate) list: List<FailedFire>,
     /// The most recent failed runs, fetched for their excerpts of the receivers' responses.
-    latest: Vec<Run>,
+    recent_runs: Vec<Run>,
 }
 
 /// Failed runs with the same target and reason.
@@ -56,7 +56,8 @@ struct Failed<'a> {
 }
 
 impl Failures {
-    /// Fetches a page of open failures that are not being retried, and recent runs from which to quote responses.
+    /// Fetches a page of open failures, without those that are already being retried. Also fetches recent failed runs,
+    /// because only those have excerpts of the receivers' responses.
     pub(crate) async fn read(
         visit: &Visit,
         filter: &FailedFilter,
@@ -66,36 +67,25 @@ impl Failures {
         let request = visit
             .in_namespace(visit.api.list_open_failures(filter))
             .page_size(page_size);
-        // The API can return empty pages, so read on until there is at least one entry.
-        let mut list = list::read(request, page_token, 1).await?;
+        // The API can return empty pages, so keep reading until there is an entry.
+        let wanted_entries = 1;
+        let mut list = list::read(request, page_token, wanted_entries).await?;
         list.entries.retain(|fire| !fire.outcome.redriving);
 
-        let mut latest_runs = Vec::new();
-        if !list.entries.is_empty() {
-            let filter = RunFilter {
-                verdict: Some(Verdict::Failed),
-                label: filter.label.clone(),
-                target: filter.target.clone(),
-                ..RunFilter::default()
-            };
-            // Ignore errors: the failures are still worth showing without response excerpts.
-            latest_runs = visit
-                .in_namespace(visit.api.list_runs(&filter))
-                .await
-                .unwrap_or_default()
-                .runs;
-        }
-        Ok(Self {
-            list,
-            latest: latest_runs,
-        })
+        let recent_runs = if list.entries.is_empty() {
+            Vec::new()
+        } else {
+            recent_failed_runs(visit, filter).await
+        };
+        Ok(Self { list, recent_runs })
     }
 
     /// Fetches one page of `page_size` open failures that match the visitor's filters.
     pub(crate) async fn matching(visit: &Visit, page_size: usize) -> Result<Self, PageError> {
         let range = TimeRange::of(visit)?;
 
-        // On `/runs`, the default time range applies, and the page token belongs to the list of runs.
+        // Two pages list failures. `/failed` has no default start time, and pages through the failures. `/runs` uses
+        // the time range of its list of runs, and its page token belongs to that list.
         let (since, page_token) = if visit.section() == "/failed" {
             (visit.instant("since")?, visit.fields.given("page_token"))
         } else {
@@ -107,7 +97,7 @@ impl Failures {
         filter.since = since;
         let mut failures = Self::read(visit, &filter, page_token, page_size).await?;
 
-        // `FailedFilter` has no fields for these two.
+        // `FailedFilter` cannot express an end time or a task, so apply those filters here.
         if let Some(until) = range.until {
             failures.list.entries.retain(|fire| fire.outcome.at < until);
         }
@@ -119,7 +109,7 @@ impl Failures {
 
     /// An excerpt of the receiver's response in the latest run that matches `is_wanted`. Empty if there is none.
     pub(crate) fn response_excerpt(&self, is_wanted: impl Fn(&Run) -> bool) -> String {
-        let run = self.latest.iter().find(|run| is_wanted(run));
+        let run = self.recent_runs.iter().find(|run| is_wanted(run));
         run.and_then(|run| run.excerpt.as_ref())
             .map(excerpt)
             .unwrap_or_default()
@@ -129,7 +119,8 @@ impl Failures {
         self.groups(|_| true)
     }
 
-    /// Groups the matching failures by target and reason. The group with the latest failure comes first.
+    /// Groups the failures that pass `is_wanted` by callback target and failure reason. The group with the latest
+    /// failure comes first.
     pub(crate) fn groups(&self, is_wanted: impl Fn(&FailedFire) -> bool) -> Vec<Group<'_>> {
         let mut by_cause: BTreeMap<(&str, &str), Vec<&FailedFire>> = BTreeMap::new();
         // The list is oldest first, so going backwards puts the latest failure at the start of each group.
@@ -140,7 +131,8 @@ impl Failures {
 
         let mut groups = Vec::new();
         for ((target, reason), fires) in by_cause {
-            let quote = self.response_excerpt(|run| fires.iter().any(|fire| fire.outcome.fire_id == run.fire_id));
+            let is_in_group = |run: &Run| fires.iter().any(|fire| fire.outcome.fire_id == run.fire_id);
+            let quote = self.response_excerpt(is_in_group);
             groups.push(Group {
                 target,
                 reason,
@@ -152,6 +144,19 @@ impl Failures {
         groups.sort_by_key(|group| Reverse(group.fires[0].outcome.at));
         groups
     }
+}
+
+/// Fetches recent failed runs that match the label and the target of `filter`. Returns none if the request fails,
+/// because they only supply response excerpts, which a page can do without.
+async fn recent_failed_runs(visit: &Visit, filter: &FailedFilter) -> Vec<Run> {
+    let run_filter = RunFilter {
+        verdict: Some(Verdict::Failed),
+        label: filter.label.clone(),
+        target: filter.target.clone(),
+        ..RunFilter::default()
+    };
+    let page = visit.in_namespace(visit.api.list_runs(&run_filter)).await;
+    page.unwrap_or_default().runs
 }
 
 impl Group<'_> {
@@ -170,8 +175,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     Ok(visit.show_in_section("/runs", visit.t("Failed runs"), &Failed { v: &visit, failures }))
 }
 
-/// Retries the runs selected in the form fields `fire` and `group`. A group includes only the runs that had already
-/// failed when the page was rendered, at the time in `shown`.
+/// Retries the failed runs that the visitor has selected, either one by one or as whole groups.
 pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
     // Each `fire` field holds a task id and a run id, separated by a space.
     let mut selected: Vec<_> = visit
@@ -179,23 +183,13 @@ pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
         .all("fire")
         .filter_map(|fire| fire.split_once(' '))
         .collect();
+
+    // A `group` field holds only the group's key, so fetch the failures again to find its runs.
     let failures = match visit.fields.given("group") {
         Some(_) => Failures::matching(&visit, READ_MAX).await?,
         None => Failures::default(),
     };
-
-    // A run in doubt may have done its work, so it is never retried as part of a group.
-    let shown_at = visit.instant("shown")?.unwrap_or_default();
-    for group in failures.groups(|fire| fire.outcome.at <= shown_at && !fire.outcome.in_doubt) {
-        if !visit.fields.all("group").any(|key| key == group.key()) {
-            continue;
-        }
-        for fire in group.fires {
-            if let Some(fire_id) = &fire.outcome.fire_id {
-                selected.push((&fire.task, fire_id));
-            }
-        }
-    }
+    add_runs_of_selected_groups(&visit, &failures, &mut selected)?;
 
     selected.sort_unstable();
     selected.dedup();
@@ -207,11 +201,36 @@ pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
         .with_idempotency_key(visit.api.redrive(&request_for_runs(&selected)))
         .await?;
 
-    // Return to the first page of the list, with the counts for its result message.
+    // Return to the first page of the list, which reports how many retries were started and how many were refused.
     let path = visit.here_without(&["page_token"]);
     let path = with_parameter(&path, "sent", &response.redriven.to_string());
     let path = with_parameter(&path, "refused", &response.refused.len().to_string());
     Ok(redirect(&path))
+}
+
+/// Adds to `selected` the task id and the run id of the failures in each group that the visitor has selected.
+fn add_runs_of_selected_groups<'f>(
+    visit: &Visit,
+    failures: &'f Failures,
+    selected: &mut Vec<(&'f str, &'f str)>,
+) -> Result<(), PageError> {
+    // Leave out runs that failed after the page was rendered, because the visitor has not seen them. Also leave out
+    // runs in doubt, because they may have done their work.
+    let rendered_at = visit.instant("shown")?.unwrap_or_default();
+    let may_retry = |fire: &FailedFire| fire.outcome.at <= rendered_at && !fire.outcome.in_doubt;
+
+    for group in failures.groups(may_retry) {
+        let is_selected = visit.fields.all("group").any(|key| key == group.key());
+        if !is_selected {
+            continue;
+        }
+        for fire in group.fires {
+            if let Some(fire_id) = &fire.outcome.fire_id {
+                selected.push((&fire.task, fire_id));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The open failures of one task, oldest first.

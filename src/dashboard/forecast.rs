@@ -31,24 +31,27 @@ struct ForecastPage<'a> {
 /// Shows the runs that are due in the next 24 hours. The parameter `at` selects one bar of the chart; without it, the
 /// whole day is selected.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    // A forecast that is up to two minutes old is good enough for the chart.
     let forecast = visit.in_namespace(visit.api.forecast()).param("cached", true).await?;
-    let from_ms = forecast.from.as_millis();
-    let chosen = match instant_ms(visit.fields.get("at")) {
-        Some(at_ms) => at_ms..at_ms + BAR_MS,
-        None => from_ms..from_ms + BARS * BAR_MS,
+
+    let forecast_start_ms = forecast.from.as_millis();
+    let selected_span_ms = match instant_ms(visit.fields.get("at")) {
+        Some(bar_start_ms) => bar_start_ms..bar_start_ms + BAR_MS,
+        None => forecast_start_ms..forecast_start_ms + BARS * BAR_MS,
     };
 
     let page = ForecastPage {
         v: &visit,
         forecast,
-        chosen,
+        chosen: selected_span_ms,
     };
+    // This page has no navigation entry of its own, so highlight that of the overview.
     let overview_section = "/";
     Ok(visit.show_in_section(overview_section, visit.t("Next 24 hours"), &page))
 }
 
 /// Selects the run counts within `span_ms` from `minutes`, which has one count per minute of the forecast.
-fn within<'m>(
+fn counts_in_span<'m>(
     forecast: &Forecast,
     minutes: &'m [u64],
     span_ms: &Range<u64>,
@@ -73,15 +76,16 @@ impl ForecastPage<'_> {
         let at = Timestamp::from_millis(start_ms);
         let span_ms = start_ms..start_ms + BAR_MS;
 
-        let runs_per_minute = within(&self.forecast, &self.forecast.minutes, &span_ms);
+        let runs_per_minute = counts_in_span(&self.forecast, &self.forecast.minutes, &span_ms);
         let peak = runs_per_minute.clone().copied().max().unwrap_or(0);
         let total: u64 = runs_per_minute.sum();
 
-        let tone = if self.chosen == span_ms { "warn" } else { "busy" };
+        let is_selected = self.chosen == span_ms;
+        let colour_class = if is_selected { "warn" } else { "busy" };
         let title = visit.t("{}: {} runs in 15 minutes");
         Bar {
             at,
-            parts: vec![(tone, peak)],
+            parts: vec![(colour_class, peak)],
             title: title.with(visit.times.absolute(at)).with(grouped(total)).into(),
             link: visit.link_to(format!("/forecast?at={at}")),
         }
@@ -94,7 +98,12 @@ impl ForecastPage<'_> {
     /// The targets that have runs in the selected time range, each with its run count, busiest first.
     fn busiest(&self) -> Vec<(&TargetForecast, u64)> {
         let targets = self.forecast.targets.iter();
-        let counted = targets.map(|target| (target, within(&self.forecast, &target.minutes, &self.chosen).sum()));
+        let counted = targets.map(|target| {
+            (
+                target,
+                counts_in_span(&self.forecast, &target.minutes, &self.chosen).sum(),
+            )
+        });
         let mut busiest: Vec<(_, u64)> = counted.filter(|(_, fires)| *fires > 0).collect();
         busiest.sort_by_key(|(_, fires)| Reverse(*fires));
         busiest

@@ -39,6 +39,15 @@ pub(crate) enum Kind {
     HiddenTrue,
 }
 
+impl Kind {
+    fn is_wide_by_default(self) -> bool {
+        matches!(
+            self,
+            Self::LongText | Self::Json | Self::Pairs(_) | Self::Choices | Self::Flag
+        )
+    }
+}
+
 pub(crate) struct Field {
     pub(crate) name: &'static str,
     /// The path of this field's value in the JSON object, such as `callback.url`. Empty if the value is not sent.
@@ -71,8 +80,8 @@ pub(crate) struct Section {
 pub(crate) struct Form(pub(crate) Vec<Section>);
 
 impl Field {
-    /// Creates an empty field that always applies. `name` identifies it in the HTML form. Its value goes into the JSON
-    /// object under the same name, unless [`Self::json_path`] sets another place.
+    /// Creates an empty form field. `name` identifies it in the HTML form. It is also the field's key in the JSON that
+    /// the form builds, unless [`Self::json_path`] sets another.
     pub(crate) fn new(name: &'static str, kind: Kind, label: Phrase<'static>) -> Self {
         Self {
             name,
@@ -84,10 +93,7 @@ impl Field {
             help: String::new(),
             options: Vec::new(),
             shown_if_selected: "",
-            is_wide: matches!(
-                kind,
-                Kind::LongText | Kind::Json | Kind::Pairs(_) | Kind::Choices | Kind::Flag
-            ),
+            is_wide: kind.is_wide_by_default(),
             value: String::new(),
             error: None,
         }
@@ -163,14 +169,31 @@ impl Field {
 
     /// Sets the field's input from its stored JSON value.
     fn fill(&mut self, json: &str, times: &Times) {
+        let text = self.json_to_input_text(json, times);
+
+        // A field that the visitor does not touch must be submitted unchanged. Browsers rewrite line endings and may
+        // drop control characters, so normalise the line endings and escape the control characters first.
+        let allowed_controls: &[char] = if self.is_multiline() { &['\n', '\t'] } else { &[] };
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        self.value = escaped_except(text.trim(), allowed_controls).into_owned();
+
+        // In a drop-down list, the option for the API's default has an empty value. Select that option.
+        if self.value == self.default_value {
+            self.value.clear();
+        }
+    }
+
+    /// Converts a stored JSON value to the text that represents it in this kind of field.
+    fn json_to_input_text(&self, json: &str, times: &Times) -> String {
         let value: Value = serde_json::from_str(json).unwrap_or_default();
-        let text = match (self.kind, &value) {
+        match (self.kind, &value) {
             (Kind::Json, _) => json.to_owned(),
-            // A selection can have an option for `false`. In other fields, such as a checkbox, `false` is empty.
+            // A drop-down list can have an option for `false`. Other fields, such as a checkbox, are empty for `false`.
             (Kind::Choice, Value::Bool(_)) => unquoted(&value),
             (_, Value::Null | Value::Bool(false)) => String::new(),
             (Kind::Pairs(separator), Value::Object(pairs)) => pairs_to_text(pairs, separator),
-            // An object instead of a preset's name selects "Custom". Separate fields show the object's members.
+            // A setting such as the retry policy is either a preset's name or an object. An object selects the option
+            // "Custom", and other fields show its members.
             (_, Value::Object(_)) => CUSTOM_OPTION.to_owned(),
             (_, Value::Array(items)) => items.iter().map(unquoted).collect::<Vec<_>>().join(", "),
             (Kind::Time, _) => match unquoted(&value).parse::<Timestamp>() {
@@ -178,18 +201,12 @@ impl Field {
                 Err(_) => unquoted(&value),
             },
             _ => unquoted(&value),
-        };
-
-        // A browser changes line endings and may drop control characters. Normalise the former and escape the latter,
-        // so that an untouched field comes back with the same value.
-        let allowed_controls: &[char] = if self.is_multiline() { &['\n', '\t'] } else { &[] };
-        let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        self.value = escaped_except(text.trim(), allowed_controls).into_owned();
-
-        // Only selections have a `default_value`. They show it as the option whose value is empty.
-        if self.value == self.default_value {
-            self.value.clear();
         }
+    }
+
+    /// Whether the field's options are exactly "unset", `true` and `false`.
+    fn has_boolean_options(&self) -> bool {
+        self.options.iter().map(|(value, _)| value).eq(["", "true", "false"])
     }
 
     /// Converts the field's input to JSON text, or to `None` if it should be omitted. Most validation is left to the
@@ -206,12 +223,10 @@ impl Field {
         let quoted = || Value::from(self.value.as_str()).to_string();
         let json = match self.kind {
             Kind::HiddenTrue | Kind::Flag => "true".to_owned(),
-            // A choice between default, true and false is sent as a boolean, not as a string.
-            Kind::Choice if self.options.iter().map(|(value, _)| value).eq(["", "true", "false"]) => {
-                (self.value == "true").to_string()
-            }
+            Kind::Choice if self.has_boolean_options() => (self.value == "true").to_string(),
             Kind::Number => match self.value.parse::<serde_json::Number>() {
                 Ok(number) => number.to_string(),
+                // Send it as a string, so that the API reports the error.
                 Err(_) => quoted(),
             },
             Kind::Json => match self.value.parse::<RawJson>() {
@@ -293,6 +308,11 @@ impl Form {
         self.0.iter_mut().flat_map(|section| &mut section.fields)
     }
 
+    /// Adds the sections of `other` at the end of this form.
+    pub(crate) fn append(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
     pub(crate) fn get(&self, name: &str) -> &str {
         self.fields()
             .find(|field| field.name == name)
@@ -319,7 +339,7 @@ impl Form {
     }
 
     /// Replaces all field values with the visitor's input, and attaches any validation error to its field.
-    pub(crate) fn read(&mut self, visit: &Visit) {
+    pub(crate) fn read_input(&mut self, visit: &Visit) {
         for field in self.fields_mut() {
             field.value = match field.kind {
                 Kind::Choices => visit.fields.all(field.name).collect::<Vec<_>>().join(", "),
@@ -350,7 +370,7 @@ impl Form {
                 values.push((field.path, json));
             }
         }
-        Ok(nested(values))
+        Ok(object_from_paths(values))
     }
 
     /// Whether the field's `shown_if_selected` condition holds.
@@ -369,7 +389,7 @@ impl Form {
 }
 
 /// Builds a JSON object from dotted paths and their JSON values, so that `a.b` becomes `{"a": {"b": …}}`.
-fn nested(values: Vec<(&str, String)>) -> String {
+fn object_from_paths(values: Vec<(&str, String)>) -> String {
     let mut members = Vec::new();
     let mut children = BTreeMap::<_, Vec<_>>::new();
     for (path, json) in values {
@@ -380,7 +400,7 @@ fn nested(values: Vec<(&str, String)>) -> String {
     }
 
     for (name, values) in children {
-        members.push((name.to_owned(), nested(values)));
+        members.push((name.to_owned(), object_from_paths(values)));
     }
     object(members)
 }

@@ -16,21 +16,26 @@ pub(crate) struct JobOutput {
 }
 
 impl JobOutput {
-    /// Reads the output of `attempt`, the last one of the page's run.
+    /// Reads the output that a long job has reported during `attempt`. If the job is still running, fetches its live
+    /// output too.
     pub(crate) async fn read(visit: &Visit, attempt: &Attempt, is_running: bool) -> Self {
-        // A late report arrived after the attempt had ended, so its output is the newer one.
+        // `late_report` is a report that arrived after the attempt had ended, so it is newer than `report`.
         let mut newest_first = attempt.late_report.iter().chain(&attempt.report);
         let mut output = Self {
             text: newest_first.find_map(|report| report.output.clone()),
             ..Self::default()
         };
 
-        // Without this scope, the API has already removed the output from the reports, so explain why there is none.
+        // The API hides a job's output from visitors without the write scope. Tell them so, if there could be any.
         if !visit.may(Scope::Write) {
-            if is_running || attempt.report.is_some() {
+            let could_have_output = is_running || attempt.report.is_some();
+            if could_have_output {
                 output.notice = Some(visit.t("A job's output requires the scope write."));
             }
-        } else if is_running {
+            return output;
+        }
+
+        if is_running {
             output.add_live_text(visit, attempt).await;
         }
         output

@@ -75,11 +75,11 @@ pub fn routes<H: Host>(host_of: impl Fn(&Request) -> H + Send + Sync + 'static) 
 /// This function is not generic, so that the pages are compiled in this crate and not in the server's.
 fn pages(server_for: ServerForRequest) -> Router {
     Router::new()
-        .route("/forecast", plain(forecast::page))
-        .route("/schedules", plain(tasks::schedules))
-        .route("/timers", plain(tasks::timers))
-        .route("/search", plain(search::page))
-        .route("/confirm", plain(confirm::page))
+        .route("/forecast", without_form(forecast::page))
+        .route("/schedules", without_form(tasks::schedules))
+        .route("/timers", without_form(tasks::timers))
+        .route("/search", without_form(search::page))
+        .route("/confirm", without_form(confirm::page))
         .route("/runs", with_form(runs::page, failed::retry))
         .route("/tasks/{id}/runs/{run}", with_form(run::page, run::retry))
         .route("/calendars", with_form(calendars::list, calendars::change))
@@ -101,11 +101,11 @@ fn pages(server_for: ServerForRequest) -> Router {
         .route("/cluster", with_form(cluster::page, cluster::drain))
         .route("/tokens", with_form(admin::tokens, admin::change_token))
         .route("/namespaces", with_form(admin::namespaces, admin::set_quota))
-        .route("/audit", plain(admin::audit))
+        .route("/audit", without_form(admin::audit))
         .route("/login", with_form(login::page, login::log_in))
         .route("/logout", with_form(login::page, login::log_out))
         .route("/language", with_form(login::page, login::set_language))
-        // The time zone selector is on every page, so this path only has to show an error in submitting it.
+        // The time zone selector on every page posts here. This path has no page of its own, only an error page.
         .route("/times", with_form(login::failure, login::set_times))
         .route(ASSETS_PATH, get(asset))
         .with_state(server_for)
@@ -120,7 +120,10 @@ fn boxed_home(host: Box<dyn Host>, request: Request) -> BoxFuture<'static, Respo
     Box::pin(async move { show(Visit::new(host, request).await, overview::page).await })
 }
 
-fn plain<P: Future<Output = PageResult> + Send + 'static>(page: fn(Arc<Visit>) -> P) -> MethodRouter<ServerForRequest> {
+/// Routes GET to `page`.
+fn without_form<P: Future<Output = PageResult> + Send + 'static>(
+    page: fn(Arc<Visit>) -> P,
+) -> MethodRouter<ServerForRequest> {
     get(move |State(server_for): State<ServerForRequest>, request| async move {
         show(Visit::new(server_for(&request), request).await, page).await
     })
@@ -133,9 +136,10 @@ where
     P: Future<Output = PageResult> + Send + 'static,
     S: Future<Output = PageResult> + Send + 'static,
 {
-    plain(page).merge(post(
+    without_form(page).merge(post(
         move |State(server_for): State<ServerForRequest>, request| async move {
             let visit = Visit::new(server_for(&request), request).await;
+            // The visit already has an error if the request's body could not be read.
             if visit.error().is_none() {
                 match submit(visit.clone()).await {
                     Ok(response) => return response,

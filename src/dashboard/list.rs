@@ -87,8 +87,10 @@ pub(crate) async fn tasks(
     read_with(request, token, wanted_entries, url_only).await
 }
 
-/// Reads the API page with this token, and further pages until the list has `wanted_entries` or a limit is reached.
-/// Passes each entry through `shrink` as soon as its page arrives, to save memory.
+/// Reads consecutive API pages into one list, starting at the page `token`. Stops once the list has `wanted_entries`,
+/// the pages run out, or `PAGES_MAX` or `PAGES_TIMEOUT` is reached.
+///
+/// `shrink` drops the unneeded parts of each entry as soon as its page arrives, to save memory.
 async fn read_with<P: Page + Send + 'static>(
     request: Request<P>,
     token: Option<&str>,
@@ -102,7 +104,6 @@ async fn read_with<P: Page + Send + 'static>(
     let mut list = List::default();
     list.append(request_for(token).await?, shrink);
 
-    // Only the first page is essential. If the others take too long, the list ends early, with a token for the rest.
     let further_pages = async {
         for _ in 0..PAGES_MAX {
             if list.next_page_token.is_none() || list.entries.len() >= wanted_entries {
@@ -113,6 +114,10 @@ async fn read_with<P: Page + Send + 'static>(
         }
         Ok::<_, PageError>(())
     };
-    timeout(PAGES_TIMEOUT, further_pages).await.unwrap_or(Ok(()))?;
+
+    // A timeout is not an error: the list just ends early, and its `next_page_token` leads to the rest.
+    if let Ok(Err(api_error)) = timeout(PAGES_TIMEOUT, further_pages).await {
+        return Err(api_error);
+    }
     Ok(list)
 }

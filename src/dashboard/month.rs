@@ -15,7 +15,7 @@ use crate::visit::Visit;
 use xcron_types::calendars::{Calendar, CalendarDefinition};
 use xcron_types::instant::read_date;
 use xcron_types::json::{Bounded, ScheduleTime, Timestamp};
-use xcron_types::task::{Trigger, Verdict};
+use xcron_types::task::{Outcome, Trigger, Verdict};
 use xcron_types::v1::{PreviewRequest, Schedule, TaskInfo};
 
 /// Number of upcoming runs fetched per preview request. For a day with more runs, the count shown is a lower bound.
@@ -66,6 +66,25 @@ pub(crate) struct PastRuns {
     pub(crate) link: String,
 }
 
+impl Day {
+    /// Adds an outcome to this day's count of runs with the same verdict. Each count links to the run that was added
+    /// first.
+    fn add_outcome(&mut self, visit: &Visit, task_id: &str, outcome: &Outcome) {
+        // One outcome can cover several consecutive due times that were all skipped.
+        let run_count = outcome.dues;
+
+        match self.past.iter_mut().find(|runs| runs.verdict == outcome.verdict) {
+            Some(runs) => runs.count += run_count,
+            None => self.past.push(PastRuns {
+                verdict: outcome.verdict,
+                count: run_count,
+                due_at: outcome.due_at,
+                link: visit.run_page(task_id, outcome.fire_id.as_deref(), outcome.due_at),
+            }),
+        }
+    }
+}
+
 /// Lays out the month that starts on `first` as weeks from Monday to Sunday. Cells outside the month are `None`.
 pub(crate) fn weeks(first: impl Arg<Date>) -> Vec<Vec<Option<Date>>> {
     let first = first.value();
@@ -102,6 +121,8 @@ impl Month {
     /// Loads the task's runs for the month selected by the parameter `day` or `month`, or else for the current month.
     pub(crate) async fn read(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let times = visit.times.in_zone(zone_of(&task.definition.schedule));
+
+        // `day` is set if the visitor has asked whether the task runs on a certain date.
         let asked_day = date_parameter(visit, "day")?;
         let selected = asked_day.or(date_parameter(visit, "month")?);
         let first_day = selected.unwrap_or(times.today()).first_of_month();
@@ -133,46 +154,42 @@ impl Month {
         self.add_upcoming_runs(visit, task).await
     }
 
-    /// Counts the runs in the latest page of the task's history, by day and by verdict.
+    /// Adds the task's past runs to the days on which they were due. Reads only the latest page of the task's history.
     async fn add_past_runs(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
-        if self.first_day > self.times.today() {
+        let is_future_month = self.first_day > self.times.today();
+        if is_future_month {
             return Ok(());
         }
 
         let request = visit
             .in_namespace(visit.api.list_fires(&task.id))
             .page_size(HISTORY_RUNS);
-        // The API can return empty pages, so read on until there is at least one entry.
-        let history = list::read_from_start(request, 1).await?;
+        // The API can return empty pages, so keep reading until there is an entry.
+        let wanted_entries = 1;
+        let history = list::read_from_start(request, wanted_entries).await?;
 
-        let mut counted_ids = Vec::new();
+        let mut seen_run_ids = Vec::new();
         let mut oldest_date = None;
         for outcome in history.entries.iter().map(|fire| &fire.outcome) {
-            // Count each run once. The history is newest first, so a manual retry's result replaces the original one.
-            // `Trigger::Result` marks a notification about a run's result, which is not a run of the schedule.
-            let is_counted = outcome.fire_id.is_some() && counted_ids.contains(&&outcome.fire_id);
-            if is_counted || outcome.trigger == Trigger::Result {
+            // The history also lists calls to the task's `on_result` callback, which are not runs.
+            if outcome.trigger == Trigger::Result {
                 continue;
             }
-            counted_ids.push(&outcome.fire_id);
+
+            // A run that was retried by hand has several outcomes. Count only the newest, which is listed first.
+            if let Some(run_id) = &outcome.fire_id {
+                if seen_run_ids.contains(&run_id) {
+                    continue;
+                }
+                seen_run_ids.push(run_id);
+            }
 
             let date = self.times.zoned(outcome.due_at).date();
+            self.days.entry(date).or_default().add_outcome(visit, &task.id, outcome);
             oldest_date = Some(date);
-
-            // One outcome can stand for several due times (`dues`), as when a series of them was skipped.
-            let past = &mut self.days.entry(date).or_default().past;
-            match past.iter_mut().find(|runs| runs.verdict == outcome.verdict) {
-                Some(runs) => runs.count += outcome.dues,
-                None => past.push(PastRuns {
-                    verdict: outcome.verdict,
-                    count: outcome.dues,
-                    due_at: outcome.due_at,
-                    link: visit.run_page(&task.id, outcome.fire_id.as_deref(), outcome.due_at),
-                }),
-            }
         }
 
-        // The page may have ended in the middle of its oldest day, whose counts are then lower bounds.
+        // If only part of the history was read, the oldest day may have more runs than were counted.
         if !history.is_complete()
             && let Some(date) = oldest_date
         {
@@ -181,51 +198,47 @@ impl Month {
         Ok(())
     }
 
-    /// Enters the task's upcoming runs into the days of this month view: first its stored next run, which a user may
-    /// have moved, and then the scheduled runs after it.
+    /// Adds the task's upcoming runs to the days on which they are due, and notes the first run after this month.
     async fn add_upcoming_runs(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
+        // Take the next run from the task and not from its schedule, because a user may have moved that run.
         let Some(next) = task.next_due_at else { return Ok(()) };
-        let schedule = &task.definition.schedule;
         let month_end = self.times.start_of(self.first_day_after_months(1));
         self.record_upcoming_run(next, month_end);
 
-        // The extra run is `next`, which was just added. `runs_left` is `None` for a schedule without a limit.
-        let runs_used = task.counts.delivered + task.counts.failed + 1;
-        let mut runs_left = schedule
-            .max_runs
-            .map(|max_runs| u64::from(max_runs).saturating_sub(runs_used));
-        // With `max_runs`, start at the next run, because runs before this month also use up the limit.
-        let start = if runs_left.is_some() {
-            next
-        } else {
-            self.times.start_of(self.first_day)
-        };
-        let mut from = start.max(Timestamp::from_millis(next.as_millis() + 1));
+        // If the task has a limit on its runs, every run must be fetched, to find out where the limit is reached.
+        // Otherwise, runs that the page does not show can be skipped.
+        let mut runs_left = runs_allowed_after_next(task);
+        let may_skip_runs = runs_left.is_none();
+        let mut from = just_after(next);
+        if may_skip_runs {
+            let month_start = self.times.start_of(self.first_day);
+            from = from.max(month_start);
+        }
 
-        // Fetch due times in batches, each starting just after the last known one, until `record_upcoming_run`
-        // meets one beyond the month.
         for _ in 0..BATCHES_MAX {
-            if self.first_run_after_last_day.is_some() || runs_left == Some(0) {
+            // `record_upcoming_run` sets this field once it is given a run after the month's end.
+            let has_passed_month_end = self.first_run_after_last_day.is_some();
+            if has_passed_month_end || runs_left == Some(0) {
                 return Ok(());
             }
 
             let batch_size = runs_left.map_or(DUE_TIMES_PER_BATCH, |runs_left| runs_left.min(DUE_TIMES_PER_BATCH));
-            let runs = fetch_due_times(visit, task, from, batch_size).await?;
-            for at in &runs {
+            let due_times = fetch_due_times(visit, task, from, batch_size).await?;
+            for at in &due_times {
                 self.record_upcoming_run(*at, month_end);
             }
 
-            let last = match runs.last() {
-                Some(last) if runs.len() as u64 == batch_size => last,
-                // A short batch means that the schedule has ended.
-                _ => return Ok(()),
-            };
+            let has_schedule_ended = due_times.len() as u64 != batch_size;
+            if has_schedule_ended {
+                return Ok(());
+            }
+            let last = due_times[due_times.len() - 1];
+            from = just_after(last);
             runs_left = runs_left.map(|runs_left| runs_left - batch_size);
-            from = Timestamp::from_millis(last.as_millis() + 1);
 
-            // If one day fills a whole batch, skip the rest of that day.
+            // If one day fills a whole batch, show its count as a lower bound, and continue with the next day.
             let date = self.times.zoned(last).date();
-            if runs_left.is_none() && self.times.zoned(runs[0]).date() == date {
+            if may_skip_runs && self.times.zoned(due_times[0]).date() == date {
                 self.days.entry(date).or_default().may_have_more_upcoming = true;
                 from = self.times.start_of(date.saturating_add(1.day()));
             }
@@ -264,8 +277,8 @@ impl Month {
         (self.calendar.as_ref()).is_some_and(|calendar| calendar.definition.holidays.contains(&date))
     }
 
-    /// A colour class and a sentence that says whether the task runs on the date in `asked`. `None` if no date was
-    /// asked about, or the runs could not be loaded.
+    /// Answers the visitor's question "Does it run on this date?" with a colour class and a sentence. Returns `None` if
+    /// the visitor has not asked about a date, or the runs could not be loaded.
     pub(crate) fn answer(&self, visit: &Visit) -> Option<(&'static str, String)> {
         if self.error.is_some() {
             return None;
@@ -274,11 +287,11 @@ impl Month {
         let day = self.day(date);
         let date_text = self.times.date(date);
 
-        if let Some(at) = day.coming.first() {
+        if let Some(upcoming_run) = day.coming.first() {
             let text = visit
                 .t("Yes: it runs on {} at {} ({}).")
                 .with(date_text)
-                .with(self.times.clock(at))
+                .with(self.times.clock(upcoming_run))
                 .with(self.times.zone_name());
             return Some(("good", text.into()));
         }
@@ -297,7 +310,7 @@ impl Month {
         Some(("off", text))
     }
 
-    /// Says in the visitor's language why the task does not run on a future date, and when it runs next.
+    /// Says in the visitor's language why the task does not run on `date`, and when it runs next.
     fn explain_day_without_run(&self, visit: &Visit, date: Date) -> String {
         let date_text = self.times.date(date);
         let reason = match &self.calendar {
@@ -330,7 +343,21 @@ impl Month {
     }
 }
 
-/// Fetches up to `count` due times of the task's schedule, starting at `from`.
+/// Returns how many more runs the schedule's `max_runs` allows after the task's next run. `None` if there is no limit.
+fn runs_allowed_after_next(task: &TaskInfo) -> Option<u64> {
+    let max_runs = task.definition.schedule.max_runs?;
+    let finished_runs = task.counts.delivered + task.counts.failed;
+    let runs_including_next = finished_runs + 1;
+    Some(u64::from(max_runs).saturating_sub(runs_including_next))
+}
+
+/// Returns the time one millisecond after `at`.
+fn just_after(at: Timestamp) -> Timestamp {
+    Timestamp::from_millis(at.as_millis() + 1)
+}
+
+/// Fetches up to `count` due times of the task's schedule, starting at `from`, through the API's schedule preview.
+/// Returns none for a task that is one-shot or runs only by hand.
 async fn fetch_due_times(
     visit: &Visit,
     task: &TaskInfo,
@@ -349,43 +376,48 @@ async fn fetch_due_times(
         .with_id(&task.id);
     match visit.in_namespace(visit.api.tasks().preview_schedule(&request)).await {
         Ok(preview) => Ok(preview.next.into_iter().map(|run| run.at).collect()),
-        // The API rejects a schedule that has no further runs.
-        Err(error)
-            if error
-                .problem()
-                .is_some_and(|problem| visit.server.is_end_of_schedule(problem)) =>
-        {
-            Ok(Vec::new())
-        }
+        Err(error) if is_end_of_schedule(visit, &error) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Rewrites a task's schedule so that a preview, which assumes a new task, lists this task's runs from `from` on.
+/// Whether the API rejected a preview because the schedule has no further runs.
+fn is_end_of_schedule(visit: &Visit, error: &xcron_client::Error) -> bool {
+    error
+        .problem()
+        .is_some_and(|problem| visit.server.is_end_of_schedule(problem))
+}
+
+/// Returns a schedule whose preview lists the due times of `task` from `from` on.
+///
+/// The API previews a schedule as if its task were created now, so an existing task's schedule needs adjusting.
 fn remaining_schedule(task: &TaskInfo, from: Timestamp) -> Schedule {
     let mut schedule = task.definition.schedule.clone();
 
-    // If runs take no time, a fixed delay is an interval that counts from the next run.
-    if schedule.fixed_delay.take() == Some(true) {
+    // A fixed delay counts from the end of the previous run, which cannot be predicted. Approximate it by a plain
+    // interval that counts from the next run.
+    let has_fixed_delay = schedule.fixed_delay == Some(true);
+    schedule.fixed_delay = None;
+    if has_fixed_delay {
         schedule.anchor = task.next_due_at.map(Into::into);
     }
 
-    // Anchor intervals at the task's creation, because a preview would count them from now.
+    // An interval without an `anchor` counts from the task's creation, but a preview would count it from now.
+    // `any` holds the parts of a combined schedule, which can be intervals too.
     let created = task.created_at.into();
     if schedule.every.is_some() {
         schedule.anchor.get_or_insert(created);
     }
-    for entry in schedule.any.iter_mut().flatten().filter(|entry| entry.every.is_some()) {
-        entry.anchor.get_or_insert(created);
+    for part in schedule.any.iter_mut().flatten().filter(|part| part.every.is_some()) {
+        part.anchor.get_or_insert(created);
     }
 
     let start = schedule.start_at.and_then(ScheduleTime::timestamp).unwrap_or(from);
     schedule.start_at = Some(start.max(from).into());
 
-    // A preview would count `max_runs` from zero. The caller enforces it instead, and counts past runs too.
+    // A preview would not count past runs towards `max_runs`, so the caller enforces that limit instead.
     schedule.max_runs = None;
-    // The caller wants due times, which jitter does not change. A preview would refuse a jitter that is longer than the
-    // gap between two of these runs.
+    // Jitter does not change due times, and a preview would reject a jitter that is longer than the gap between runs.
     schedule.jitter = None;
     schedule
 }

@@ -191,7 +191,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     if let Some((mut report, runs)) = health {
         // The rows above word some of the cluster's problems together with their remedies.
         report.findings.retain(|finding| !has_row(&findings, finding));
-        findings.extend(attention::of_report(&v, &report, &runs));
+        findings.extend(attention::overview_rows(&v, &report, &runs));
     }
     if lacks_report || reader.has_gaps.into_inner() || stats.iter().any(|stats| !stats.incomplete.is_empty()) {
         let what = v.t("Some data could not be loaded, so this page may be missing problems.");

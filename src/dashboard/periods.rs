@@ -1,6 +1,8 @@
 //! The periods section of a task's page: the unfinished periods, and a month's grid for the task and for the tasks
 //! connected to it through `needs` (its pipeline).
 
+use std::cmp::Reverse;
+
 use futures_util::future::try_join_all;
 use jiff::civil::Date;
 use jiff::{Span, ToSpan};
@@ -13,8 +15,8 @@ use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus, P
 use xcron_types::v1::TaskInfo;
 
 /// Maximum number of tasks that are fetched to find those connected through `needs`.
-const TASKS_READ: usize = 250;
-const PIPELINE_ROWS: usize = 16;
+const TASKS_FETCHED_MAX: usize = 250;
+const CONNECTED_TASKS_MAX: usize = 16;
 pub(crate) const UNCLOSED_ROWS: usize = 10;
 
 pub(crate) struct Periods {
@@ -35,28 +37,34 @@ pub(crate) struct PeriodRow {
 }
 
 impl Periods {
-    /// Loads the selected month: by default that of the most urgent unfinished period, or else that of yesterday.
+    /// Loads the task's unfinished periods, and a grid of one month's periods.
+    ///
+    /// The parameter `month` selects the month. Without it, the grid shows the month of the most urgent unfinished
+    /// period, or else that of yesterday.
     pub(crate) async fn read(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
-        let unclosed = read_unfinished_by_urgency(visit, &task.id).await?;
-        let most_urgent_label = unclosed.first().map(|status| status.period.as_str());
-        let selected = visit
-            .fields
-            .given("month")
-            .or(most_urgent_label)
-            .and_then(date_of_label);
+        let unfinished = read_unfinished_by_urgency(visit, &task.id).await?;
+
+        // A period is identified by a label such as `2027-03-02` or `2027-03`.
+        let most_urgent_label = unfinished.first().map(|status| status.period.as_str());
+        let selected_label = visit.fields.given("month").or(most_urgent_label);
+        let selected = selected_label.and_then(date_of_label);
         let yesterday = visit.times.today().saturating_sub(1.day());
         let month = selected.unwrap_or(yesterday).first_of_month();
 
         // Show one row for this task, and one for each task that is connected to it by dependencies.
         let mut reads = Vec::new();
-        for member in pipeline(visit, task).await? {
-            if let Some(period_settings) = member.definition.period {
-                reads.push(PeriodRow::read(visit, member.id, period_settings.unit.into(), month));
+        for row_task in connected_tasks(visit, task).await? {
+            if let Some(period_settings) = row_task.definition.period {
+                reads.push(PeriodRow::read(visit, row_task.id, period_settings.unit.into(), month));
             }
         }
         let rows = try_join_all(reads).await?;
 
-        Ok(Self { unclosed, month, rows })
+        Ok(Self {
+            unclosed: unfinished,
+            month,
+            rows,
+        })
     }
 
     pub(crate) fn first_day_after_months(&self, months: i8) -> Date {
@@ -108,15 +116,18 @@ impl PeriodRow {
     }
 }
 
-/// Returns the task and those connected to it through `needs` in either direction, with parents before their children.
-async fn pipeline(visit: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
+/// Fetches the tasks that are connected to `task` by dependencies, directly or indirectly and in either direction. The
+/// result includes `task`, and lists each task after those that it depends on.
+async fn connected_tasks(visit: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
+    // The grid shows periods, so fetch only the tasks that have them.
     let request = visit.in_namespace(visit.api.tasks().list()).param("with_period", true);
-    let mut others = request.page_size(TASKS_READ).await?.tasks;
+    let mut others = request.page_size(TASKS_FETCHED_MAX).await?.tasks;
     others.retain(|other| other.id != task.id);
 
-    // Grow the set by one neighbour at a time, so that the nearest tasks are kept if there are too many.
+    // Search breadth first, so that the nearest tasks are kept if there are too many. A neighbour is a task's direct
+    // parent or child.
     let mut connected = vec![task.clone()];
-    while connected.len() < PIPELINE_ROWS {
+    while connected.len() < CONNECTED_TASKS_MAX {
         let Some(index) = connected.iter().find_map(|member| find_neighbour(member, &others)) else {
             break;
         };
@@ -163,10 +174,15 @@ async fn read_unfinished_by_urgency(visit: &Visit, task: &str) -> Result<Vec<Per
         .in_namespace(visit.api.list_periods(task, &query))
         .page_size(1_000);
 
-    // The API lists the newest period first. `is_open` means failed or missed, and the sort is stable.
+    // The API lists the newest period first.
     let mut periods = request.await?.periods;
     periods.reverse();
-    periods.sort_by_key(|period| !period.is_open());
+
+    // The sort is stable, so both parts stay oldest first.
+    periods.sort_by_key(|period| {
+        let is_failed_or_missed = period.is_open();
+        Reverse(is_failed_or_missed)
+    });
     Ok(periods)
 }
 

@@ -55,7 +55,7 @@ fn channel_fields(visit: &Visit) -> Vec<Field> {
             .only_if_selected("email"),
         Field::new("username", Kind::Text, visit.t("User name")).only_if_selected("email"),
         Field::new("password", Kind::Text, visit.t("Password")).only_if_selected("email"),
-        // `Kind::Json` sends the selected option as a boolean instead of a string.
+        // The API expects a boolean. `Kind::Json` sends the option's value without quotes.
         Field::new("starttls", Kind::Json, visit.t("STARTTLS"))
             .default_option("true", visit.t("Required"))
             .option("false", visit.t("Off: send unencrypted"))
@@ -77,7 +77,8 @@ fn with_name_field(visit: &Visit, field: &'static str, mut fields: Vec<Field>) -
     fields
 }
 
-/// The sections of the rule form. `channels` are the names to offer as destinations.
+/// Builds the sections of the alert rule form. `channels` names the channels that the rule can send to. If there are
+/// none, the form has no field for choosing them.
 fn rule_sections(visit: &Visit, channels: &[&str]) -> Vec<Section> {
     let watched_tasks = vec![
         Field::new("tasks", Kind::List, visit.t("Task IDs"))
@@ -124,7 +125,7 @@ fn condition_fields(visit: &Visit) -> Vec<Field> {
             .always_and_never_options(visit),
         Field::new("lost", Kind::Flag, visit.t("A run is lost")).json_path("when.lost"),
         Field::new("skipped", Kind::Flag, visit.t("A run is skipped")).json_path("when.skipped"),
-        // In the option's text, "default" is the name of a namespace.
+        // "Tasks of default" means the tasks in the namespace called `default`.
         Field::new("cluster", Kind::Choice, visit.t("The cluster has a problem"))
             .json_path("when.cluster")
             .unset_option(visit.t("If this is an operator's rule for all tasks of default"))
@@ -149,7 +150,7 @@ fn channel_form(visit: &Visit, name: &'static str) -> Form {
         visit.t("Channel"),
         with_name_field(visit, name, channel_fields(visit)),
     )]);
-    form.read(visit);
+    form.read_input(visit);
     form
 }
 
@@ -167,8 +168,8 @@ pub(crate) async fn channel(visit: Arc<Visit>) -> PageResult {
     Ok(show(&visit, visit.t("New channel"), form))
 }
 
-/// Returns the name typed into `field`. Fails if it is empty or in `taken`, because saving would overwrite the existing
-/// item.
+/// Returns the name that the visitor typed into `field` for a new channel or rule. Fails if the name is missing. Also
+/// fails if it is in `taken`, because saving would overwrite the existing channel or rule.
 fn require_unused_name<'v>(
     visit: &'v Visit,
     field: &str,
@@ -218,18 +219,19 @@ pub(crate) async fn rule(visit: Arc<Visit>) -> PageResult {
     let choices: Vec<&str> = channels.iter().map(String::as_str).collect();
 
     let mut form = Form(rule_sections(&visit, &choices));
-    form.read(&visit);
+    form.read_input(&visit);
     if !visit.is_post {
         prefill_rule(&visit, &mut form).await?;
     }
 
-    // Without a channel, append the fields for a new one, named "ops" by default. Preselect a sole channel.
     match &channels[..] {
         [] => {
-            form.0.extend(channel_form(&visit, "channel").0);
-            form.set_if_empty("channel", "ops");
+            // The new channel's name goes into the field `channel`, because `name` holds the rule's name.
+            let name_field = "channel";
+            form.append(channel_form(&visit, name_field));
+            form.set_if_empty(name_field, "ops");
         }
-        [only] => form.set_if_empty("channels", only),
+        [only_channel] => form.set_if_empty("channels", only_channel),
         _ => {}
     }
     Ok(show(&visit, visit.t("New alert rule"), form))
@@ -248,8 +250,14 @@ async fn prefill_rule(visit: &Visit, form: &mut Form) -> Result<(), PageError> {
     let json = serde_json::to_string(&stored).expect("plain structs always encode");
     form.fill(&json, &visit.times);
 
-    // A stored rule may omit the default threshold, but an empty field would turn these alerts off.
-    if stored.when.is_none_or(|when| when.failed.is_some()) {
+    // The field `failed` holds the number of failures in a row that cause an alert. The API's default is 1, so a
+    // stored rule may omit the number. The form must show it, because an empty field turns failure alerts off.
+    let alerts_on_failure = match stored.when {
+        Some(conditions) => conditions.failed.is_some(),
+        // The default conditions include failures.
+        None => true,
+    };
+    if alerts_on_failure {
         form.set_if_empty("failed", "1");
     }
     Ok(())
@@ -257,25 +265,14 @@ async fn prefill_rule(visit: &Visit, form: &mut Form) -> Result<(), PageError> {
 
 /// Stores the submitted rule. If the form also describes a new channel, creates that first.
 pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
-    let name = if let Some(name) = visit.fields.given("edit") {
-        name
-    } else {
-        let rules = visit.in_namespace(visit.api.list_alert_rules()).await?.alerts;
-        require_unused_name(&visit, "name", rules.into_iter().map(|rule| rule.name))?
-    };
-
-    // The form has the field `channels` only if there is a channel to offer. Reading the input needs that field, but
-    // not the real names.
-    let dummy_channels = [""];
-    let mut form = Form(rule_sections(&visit, &dummy_channels));
-    form.read(&visit);
-    let conditions = form.json_of_paths(&visit, |path| path.starts_with("when."))?;
-    if conditions == "{}" {
+    let name = submitted_rule_name(&visit).await?;
+    let mut form = submitted_rule_form(&visit);
+    if !has_condition(&visit, &form)? {
         return Err(PageError::bad_request(visit.t("Choose at least one condition.")));
     }
 
-    let has_new_channel = visit.fields.given("kind").is_some();
-    if has_new_channel {
+    // The field `kind` holds a channel's service, so it is present only if the form describes a new channel.
+    if visit.fields.given("kind").is_some() {
         let channel = require_unused_name(&visit, "channel", channel_names(&visit).await?.into_iter())?;
         put_channel(&visit, channel).await?;
         form.set_if_empty("channels", channel);
@@ -289,18 +286,52 @@ pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
     let request = visit.api.put_alert(name, &AlertDefinition::default()).json(json);
     let saved = visit.in_namespace(request).await?;
 
-    // An unknown task id only causes a warning, because a rule may be created before its task.
-    for id in saved.definition.matches.tasks.iter().flatten() {
-        let task = visit.in_namespace(visit.api.tasks().get(id)).await;
-        if task.is_err_and(|error| error.status() == Some(StatusCode::NOT_FOUND)) {
-            return Ok(visit.redirect_to("/alerts?done=unmatched"));
-        }
-    }
-
-    // `done` selects the success message. "partly" means that some Raft groups have not confirmed the change yet.
-    if saved.unconfirmed_groups.is_empty() {
+    // The parameter `done` selects the message that the next page shows.
+    let watched_tasks = saved.definition.matches.tasks.as_deref().unwrap_or_default();
+    if is_any_task_missing(&visit, watched_tasks).await {
+        // This is only a warning, because a rule may be created before its task.
+        Ok(visit.redirect_to("/alerts?done=unmatched"))
+    } else if saved.unconfirmed_groups.is_empty() {
         Ok(visit.redirect_to("/alerts?done=edit"))
     } else {
+        // Some Raft groups have not confirmed the change yet.
         Ok(visit.redirect_to("/alerts?done=partly"))
     }
+}
+
+/// Returns the name of the rule that is being edited, or else the name typed in for a new rule, which must be unused.
+async fn submitted_rule_name(visit: &Visit) -> Result<&str, PageError> {
+    if let Some(name) = visit.fields.given("edit") {
+        return Ok(name);
+    }
+
+    let rules = visit.in_namespace(visit.api.list_alert_rules()).await?.alerts;
+    require_unused_name(visit, "name", rules.into_iter().map(|rule| rule.name))
+}
+
+/// Builds the rule form and fills it with the visitor's input. The result is for saving, not for display.
+fn submitted_rule_form(visit: &Visit) -> Form {
+    // `rule_sections` omits the field `channels` if there are no channels. One placeholder keeps the field, and saves
+    // fetching the real names.
+    let placeholder_channels = [""];
+    let mut form = Form(rule_sections(visit, &placeholder_channels));
+    form.read_input(visit);
+    form
+}
+
+/// Whether the rule form has at least one alert condition filled in.
+fn has_condition(visit: &Visit, form: &Form) -> Result<bool, PageError> {
+    let conditions_json = form.json_of_paths(visit, |path| path.starts_with("when."))?;
+    Ok(conditions_json != "{}")
+}
+
+/// Whether the API responds with 404 for any of these tasks. Other errors are ignored.
+async fn is_any_task_missing(visit: &Visit, task_ids: &[String]) -> bool {
+    for id in task_ids {
+        let task = visit.in_namespace(visit.api.tasks().get(id)).await;
+        if task.is_err_and(|error| error.status() == Some(StatusCode::NOT_FOUND)) {
+            return true;
+        }
+    }
+    false
 }
