@@ -155,7 +155,7 @@ impl Foresight {
     /// Publishes the number of blocked targets in `blocked_gauge`. Runs until the future is dropped.
     ///
     /// Each round reads only a few tasks of each Raft group, and checks one task per target.
-    pub(crate) async fn sweep(self: Arc<Self>, groups: Groups, blocked_gauge: Gauge) {
+    pub(crate) async fn watch_blocked_targets(self: Arc<Self>, groups: Groups, blocked_gauge: Gauge) {
         let mut cursors = BTreeMap::<GroupId, ScanCursor>::new();
         let mut checked = CheckedTargets::default();
 

@@ -58,7 +58,7 @@ struct Inner {
     done: Part,
     refused: Part,
     forwarded: OnceLock<AuditSink>,
-    has_writes: AtomicBool,
+    logs_task_writes: AtomicBool,
     /// The tokens that may name a person.
     sign_on: OnceLock<Vec<String>>,
     entries: AtomicU64,
@@ -94,7 +94,7 @@ impl fmt::Debug for Audit {
 }
 
 /// What is known of a request before it is done.
-pub(crate) struct Note {
+pub(crate) struct RequestDetails {
     /// The name of the token.
     pub(crate) who: Option<Arc<str>>,
     pub(crate) share: Arc<str>,
@@ -109,9 +109,9 @@ pub(crate) struct Note {
     pub(crate) task: Option<String>,
 }
 
-/// One thing that a request has done or tried. What it leaves out is taken from the [`Note`].
+/// One thing that a request has done or tried. What it leaves out is taken from the [`RequestDetails`].
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Deed {
+pub(crate) struct AuditedAction {
     pub(crate) action: Option<&'static str>,
     pub(crate) task: Option<String>,
     pub(crate) filter: Option<String>,
@@ -123,13 +123,13 @@ pub(crate) struct Deed {
 }
 
 impl Audit {
-    /// From now on entries also go there. `has_writes`: writes on tasks are recorded too.
-    pub fn write_to(&self, sinks: AuditSinks, has_writes: bool) {
+    /// Also sends all further entries to `sinks`. With `logs_task_writes`, writes to tasks are recorded too.
+    pub fn write_to(&self, sinks: AuditSinks, logs_task_writes: bool) {
         // A process has one data directory.
         let _ = self.0.done.sink.set(sinks.done);
         let _ = self.0.refused.sink.set(sinks.refused);
         let _ = self.0.forwarded.set(sinks.forwarded);
-        self.0.has_writes.store(has_writes, Ordering::Relaxed);
+        self.0.logs_task_writes.store(logs_task_writes, Ordering::Relaxed);
     }
 
     /// Lets the tokens with these names say for whom they act.
@@ -156,8 +156,8 @@ impl Audit {
     }
 
     /// Whether writes that need this scope are recorded even if they are not refused.
-    pub(crate) fn has_writes(&self, needed: Option<Scope>) -> bool {
-        needed >= Some(Scope::Operate) || self.0.has_writes.load(Ordering::Relaxed)
+    pub(crate) fn logs_all_writes_for(&self, needed: Option<Scope>) -> bool {
+        needed >= Some(Scope::Operate) || self.0.logs_task_writes.load(Ordering::Relaxed)
     }
 
     /// The newest entries as JSON, the latest first.
@@ -171,12 +171,12 @@ impl Audit {
     }
 
     /// Records a request whose caller may not make it.
-    pub(crate) fn record_refused(&self, note: &Note, status: u16, code: &str, now_ms: u64) {
-        let deed = Deed {
+    pub(crate) fn record_refused(&self, details: &RequestDetails, status: u16, code: &str, now_ms: u64) {
+        let audited = AuditedAction {
             result: code.to_owned(),
-            ..Deed::default()
+            ..AuditedAction::default()
         };
-        self.record(&self.0.refused, note, status, &deed, now_ms);
+        self.record(&self.0.refused, details, status, &audited, now_ms);
     }
 
     /// Records that a proxy has forwarded a request to a loopback node that needs no token.
@@ -186,36 +186,39 @@ impl Audit {
         }
     }
 
-    fn record(&self, part: &Part, note: &Note, status: u16, deed: &Deed, now_ms: u64) {
+    fn record(&self, part: &Part, details: &RequestDetails, status: u16, audited: &AuditedAction, now_ms: u64) {
         let from = |from: SocketAddr| match from.port() {
             0 => from.ip().to_string(),
             _ => from.to_string(),
         };
         let entry = AuditEntry {
             at: Timestamp::from_millis(now_ms),
-            who: note.who.as_deref().map(str::to_owned),
-            from: note.from.map(from),
-            method: note.method.to_owned(),
-            path: truncated(&note.path, PATH_CHARS_MAX),
+            who: details.who.as_deref().map(str::to_owned),
+            from: details.from.map(from),
+            method: details.method.to_owned(),
+            path: truncated(&details.path, PATH_CHARS_MAX),
             status,
-            request: note.request.to_string(),
-            what: deed.what.as_deref().map(str::to_owned),
-            namespace: note.namespace.as_ref().map(Namespace::to_string),
-            action: deed.action.unwrap_or(note.action).to_owned(),
-            task: deed.task.clone().or_else(|| note.task.clone()),
-            filter: deed.filter.as_deref().map(|filter| truncated(filter, FILTER_CHARS_MAX)),
-            operation: deed.operation.map(|id| id.to_string()),
-            result: deed.result.clone(),
-            tasks_done: deed.tasks.map(|(done, _)| done),
-            tasks_refused: deed.tasks.map(|(_, refused)| refused),
-            share: note.share.to_string(),
+            request: details.request.to_string(),
+            what: audited.what.as_deref().map(str::to_owned),
+            namespace: details.namespace.as_ref().map(Namespace::to_string),
+            action: audited.action.unwrap_or(details.action).to_owned(),
+            task: audited.task.clone().or_else(|| details.task.clone()),
+            filter: audited
+                .filter
+                .as_deref()
+                .map(|filter| truncated(filter, FILTER_CHARS_MAX)),
+            operation: audited.operation.map(|id| id.to_string()),
+            result: audited.result.clone(),
+            tasks_done: audited.tasks.map(|(done, _)| done),
+            tasks_refused: audited.tasks.map(|(_, refused)| refused),
+            share: details.share.to_string(),
         };
         let line = serde_json::value::to_raw_value(&entry).expect("plain structs always encode");
         if let Some(sink) = part.sink.get() {
             sink(line.get());
         }
         let number = self.0.entries.fetch_add(1, Ordering::Relaxed);
-        part.newest.lock().add(&note.share, number, line);
+        part.newest.lock().add(&details.share, number, line);
     }
 }
 

@@ -12,8 +12,8 @@ use crate::auth::access::party::Party;
 use crate::auth::access::{Identified, Unidentified, admit};
 use crate::auth::audit::Audit;
 use crate::auth::audit::Change;
-use crate::auth::audit::Note;
 use crate::auth::audit::PERSON;
+use crate::auth::audit::RequestDetails;
 use crate::auth::audit::recurring::{self, RecurringTrail};
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::context::{Context, Server};
@@ -62,7 +62,7 @@ impl AuditPolicy {
             return Self::Never;
         }
 
-        let is_always_logged = is_auditable && audit.has_writes(scope);
+        let is_always_logged = is_auditable && audit.logs_all_writes_for(scope);
         let writes_many_tasks = matches!(operation.id, "batch" | "bulk");
         if is_always_logged {
             Self::Always
@@ -151,7 +151,7 @@ async fn start_trail(endpoint: &Endpoint, context: &Context, request: &mut Reque
 }
 
 /// Writes the audit entry of a request whose handler has already responded.
-async fn record_completed(server: &Server, request_details: Note, response: Response) -> Response {
+async fn record_completed(server: &Server, request_details: RequestDetails, response: Response) -> Response {
     let trail = Trail::new(server.audit.clone(), server.clock.clone(), request_details);
     trail.run_and_log(trail::DONE, async { response }).await
 }
@@ -204,7 +204,7 @@ fn parameter(request: &Request, wanted: &str) -> Option<String> {
 }
 
 /// Collects the fields that all audit entries of a request share, such as caller, path and namespace.
-async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut Request) -> Note {
+async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut Request) -> RequestDetails {
     let operation = &endpoint.operation;
     // Everyday work on a namespace's tasks needs at most the scope `write`. Changing its settings needs a higher one.
     let is_on_tasks = endpoint.signature.has_namespace() && operation.scope <= Some(Scope::Write);
@@ -227,7 +227,7 @@ async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut 
         (None, None) => None,
     };
 
-    Note {
+    RequestDetails {
         who: caller.map(|caller| context.server.audit.who(&caller.name, person)),
         share: log_partition_name(&party, operation, is_on_tasks).into(),
         from: context.client,

@@ -177,7 +177,7 @@ fn foresight<P>(config: &Config, world: &World<P>, groups: &Groups, watches: &mu
         watches.spawn(
             foresight
                 .clone()
-                .sweep(groups.clone(), world.metrics.fire.targets_blocked.clone()),
+                .watch_blocked_targets(groups.clone(), world.metrics.fire.targets_blocked.clone()),
         );
     }
     foresight

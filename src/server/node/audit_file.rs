@@ -127,7 +127,7 @@ impl Log {
         if self.file.metadata()?.len() >= self.bytes_max {
             // Somebody else may have moved it away.
             if self.path.exists() {
-                trim::retire(&self.path, self.bytes_max)?;
+                trim::rotate(&self.path, self.bytes_max)?;
             }
             self.file = open(&self.path)?;
         }

@@ -141,7 +141,7 @@ async fn run(
     let timeout = action.timeout;
     let WithEtag(_, Json(TaskRevision { id, revision })) = action.apply(&api, "run", intent, error_words).await?;
 
-    let started = started_run::describe(&api, timeout, task, stored_key, must_identify).await?;
+    let started = started_run::report_after_write(&api, timeout, task, stored_key, must_identify).await?;
     let response = RunTaskResponse {
         id,
         revision,

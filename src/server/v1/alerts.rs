@@ -74,16 +74,16 @@ async fn messages(
     Path(Name(name, _)): Path<Name<Rule>>,
     caller: Editor,
 ) -> Result<Json<AlertMessageList>, ApiError> {
-    let timeout = caller.limit;
+    let timeout = caller.timeout;
     let visibility = caller.visibility;
 
-    // `reading` loads the cluster's settings, in which `find` looks up the rule called `name`.
-    let request = caller.reading(api.clone(), name).await?;
+    let request = caller.load_directory_for_read(api.clone(), name).await?;
     let namespace = request.editor.namespace.as_str();
 
-    // Notices about the cluster are not for a team's token, even if the rule is in that team's namespace.
-    let covers_cluster = request.find::<Rule>()?.covers_cluster(namespace);
-    let hides_notices = covers_cluster && request.editor.team.is_some();
+    // A token that is limited to one namespace may not read notices about the cluster, even in its own rules.
+    let rule = request.find::<Rule>()?;
+    let is_limited_token = request.editor.team.is_some();
+    let hides_notices = rule.covers_cluster(namespace) && is_limited_token;
 
     let mut stored = within(timeout, api.alerts.messages(namespace, &request.name))
         .await
@@ -131,7 +131,23 @@ async fn send_to_all_groups(request @ ResourceCall { api, .. }: &ResourceCall) -
         let directory = api.directory.newest().await.ok()?;
         Some(api.alerts.spread_rules(&directory).await)
     };
-    request.unconfirmed(spreading).await
+    request.await_unconfirmed_groups(spreading).await
+}
+
+/// Keeps a rule from reporting the cluster's problems, for a caller whose token is limited to one namespace. Fails if
+/// the rule asks for them explicitly.
+fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceCall) -> Result<(), Invalid> {
+    if rule.option(RuleOption::Cluster) == Some(true) {
+        return Err(malformed("`when.cluster` needs a token for all namespaces"));
+    }
+
+    // A rule for all failures in the namespace `default` covers the cluster implicitly. The option `OfTeam` turns that
+    // off, but can be stored only once every node supports `Feature::Incidents`.
+    let covers_cluster = rule.covers_cluster(request.editor.namespace.as_str());
+    if covers_cluster && request.api.tasks.supports(Feature::Incidents) {
+        rule.set_option(RuleOption::OfTeam, true);
+    }
+    Ok(())
 }
 
 impl ApiResource for Rule {
@@ -149,25 +165,19 @@ impl ApiResource for Rule {
         }
     }
 
-    /// Validates a rule. A rule written by a team (a caller whose token is limited to one namespace) must not receive
-    /// the cluster's problems.
+    /// Validates a rule's definition, and converts it to the stored form.
     fn from_definition(request: &ResourceCall, given: AlertRuleDefinition) -> Result<Self, Invalid> {
-        // A rule without `when` gets the default conditions, which include alerts on lost runs. Those need
-        // `Feature::Tracking` on every node, so during an upgrade leave them out instead of refusing the rule.
-        let may_alert_on_lost_runs = given.when.is_some() || request.api.tasks.supports(Feature::Tracking);
+        // The default conditions include alerts on lost runs, which need `Feature::Tracking` on every node. During an
+        // upgrade, turn that default off, so that the rule is not refused for something that it did not ask for.
+        let omits_lost_runs = given.when.is_none() && !request.api.tasks.supports(Feature::Tracking);
         let mut rule = Self::read(given, request.api.clock.wall_ms())?;
-        rule.when.lost &= may_alert_on_lost_runs;
+        if omits_lost_runs {
+            rule.when.lost = false;
+        }
 
-        if request.editor.team.is_some() {
-            if rule.option(RuleOption::Cluster) == Some(true) {
-                return Err(malformed("`when.cluster` needs a token for all namespaces"));
-            }
-            // A rule for all failures in the namespace `default` also covers the cluster, unless it is marked `OfTeam`.
-            // That mark needs `Feature::Incidents` on every node. A rule written before then is stored without it.
-            if rule.covers_cluster(request.editor.namespace.as_str()) && request.api.tasks.supports(Feature::Incidents)
-            {
-                rule.set_option(RuleOption::OfTeam, true);
-            }
+        let is_limited_token = request.editor.team.is_some();
+        if is_limited_token {
+            exclude_cluster_alerts(&mut rule, request)?;
         }
         Ok(rule)
     }

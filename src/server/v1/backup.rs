@@ -122,7 +122,7 @@ async fn read_log(
             drop(edit(&api, Some(RECORD_TIMEOUT), mark).await);
         }
     }
-    let read = of_groups(
+    let read = await_group_call(
         limit,
         "could not read the logs",
         api.continuity.read_logs(&request.positions),
@@ -133,7 +133,7 @@ async fn read_log(
         began_ms,
         ended_ms: api.clock.wall_ms() + 1,
         has_past: last.is_some() || directory.restored().is_some(),
-        secrets: own_fingerprints(&api),
+        secrets: cluster_secret_fingerprints(&api),
         ..read
     };
     Ok(Binary(read.encode().into()))
@@ -150,12 +150,12 @@ pub(super) fn refuse_rehearsal(api: &ApiState) -> Result<(), ApiError> {
     Ok(())
 }
 
-pub(super) fn own_fingerprints(api: &ApiState) -> Vec<String> {
+pub(super) fn cluster_secret_fingerprints(api: &ApiState) -> Vec<String> {
     fingerprints(&(api.signing_secrets)(xcron_types::id::DEFAULT, FINGERPRINT_NAME).unwrap_or_default())
 }
 
 /// Awaits a call to several groups. `failure` says what holds if it fails.
-pub(super) async fn of_groups<T>(
+pub(super) async fn await_group_call<T>(
     limit: Option<Duration>,
     failure: &str,
     call: BoxFuture<'_, CallResult<T>>,

@@ -14,7 +14,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{StatusCode, Version};
 
-use crate::auth::audit::Deed;
+use crate::auth::audit::AuditedAction;
 use crate::auth::audit::recurring::{self, RecurringTrail};
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::body::read_body;
@@ -246,7 +246,7 @@ impl Batch {
         let (requests, refused) = self.requests(items);
         if let Some(trail) = &self.trail {
             for request in &requests {
-                trail.note(deed(request));
+                trail.note(audited_action(request));
             }
         }
         let waited = api.clock.monotonic().saturating_sub(began);
@@ -259,7 +259,7 @@ impl Batch {
         let mut notes = (0, Vec::new());
         if let Some(place) = bursts::end_of_longest_series(&requests).filter(|place| written[*place].is_ok()) {
             let intent::Request { id, intent, .. } = &requests[place];
-            notes = (place, BurstNote::prepare(&api, id, intent).texts(&api, id).await);
+            notes = (place, BurstNote::prepare(&api, id, intent).finish(&api, id).await);
         }
         let results = self.results(&api, &requests, (written, notes), refused);
         Some((Ok(results.into()), self))
@@ -383,7 +383,7 @@ impl Batch {
         let mut json = Vec::with_capacity(refused.len() * 96);
         let mut done = requests.iter().zip(written);
         // They are no longer unknown.
-        drop(self.trail.as_ref().map(Trail::take_unlogged_deeds));
+        drop(self.trail.as_ref().map(Trail::take_unlogged_actions));
         for refused in refused {
             if self.index > 0 {
                 json.extend(self.framing.separator.as_bytes());
@@ -417,11 +417,11 @@ impl Batch {
                 result.notes.append(&mut notes);
             }
             if let Some(trail) = &self.trail {
-                let deed = Deed {
+                let entry = AuditedAction {
                     result: audited.to_owned(),
-                    ..id.map(deed).unwrap_or_default()
+                    ..id.map(audited_action).unwrap_or_default()
                 };
-                trail.record(result.status, &deed);
+                trail.record(result.status, &entry);
             }
             if result.problem.is_some() {
                 self.api.metrics.batch_failures.inc();
@@ -455,10 +455,10 @@ fn item_result(index: u64, request: Option<&intent::Request>, result: &Result<Wr
 }
 
 /// What the audit log says of an item until its result is known.
-fn deed(request: &intent::Request) -> Deed {
-    Deed {
+fn audited_action(request: &intent::Request) -> AuditedAction {
+    AuditedAction {
         action: Some(action(request)),
-        ..Deed::unknown(Some(&request.id))
+        ..AuditedAction::unknown(Some(&request.id))
     }
 }
 

@@ -13,7 +13,7 @@ use hyper::StatusCode;
 use hyper::header::{HeaderValue, LOCATION};
 use sha2::{Digest, Sha256};
 
-use crate::auth::audit::Deed;
+use crate::auth::audit::AuditedAction;
 use crate::auth::audit::recurring::RecurringTrail;
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::context::new_id;
@@ -103,23 +103,23 @@ async fn bulk(
         filter: request.filter,
     };
     let matching = Matching::new(namespace, filter)?;
-    let mut deed = Deed {
+    let mut audited = AuditedAction {
         action: Some(order.action.name()),
         filter: Some(order.query.clone()),
-        ..Deed::default()
+        ..AuditedAction::default()
     };
     let (response, success) = match confirm {
         None => (preview(&api, &order, matching).await.map(Either::Left), trail::DRY_RUN),
         Some(token) => (
-            start(&api, context, order, matching, &token, &mut deed).map(Either::Right),
+            start(&api, context, order, matching, &token, &mut audited).map(Either::Right),
             trail::BEGUN,
         ),
     };
     if let Some(trail) = Trail::current() {
         let result = response.as_ref().map_or_else(|error| error.code.name(), |_| success);
-        trail.note(Deed {
+        trail.note(AuditedAction {
             result: result.to_owned(),
-            ..deed
+            ..audited
         });
     }
     response
@@ -218,14 +218,14 @@ impl Output for StartedOperation {
     }
 }
 
-/// Starts the operation, and names it in `deed`.
+/// Starts the operation, and names it in `audited`.
 fn start(
     api: &Arc<ApiState>,
     context: Context,
     order: Order,
     matching: Matching,
     token: &str,
-    deed: &mut Deed,
+    audited: &mut AuditedAction,
 ) -> Result<StartedOperation, ApiError> {
     let now_ms = api.clock.wall_ms();
     let counted_ms = order.check(token, api.cluster.id(), now_ms)?;
@@ -245,8 +245,8 @@ fn start(
         counted_ms,
         recurring_trail: RecurringTrail::current(),
     };
-    deed.operation = Some(id);
-    let recorded = Trail::current().map(|trail| (trail, deed.clone()));
+    audited.operation = Some(id);
+    let recorded = Trail::current().map(|trail| (trail, audited.clone()));
     tokio::spawn(async move {
         let end = tokio::select! {
             end = work.run(matching) => end,
@@ -254,17 +254,17 @@ fn start(
             () = context.stopped() => (OperationStatus::Failed, Some("the node is shutting down".to_owned())),
         };
         work.operation.end(end.0, end.1, work.api.clock.wall_ms());
-        if let Some((trail, deed)) = recorded {
-            trail.record(StatusCode::ACCEPTED.as_u16(), &ended(deed, &work.operation));
+        if let Some((trail, audited)) = recorded {
+            trail.record(StatusCode::ACCEPTED.as_u16(), &ended(audited, &work.operation));
         }
     });
     Ok(StartedOperation(operation.snapshot(), path))
 }
 
 /// The audit entry at the end of an operation.
-fn ended(begun: Deed, operation: &Job) -> Deed {
+fn ended(begun: AuditedAction, operation: &Job) -> AuditedAction {
     let progress = operation.snapshot();
-    Deed {
+    AuditedAction {
         result: progress.status.name().to_owned(),
         tasks: Some((progress.done, progress.refused)),
         ..begun

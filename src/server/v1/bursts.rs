@@ -77,6 +77,14 @@ pub(super) struct BurstKey {
     target: Target,
 }
 
+impl BurstKey {
+    /// The second in which the task is due, as a range of milliseconds since the Unix epoch.
+    #[inline]
+    fn span_ms(&self) -> std::ops::Range<u64> {
+        self.second * 1_000..(self.second + 1) * 1_000
+    }
+}
+
 /// The note that tells the client, in a write's response, that its task is due among more runs than can be sent on
 /// time. There is either no note, a cached text, or an estimate that is still to be made.
 pub(super) enum BurstNote {
@@ -101,11 +109,24 @@ impl Bursts {
     }
 }
 
+/// Returns the namespace's cache, and creates it if needed. If the map is full, first evicts the idle caches.
+fn get_or_insert_cache<'a>(
+    caches: &'a mut BTreeMap<String, NoteCache>,
+    namespace: &str,
+    now: Duration,
+) -> &'a mut NoteCache {
+    if !caches.contains_key(namespace) {
+        if caches.len() >= NAMESPACES_KEPT {
+            caches.retain(|_, cache| cache.has_recent_estimates(now));
+        }
+        caches.insert(namespace.to_owned(), NoteCache::default());
+    }
+    caches.get_mut(namespace).expect("it was just inserted")
+}
+
 impl BurstNote {
-    /// Prepares the note in a write's response which warns that the task is due in a burst: among more runs than can be
-    /// sent on time. Estimating a burst reads the store, so each namespace has a rate limit for estimates.
-    ///
-    /// Copies what it needs from `intent`, so that the write can consume the intent afterwards.
+    /// Decides whether a write should check if its task is due in a burst: among more runs than can be sent on time.
+    /// The check reads the store, so it is rate-limited per namespace. [`Self::finish`] makes it after the write.
     pub(super) fn prepare(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
         let Some(definition) = definition_with_exact_due_times(intent) else {
             return Self::None;
@@ -113,20 +134,16 @@ impl BurstNote {
 
         let now = api.clock.monotonic();
         let mut namespaces = api.forecast.bursts.namespaces.lock();
-        if !namespaces.contains_key(id.namespace()) {
-            if namespaces.len() >= NAMESPACES_KEPT {
-                namespaces.retain(|_, cache| cache.has_recent_estimates(now));
-            }
-            namespaces.insert(id.namespace().to_owned(), NoteCache::default());
-        }
-        let cache = namespaces.get_mut(id.namespace()).expect("it was just inserted");
+        let cache = get_or_insert_cache(&mut namespaces, id.namespace(), now);
 
         // Beyond the rate limit, only a task in the same burst as the last one gets a note, from the cache.
         if !cache.try_charge_rate_limit(now) {
             let last_note = cache.last.clone();
             drop(namespaces);
             return match last_note {
-                Some((key, text)) if burst_key(api, id, definition).as_ref() == Some(&key) => Self::Cached(text),
+                Some((last_key, text)) if burst_key(api, id, definition).as_ref() == Some(&last_key) => {
+                    Self::Cached(text)
+                }
                 _ => Self::None,
             };
         }
@@ -140,17 +157,16 @@ impl BurstNote {
         Self::ToEstimate(Box::new((key, flow_key)))
     }
 
-    /// Returns a note for the response if the task is due in a burst: among more runs than can be sent on time. Call
-    /// this after the write, so that the estimate can include the new task.
-    pub(super) async fn texts(self, api: &ApiState, id: &TaskId) -> Vec<String> {
+    /// Returns the notes for a write's response: one warning if the task is due among more runs than can be sent on
+    /// time, or else none. Call this after the write, so that the estimate can include the new task.
+    pub(super) async fn finish(self, api: &ApiState, id: &TaskId) -> Vec<String> {
         let (burst_key, flow_key) = match self {
             Self::None => return Vec::new(),
             Self::Cached(text) => return vec![text],
             Self::ToEstimate(keys) => *keys,
         };
 
-        // `burst_key` has the second in which the task is due, and `flow_key` names the queue that sends its runs.
-        let due_second_ms = burst_key.second * 1_000..(burst_key.second + 1) * 1_000;
+        let due_second_ms = burst_key.span_ms();
         let burst = Box::pin(estimate_burst(api, &flow_key, due_second_ms, Purpose::ResponseToWrite)).await;
         let text = burst.filter(is_slow).map(|burst| burst.text);
 
@@ -182,21 +198,22 @@ pub(super) fn end_of_longest_series(requests: &[Request]) -> Option<usize> {
         definition_with_exact_due_times(&request.intent).map(|task| (&task.schedule, &task.flow))
     }
 
-    let mut end = 0;
+    let mut series_end = 0;
     let mut longest_len = 0;
     let mut last_of_longest = None;
     for series in requests.chunk_by(|a, b| schedule_and_flow(a) == schedule_and_flow(b)) {
-        end += series.len();
-        if schedule_and_flow(&series[0]).is_some() && series.len() >= longest_len {
+        series_end += series.len();
+        let has_exact_due_times = schedule_and_flow(&series[0]).is_some();
+        if has_exact_due_times && series.len() >= longest_len {
             longest_len = series.len();
-            last_of_longest = Some(end - 1);
+            last_of_longest = Some(series_end - 1);
         }
     }
     last_of_longest
 }
 
-/// Identifies the burst (the runs that are due together) of a new task's first run. Returns `None` if there is no such
-/// run, or if it takes long to find.
+/// Returns the key that a new task shares with all tasks that are due in the same second, and are sent the same way.
+/// Returns `None` if the task is never due, or if its first due time is too expensive to compute.
 fn burst_key(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<BurstKey> {
     let find_first_due = || {
         let now_ms = api.clock.wall_ms();
@@ -206,7 +223,8 @@ fn burst_key(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<Bur
     };
     let due_ms = match definition.schedule {
         Schedule::Once { at_ms } => at_ms,
-        _ => steps::quickly(find_first_due)??,
+        // `quickly` abandons a long search, which would block this thread.
+        _ => steps::quickly(find_first_due).flatten()?,
     };
 
     Some(BurstKey {
@@ -219,21 +237,10 @@ fn burst_key(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<Bur
 /// Returns the bursts to show in a forecast, earliest first: those that are slow to send or have very many runs.
 ///
 /// Estimating a burst reads the store, so only a few spikes (minutes with more runs than their neighbours) are
-/// examined. Every flow's sharpest spike is considered before any flow's second sharpest.
-pub(super) async fn largest(api: &ApiState, from_ms: u64, outlook: &Outlook) -> Vec<Burst> {
-    let mut candidates = Vec::new();
-    let outlook_by_flow = &outlook.targets;
-    for (flow_key, flow_outlook) in outlook_by_flow {
-        let spikes = sharpest_spikes(&flow_outlook.minutes);
-        for (rank, spike) in spikes.into_iter().enumerate() {
-            candidates.push((rank, spike, flow_key));
-        }
-    }
-    // Sort by the rank within a flow, and among equal ranks put the sharpest spike first.
-    candidates.sort_unstable();
-
+/// examined.
+pub(super) async fn for_forecast(api: &ApiState, from_ms: u64, outlook: &Outlook) -> Vec<Burst> {
     let mut bursts = Vec::new();
-    for (_, spike, flow_key) in candidates.into_iter().take(BURSTS_MAX) {
+    for (_rank, spike, flow_key) in ranked_spikes(outlook).into_iter().take(BURSTS_MAX) {
         // A spike's minute counts from the minute that contains `from_ms`.
         let begin_ms = (from_ms / MINUTE_MS + u64::from(spike.minute)) * MINUTE_MS;
         let span_ms = begin_ms.max(from_ms)..begin_ms + MINUTE_MS;
@@ -245,6 +252,22 @@ pub(super) async fn largest(api: &ApiState, from_ms: u64, outlook: &Outlook) -> 
     bursts
 }
 
+/// Returns the spikes of all flows, each with its rank within its flow, and the flow's key. Every flow's sharpest spike
+/// comes before any flow's second sharpest. Among equal ranks, the sharper spike comes first.
+#[inline]
+fn ranked_spikes(outlook: &Outlook) -> Vec<(usize, Spike, &String)> {
+    let mut ranked = Vec::new();
+    let outlook_by_flow = &outlook.targets;
+    for (flow_key, flow_outlook) in outlook_by_flow {
+        let spikes = sharpest_spikes(&flow_outlook.minutes);
+        for (rank, spike) in spikes.into_iter().enumerate() {
+            ranked.push((rank, spike, flow_key));
+        }
+    }
+    ranked.sort_unstable();
+    ranked
+}
+
 /// A minute with several runs. The sharpest sorts first: by size alone, steady traffic would hide a smaller burst.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Spike {
@@ -254,15 +277,17 @@ struct Spike {
     minute: u16,
 }
 
-/// Returns the minutes that stand out most from their neighbours, the sharpest first.
+/// Returns the minutes whose number of runs rises most above that of their quieter neighbour, the largest rise first.
 fn sharpest_spikes(runs_by_minute: &BTreeMap<u16, u64>) -> Vec<Spike> {
     let runs_in = |minute: u16| runs_by_minute.get(&minute).copied().unwrap_or(0);
 
     let mut spikes = Vec::new();
     for (&minute, &runs) in runs_by_minute {
         if runs > 1 {
-            // The minute before the first wraps around to one that has no runs.
-            let baseline = runs_in(minute.wrapping_sub(1)).min(runs_in(minute + 1));
+            // For minute 0, the subtraction wraps around to a minute without runs.
+            let runs_before = runs_in(minute.wrapping_sub(1));
+            let runs_after = runs_in(minute + 1);
+            let baseline = runs_before.min(runs_after);
             spikes.push(Spike {
                 rise: Reverse(runs.saturating_sub(baseline)),
                 runs: Reverse(runs),
@@ -297,14 +322,14 @@ async fn estimate_burst(
         Purpose::Forecast => FORECAST_ROWS_MAX,
         Purpose::ResponseToWrite => NOTE_ROWS_MAX,
     };
-    // A write must respond quickly, so its search may miss bursts that take less than a second to send.
-    let only_slow = matches!(purpose, Purpose::ResponseToWrite);
+    // A write only needs to know whether its task will be delayed, so its search may skip bursts that are sent quickly.
+    let warns_of_delay = matches!(purpose, Purpose::ResponseToWrite);
 
     // A read error is ignored here, because a storage fault stops the node anyway.
     let measuring = dispatcher.burst(
         (&directory, flow_key),
         span_ms,
-        (rows_max, only_slow),
+        (rows_max, warns_of_delay),
         Language::English,
     );
     measuring.await.ok()?

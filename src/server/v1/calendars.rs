@@ -74,9 +74,7 @@ async fn send_to_all_groups(request @ ResourceCall { api, .. }: &ResourceCall) -
         };
         Some(api.calendars.spread(&update).await)
     };
-    // `unconfirmed` awaits the future. After a timeout or `None`, its error says that the change is stored, but may not
-    // apply in every group yet.
-    request.unconfirmed(spreading).await
+    request.await_unconfirmed_groups(spreading).await
 }
 
 impl ApiResource for xcron_schedule::Calendar {
@@ -101,7 +99,7 @@ impl ApiResource for xcron_schedule::Calendar {
     async fn add_dry_run_effects(&self, request: &ResourceCall, response: &mut Self::Response) -> Result<(), ApiError> {
         let stored_calendar = request.find().ok();
         let new_calendar = self.clone();
-        let effect = dry_run::effect(
+        let effect = dry_run::preview_change(
             &request.api,
             &request.editor,
             &request.name,
@@ -111,6 +109,7 @@ impl ApiResource for xcron_schedule::Calendar {
         let (effect, notes) = Box::pin(effect).await?;
 
         response.effect = Some(effect);
+        // A dry run stores nothing, so there is no time of update.
         response.updated_at = None;
         response.fields.notes = notes;
         Ok(())
@@ -139,7 +138,8 @@ impl ApiResource for xcron_schedule::Calendar {
             response.fields.notes = calendar_tasks.notes;
         }
 
-        if request.api.test_clock.is_none() {
+        let has_real_clock = request.api.test_clock.is_none();
+        if has_real_clock {
             // A calendar change takes effect in each Raft group only after `CALENDAR_DELAY_MS`. Delay the response by
             // that time, so that all runs due after the response follow the new calendar.
             tokio::time::sleep(Duration::from_millis(CALENDAR_DELAY_MS)).await;
@@ -154,6 +154,7 @@ impl ApiResource for xcron_schedule::Calendar {
             api.calendars.users(CalendarId::of_key(&request.key())),
         )
         .await;
+        // A timeout normally means that the result is unknown. Here nothing has been written, so override that code.
         let task_count = task_count.ok_or_else(|| ApiError {
             code: Code::Unavailable,
             ..timed_out(request.timeout(), "the calendar was not deleted", "retry")

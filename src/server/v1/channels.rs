@@ -104,16 +104,16 @@ async fn test(
     caller: Editor,
     _: Option<JsonBytes<EmptyRequest>>,
 ) -> Result<WithExtension<Json<ChannelTest>, Change>, ApiError> {
-    // Load the cluster's settings, and look up the channel called `name` in the caller's namespace.
-    let lookup = caller.reading(api.clone(), name).await?;
-    let namespace = &lookup.editor.namespace;
-    let channel_key = lookup.key();
+    let request = caller.load_directory_for_read(api.clone(), name).await?;
+    let namespace = &request.editor.namespace;
+    let channel_key = request.key();
     let message = test_message(&api, namespace);
-    let channel = lookup.find()?;
+    let channel = request.find()?;
 
+    // Test calls are limited, so wait for a turn.
     let _permit = api.test_calls.wait_for_permit(namespace, api.clock.as_ref()).await?;
     let sending = api.channels.messenger.send(&channel_key, channel, &message);
-    let timeout = lookup.timeout().map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
+    let timeout = request.timeout().map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
     let no_reply = || {
         Err(NotSent::transient(format!(
             "no reply within {} ms",
@@ -191,6 +191,7 @@ impl ApiResource for channel::Channel {
                 _ => return,
             }
         } else {
+            // Only alert rules send messages, so there is nothing to read.
             Vec::new()
         };
 

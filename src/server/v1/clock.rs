@@ -69,10 +69,8 @@ async fn advance(
 
     let (sender, mut events) = mpsc::channel(LINES_MAX);
     let advancing = async move {
-        if let Err(error) = clock
-            .advance(goal, request.wait.map_or(DEFAULT_WAIT, Into::into), sender)
-            .await
-        {
+        let wait = request.wait.map_or(DEFAULT_WAIT, Into::into);
+        if let Err(error) = clock.advance(goal, wait, sender).await {
             tracing::error!(%error, "cannot advance the test clock");
         }
         // Work may have become overdue. Review incidents before the response ends, so that a test can rely on their
@@ -83,7 +81,8 @@ async fn advance(
     let lines = stream::poll_fn(move |poll_context| events.poll_recv(poll_context));
     let lines = lines.map(|event| serde_json::to_string(&event).expect("plain structs always encode") + "\n");
 
-    // Poll the advance as part of the response stream, so that closing the connection stops the clock.
+    // Merge `advancing` into the response as a stream without items, instead of spawning it. Closing the connection
+    // then drops it, which stops the clock.
     let advancing_without_lines = advancing.into_stream().filter_map(async |()| None);
     let lines = stream::select(lines, advancing_without_lines);
     let lines = lines.take_until(async move { context.stopped().await });

@@ -71,7 +71,7 @@ async fn status(State(api): Shared, QueryFirst(query): QueryFirst<StatusQuery>) 
     };
 
     let directory = api.directory.known().unwrap_or_default();
-    let fingerprints = crate::v1::backup::own_fingerprints(&api);
+    let fingerprints = crate::v1::backup::cluster_secret_fingerprints(&api);
     for problem in directory.backup_findings(&fingerprints, api.clock.wall_ms()) {
         status.push_problem(problem);
     }

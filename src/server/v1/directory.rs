@@ -43,7 +43,7 @@ pub(crate) struct Editor {
     /// The namespace of the caller's token, if it is restricted to one.
     pub(crate) team: Option<Namespace>,
     pub(crate) visibility: UrlVisibility,
-    pub(crate) limit: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
 }
 
 impl Input for Editor {
@@ -55,19 +55,29 @@ impl Input for Editor {
         Ok(Self {
             namespace: Namespace::extract(request).await?,
             team: Caller::extract(request).await?.namespace,
-            limit: request.context.limit,
+            timeout: request.context.limit,
             visibility: UrlVisibility::extract(request).await?,
         })
     }
 }
 
 impl Editor {
-    pub(crate) async fn reading(self, api: Arc<ApiState>, name: String) -> Result<ResourceCall, ApiError> {
-        Ok(self.call(fresh(&api, self.limit).await?, api, name))
+    /// Starts a read of the resource `name`. Loads the newest directory or, without a leader, this node's copy.
+    pub(crate) async fn load_directory_for_read(
+        self,
+        api: Arc<ApiState>,
+        name: String,
+    ) -> Result<ResourceCall, ApiError> {
+        Ok(self.call(fresh(&api, self.timeout).await?, api, name))
     }
 
-    pub(crate) async fn writing(self, api: Arc<ApiState>, name: String) -> Result<ResourceCall, ApiError> {
-        Ok(self.call(newest(&api, self.limit).await?, api, name))
+    /// Starts a write of the resource `name`. Loads the newest directory, and fails if its leader does not respond.
+    pub(crate) async fn load_directory_for_write(
+        self,
+        api: Arc<ApiState>,
+        name: String,
+    ) -> Result<ResourceCall, ApiError> {
+        Ok(self.call(newest(&api, self.timeout).await?, api, name))
     }
 
     pub(crate) fn call(&self, directory: Arc<Directory>, api: Arc<ApiState>, name: String) -> ResourceCall {
@@ -95,7 +105,7 @@ impl ResourceCall {
     }
 
     /// Makes the edit with its owner, unless this is a dry run. Returns the directory with it.
-    pub(crate) async fn put(&self, mut edit: Edit, query: &ResourceQuery) -> Result<Directory, ApiError> {
+    pub(crate) async fn commit_or_dry_run(&self, mut edit: Edit, query: &ResourceQuery) -> Result<Directory, ApiError> {
         if let Some(owner) = query.owner.as_ref().filter(|owner| !owner.is_empty()) {
             TaskId::parse(owner).map_err(|error| ApiError::malformed(format!("`owner` {error}")))?;
         }
@@ -136,11 +146,11 @@ impl ResourceCall {
     }
 
     /// The groups that `spreading` has not reached with a stored change.
-    pub(crate) async fn unconfirmed(
+    pub(crate) async fn await_unconfirmed_groups(
         &self,
         spreading: impl Future<Output = Option<Vec<GroupId>>>,
     ) -> Result<Vec<u16>, ApiError> {
-        let lacking = within(self.editor.limit, spreading).await.flatten().ok_or_else(|| {
+        let lacking = within(self.editor.timeout, spreading).await.flatten().ok_or_else(|| {
             let message =
                 "the change is stored, but may not apply in every group yet; each group gets it once it has a leader";
             ApiError::new(Code::Unknown, message)
@@ -157,7 +167,14 @@ impl ResourceCall {
         let raced = "the change conflicts with another one that was made at the same time; repeat it to learn why";
         // Only the number of flows is not checked above.
         let conflict = self.directory.edited(&edit).map_or(TOO_MANY_FLOWS, |_| raced);
-        edit_for(&self.api, self.editor.team.as_ref(), self.editor.limit, edit, conflict).await
+        edit_for(
+            &self.api,
+            self.editor.team.as_ref(),
+            self.editor.timeout,
+            edit,
+            conflict,
+        )
+        .await
     }
 }
 

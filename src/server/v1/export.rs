@@ -80,7 +80,7 @@ async fn tasks(
     let next = next.map(|next| {
         let mut cursor = next.to_string();
         if api.tasks.supports(Feature::NamespaceLists) {
-            cursor = cursors.sealed(&cursor);
+            cursor = cursors.encrypted_token(&cursor);
         }
         let finished = if with_finished { "&finished=true" } else { "" };
         let namespace = only.map(|name| format!("&namespace={name}")).unwrap_or_default();

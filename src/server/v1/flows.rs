@@ -195,7 +195,10 @@ async fn edit(
         let message = format!("the flow's name must be at most {FLOW_NAME_BYTES_MAX} bytes, not {bytes}");
         return Err(ApiError::malformed(message));
     }
-    let (expected, known) = (call.put(edit(call.key()), &write).await?, known(&call.api)?);
+    let (expected, known) = (
+        call.commit_or_dry_run(edit(call.key()), &write).await?,
+        known(&call.api)?,
+    );
     let after = if write.dry_run == Some(true) {
         &expected
     } else {

@@ -143,7 +143,7 @@ async fn count(api: &ApiState, only: Option<Namespace>) -> (Counted, Duration) {
         Some(namespace) => api.tasks.forecast_of(namespace, from_ms).await,
         None => api.tasks.forecast(from_ms).await,
     };
-    let bursts = bursts::largest(api, from_ms, &outlook).await;
+    let bursts = bursts::for_forecast(api, from_ms, &outlook).await;
     let took = api.clock.monotonic().saturating_sub(began);
     // With missing groups the time was spent waiting, and they may be back soon.
     let longest = if outlook.missing.is_empty() {

@@ -6,7 +6,7 @@ use axum::extract::State;
 
 use crate::Shared;
 use crate::http::{ApiError, Context, Json, Operation, READS, Routes};
-use crate::v1::backup::of_groups;
+use crate::v1::backup::await_group_call;
 use xcron_core::backup::restored_generation;
 use xcron_types::imports::RaisedGenerations;
 use xcron_types::tokens::Scope;
@@ -31,6 +31,6 @@ async fn raise(State(api): Shared, Context { limit, .. }: Context) -> Result<Jso
     raised.generation = restored_generation(0, api.clock.wall_ms());
 
     let raising = api.jobs.calls().raise_generations(raised.generation);
-    of_groups(limit, "some generations may not have been raised", raising).await?;
+    await_group_call(limit, "some generations may not have been raised", raising).await?;
     Ok(Json(raised))
 }

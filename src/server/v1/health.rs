@@ -12,7 +12,7 @@ use crate::auth::access::Caller;
 use crate::auth::audit::Change;
 use crate::auth::url_visibility::UrlVisibility;
 use crate::http::{ApiError, Context, Json, Operation, Routes, WithExtension};
-use crate::v1::backup::{of_groups, own_fingerprints};
+use crate::v1::backup::{await_group_call, cluster_secret_fingerprints};
 use crate::v1::channels::redacted_for;
 use crate::v1::writes::check_note;
 use crate::{ApiState, Shared};
@@ -24,6 +24,7 @@ use xcron_core::features::calendars::{CalendarId, running_out_warning, runs_out_
 use xcron_core::features::overdue::item::command;
 use xcron_core::flow::parts_of;
 use xcron_core::release::Feature;
+use xcron_schedule::Day;
 use xcron_types::cluster::{ClusterProblem, ClusterStatus, GroupStatus, NodeSettings};
 use xcron_types::health::{ExpiredResolved, FindingKind, FindingSeverity, HealthFinding, HealthReport, ResolveExpired};
 use xcron_types::id::Namespace;
@@ -33,6 +34,8 @@ use xcron_types::problem::Code;
 
 /// For this long after a node has started, differing settings are taken for a rolling change that is under way.
 const SETTINGS_GRACE_SECS: u64 = 600;
+/// The flags of a suggested `xcron` command that needs none.
+const NO_FLAGS: &str = "";
 
 #[inline]
 pub(super) fn routes() -> Routes {
@@ -63,8 +66,8 @@ async fn report(
 
 /// Builds the health report for `only_namespace`, or for all if that is `None`.
 ///
-/// `sees_cluster` is set for operators, who get all of the cluster's problems, with the names of the nodes. A team (a
-/// caller limited to one namespace) gets only those that stop its tasks.
+/// `sees_cluster` means that the caller has access to all namespaces. Such a caller gets all of the cluster's problems,
+/// with the names of the nodes. Other callers get only the problems that stop their tasks.
 pub(crate) async fn build_health_report(
     api: &ApiState,
     only_namespace: Option<&str>,
@@ -81,8 +84,8 @@ pub(crate) async fn build_health_report(
         api.health.work(only_namespace),
         fresh_status,
         api.cluster.observe(),
-        ask_nodes(api, sees_cluster),
-        of_calendars_and_channels(api, &directory, only_namespace, visibility),
+        fetch_node_findings_and_settings(api, sees_cluster),
+        check_calendars_and_channels(api, &directory, only_namespace, visibility),
     )
     .await;
     let (status, problems) = match &fresh_status {
@@ -96,13 +99,15 @@ pub(crate) async fn build_health_report(
         unreadable_parts.push("the alert rules, calendars and flows".to_owned());
     }
 
-    let mut findings = of_cluster(api, &directory, status, problems, sees_cluster);
-    findings.extend(of_nodes(status, node_findings, sees_cluster, &mut unreadable_parts));
+    let mut findings = check_cluster(api, &directory, status, problems, sees_cluster);
+    findings.extend(merge_node_findings(
+        status,
+        node_findings,
+        sees_cluster,
+        &mut unreadable_parts,
+    ));
 
-    let is_rolling_restart = status
-        .nodes
-        .iter()
-        .any(|node| node.alive && node.since_secs < SETTINGS_GRACE_SECS);
+    let is_rolling_restart = has_recently_started_node(status);
     findings.extend(settings::findings(
         &node_settings,
         &api.cluster.names(),
@@ -123,17 +128,16 @@ pub(crate) async fn build_health_report(
 
     findings.extend(unfinished_work.findings);
     findings.extend(resource_findings);
-    findings.extend(of_flows(&directory, &cached_view));
+    findings.extend(check_flows(&directory, &cached_view));
 
-    // Point out what no alert rule covers, because nobody would hear of trouble there.
     if known_directory.is_some() {
-        findings.extend(coverage::of_namespaces(&directory, &unfinished_work.namespaces));
-        if api.tasks.supports(Feature::Incidents) {
-            findings.extend(coverage::of_overdue_work(&directory, &findings));
-            if sees_cluster {
-                findings.extend(coverage::of_cluster(&directory));
-            }
-        }
+        add_gaps_in_alerting(
+            api,
+            &directory,
+            &unfinished_work.namespaces,
+            sees_cluster,
+            &mut findings,
+        );
     }
 
     if only_namespace.is_some() {
@@ -142,9 +146,38 @@ pub(crate) async fn build_health_report(
     HealthReport::new(only_namespace.map(str::to_owned), findings)
 }
 
+/// Whether a live node has started so recently that a rolling restart may be under way.
+#[inline]
+fn has_recently_started_node(status: &ClusterStatus) -> bool {
+    status
+        .nodes
+        .iter()
+        .any(|node| node.alive && node.since_secs < SETTINGS_GRACE_SECS)
+}
+
+/// Adds a finding for each thing that no alert rule covers, because nobody would hear of trouble there. That can be one
+/// of the `namespaces`, overdue work that is in `findings` already, or the cluster itself.
+#[inline]
+fn add_gaps_in_alerting(
+    api: &ApiState,
+    directory: &Directory,
+    namespaces: &BTreeSet<String>,
+    sees_cluster: bool,
+    findings: &mut Vec<HealthFinding>,
+) {
+    findings.extend(coverage::namespaces_without_rules(directory, namespaces));
+    if api.tasks.supports(Feature::Incidents) {
+        let unreported_work = coverage::unreported_overdue_work(directory, findings);
+        findings.extend(unreported_work);
+        if sees_cluster {
+            findings.extend(coverage::unmonitored_cluster(directory));
+        }
+    }
+}
+
 /// Returns each node's findings about itself, and its settings, both by node id. Settings are read only
-/// if `sees_cluster` is set.
-async fn ask_nodes(
+/// if `sees_cluster` is set. A node that returns findings but no settings then gets a finding that says so.
+async fn fetch_node_findings_and_settings(
     api: &ApiState,
     sees_cluster: bool,
 ) -> (BTreeMap<String, Vec<HealthFinding>>, BTreeMap<String, NodeSettings>) {
@@ -167,13 +200,14 @@ async fn ask_nodes(
 ///
 /// `sees_cluster` is false for a caller whose token is limited to one namespace. Such a caller gets no node ids, and
 /// only findings that are about a namespace.
-fn of_nodes(
+fn merge_node_findings(
     status: &ClusterStatus,
     mut findings_by_node: BTreeMap<String, Vec<HealthFinding>>,
     sees_cluster: bool,
     unreadable_parts: &mut Vec<String>,
 ) -> Vec<HealthFinding> {
     let mut findings = Vec::new();
+    // A node counts as live if its gossip arrives (`alive`), or if it responds over TCP.
     for node in status.nodes.iter().filter(|node| node.alive || node.responds) {
         let name = if sees_cluster {
             format!("node {}", node.id)
@@ -192,6 +226,7 @@ fn of_nodes(
 
             finding.message = format!("{} (on {name})", finding.message.trim_end_matches('.'));
             finding.name = sees_cluster.then(|| node.id.clone());
+            // Without node ids, the findings of several nodes can be identical.
             if !findings.contains(&finding) {
                 findings.push(finding);
             }
@@ -202,7 +237,7 @@ fn of_nodes(
 
 /// Returns the findings about the cluster as a whole. `visible_problems` are the cluster's problems as this caller may
 /// see them. Findings about zones and backups need `sees_cluster`, which is access to all namespaces.
-fn of_cluster(
+fn check_cluster(
     api: &ApiState,
     directory: &Directory,
     status: &ClusterStatus,
@@ -227,17 +262,7 @@ fn of_cluster(
     }
 
     if sees_cluster {
-        // If the status lists the summary as a problem, it has already been added above.
-        if let Some(summary) = zone_summary(status)
-            && !status.problems.contains(&summary)
-        {
-            findings.push(text_finding(FindingKind::Cluster, FindingSeverity::Note, summary));
-        }
-        // One possible problem is that the cluster was restored with another cluster secret than its backup had.
-        let cluster_secret_fingerprints = own_fingerprints(api);
-        for problem in directory.backup_findings(&cluster_secret_fingerprints, api.clock.wall_ms()) {
-            findings.push(problem_finding(FindingKind::Backup, FindingSeverity::Warning, problem));
-        }
+        add_zone_and_backup_findings(api, directory, status, &mut findings);
     }
 
     if !api.tasks.supports(Feature::Overdue) {
@@ -249,6 +274,27 @@ fn of_cluster(
         ));
     }
     findings
+}
+
+/// Adds a note on how the nodes are spread over zones, and a warning for each problem with backups.
+fn add_zone_and_backup_findings(
+    api: &ApiState,
+    directory: &Directory,
+    status: &ClusterStatus,
+    findings: &mut Vec<HealthFinding>,
+) {
+    // If the summary is one of the cluster's problems, the report has it already.
+    if let Some(summary) = zone_summary(status)
+        && !status.problems.contains(&summary)
+    {
+        findings.push(text_finding(FindingKind::Cluster, FindingSeverity::Note, summary));
+    }
+
+    // The fingerprints show whether the cluster was restored with a different secret than its backup had.
+    let fingerprints = cluster_secret_fingerprints(api);
+    for problem in directory.backup_findings(&fingerprints, api.clock.wall_ms()) {
+        findings.push(problem_finding(FindingKind::Backup, FindingSeverity::Warning, problem));
+    }
 }
 
 /// The cluster's problems as a token of one namespace sees them: only those that stop its tasks, without node names.
@@ -274,7 +320,7 @@ fn text_finding(kind: FindingKind, severity: FindingSeverity, message: String) -
 }
 
 /// Returns findings for the calendars and alert channels of the namespace `only_namespace`, or of all namespaces.
-async fn of_calendars_and_channels(
+async fn check_calendars_and_channels(
     api: &ApiState,
     directory: &Directory,
     only_namespace: Option<&str>,
@@ -291,10 +337,10 @@ async fn of_calendars_and_channels(
     let mut checks = Vec::new();
     for namespace in namespaces {
         checks.push(async move {
-            let mut findings = of_calendars(api, directory, namespace).await;
+            let mut findings = check_calendars(api, directory, namespace).await;
             let has_rules = directory.rules_of(namespace).next().is_some();
             if has_rules {
-                findings.extend(of_channels(api, namespace, visibility).await);
+                findings.extend(check_channels(api, namespace, visibility).await);
             }
             findings
         });
@@ -303,8 +349,7 @@ async fn of_calendars_and_channels(
 }
 
 /// Returns a finding for each calendar of the namespace that is running out of dates.
-async fn of_calendars(api: &ApiState, directory: &Directory, namespace: &str) -> Vec<HealthFinding> {
-    const DAY_MS: u64 = 86_400_000;
+async fn check_calendars(api: &ApiState, directory: &Directory, namespace: &str) -> Vec<HealthFinding> {
     let now_ms = api.clock.wall_ms();
 
     let mut findings = Vec::new();
@@ -316,12 +361,14 @@ async fn of_calendars(api: &ApiState, directory: &Directory, namespace: &str) ->
         let mut finding = HealthFinding::new(FindingKind::Calendar, Some(namespace), warning);
         finding.name = Some(name.to_owned());
         let last_day = runs_out_after(&calendar.days, now_ms);
-        finding.since = last_day.map(|day| Timestamp::from_millis(day.0.unsigned_abs() * DAY_MS));
+        finding.since = last_day.map(utc_midnight);
 
         if calendar.days.valid_until.is_none() {
             // Without `valid_until`, the calendar's end is only inferred from its holidays. Report such a guess as a
             // note, which does not change the exit code of `xcron check`.
             finding.severity = FindingSeverity::Note;
+
+            // Omit the guess entirely if no task uses the calendar.
             let is_unused = api.calendars.users(CalendarId::of(namespace, name)).await == Ok(0);
             if is_unused {
                 continue;
@@ -332,8 +379,15 @@ async fn of_calendars(api: &ApiState, directory: &Directory, namespace: &str) ->
     findings
 }
 
+/// Returns the start of a day in UTC.
+#[inline]
+fn utc_midnight(Day(days_since_epoch): Day) -> Timestamp {
+    const DAY_MS: u64 = 86_400_000;
+    Timestamp::from_millis(days_since_epoch.unsigned_abs() * DAY_MS)
+}
+
 /// Returns a finding for each rule and channel of the namespace whose messages are not getting through.
-async fn of_channels(api: &ApiState, namespace: &str, visibility: UrlVisibility) -> Vec<HealthFinding> {
+async fn check_channels(api: &ApiState, namespace: &str, visibility: UrlVisibility) -> Vec<HealthFinding> {
     let Ok(deliveries) = api.alerts.deliveries(namespace).await else {
         let message = "Alerts may be delayed: the group that sends them is unavailable";
         return vec![HealthFinding::new(FindingKind::Channel, Some(namespace), message)];
@@ -347,7 +401,7 @@ async fn of_channels(api: &ApiState, namespace: &str, visibility: UrlVisibility)
         let mut finding = HealthFinding::new(FindingKind::Channel, Some(namespace), message);
         finding.count = delivery.waiting;
         finding.alert_rules = vec![delivery.rule];
-        finding.command = Some(command(namespace, "channel test", &delivery.channel, ""));
+        finding.command = Some(command(namespace, "channel test", &delivery.channel, NO_FLAGS));
         finding.name = Some(delivery.channel);
         finding.reason = Some(failure.cause);
         findings.push(finding);
@@ -357,7 +411,7 @@ async fn of_channels(api: &ApiState, namespace: &str, visibility: UrlVisibility)
 
 /// Returns findings for flows (queues of callbacks) that are paused, or whose receiver does not respond. The findings
 /// have only the severity `Note`, because the health report lists the delayed runs separately once they are overdue.
-fn of_flows(directory: &Directory, cached_view: &Observation) -> Vec<HealthFinding> {
+fn check_flows(directory: &Directory, cached_view: &Observation) -> Vec<HealthFinding> {
     let mut findings = Vec::new();
     for (key, limits) in directory.user_flows() {
         if limits.pause.is_some() {
@@ -379,7 +433,7 @@ fn flow_finding(key: &str, cause: &str, subcommand: &str) -> HealthFinding {
     let mut finding = HealthFinding::new(FindingKind::Flow, Some(namespace), format!("Flow {name} is {cause}"));
     finding.name = Some(name.to_owned());
     finding.cause = Some(cause.to_owned());
-    finding.command = Some(command(namespace, subcommand, name, ""));
+    finding.command = Some(command(namespace, subcommand, name, NO_FLAGS));
     finding
 }
 
@@ -403,6 +457,6 @@ async fn resolve_expired(
 
     let resolving = api.health.resolve_expired(namespace.as_str());
     let mut response = ExpiredResolved::default();
-    response.resolved = of_groups(timeout, "not all failures were resolved", resolving).await?;
+    response.resolved = await_group_call(timeout, "not all failures were resolved", resolving).await?;
     Ok(WithExtension(Json(response), Some(Change::of("resolve", &request))))
 }

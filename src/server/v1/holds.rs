@@ -8,16 +8,19 @@ use xcron_types::json::Timestamp;
 use crate::Shared;
 use crate::http::operation::{Operation, READS};
 use crate::http::{ApiError, Context, Json, QueryFirst, Routes};
-use crate::v1::backup::{of_groups, refuse_rehearsal};
+use crate::v1::backup::{await_group_call, refuse_rehearsal};
 use crate::v1::directory::{self, edit};
 use xcron_cluster::router::continuity::OverdueCursor;
-use xcron_core::directory::Edit;
+use xcron_core::directory::{Directory, Edit};
 use xcron_core::release::Feature;
 use xcron_types::backup::{FreezeStatus, OverduePage, OverduePolicy, OverdueQuery, ResumeQuery};
 use xcron_types::cluster::FiringResumed;
 use xcron_types::id::{GroupId, TaskKey};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
+
+/// The page token for the start of the first group. The format is `group.time.key`.
+const FIRST_PAGE_TOKEN: &str = "0.0.0";
 
 #[inline]
 pub(super) fn routes() -> Routes {
@@ -47,20 +50,19 @@ async fn freeze(State(api): Shared, Context { limit: timeout, .. }: Context) -> 
         ));
     }
 
-    // Storing a random number makes even a repeated freeze raise the revision of the settings. The Raft groups use that
-    // revision to order competing freezes and unfreezes.
+    // The Raft groups order competing freezes and unfreezes by the revision of the cluster's settings. A random id
+    // makes every freeze change the settings, so that even a repeated freeze gets a new revision.
     let freeze_id = api.entropy.next_u64();
 
-    // Record the freeze in the directory (the replicated cluster settings) before freezing the Raft groups; an unfreeze
-    // clears that record last. If either request is interrupted, the cluster's status therefore still shows a freeze.
+    // Record the freeze in the settings first, so that the cluster's status shows it even if this request is cut off.
     edit(&api, timeout, Edit::frozen(Some(freeze_id))).await?;
     let message_on_failure = "the cluster is partly frozen";
     let freeze_all_groups = api.continuity.freeze(true);
-    let draining = of_groups(timeout, message_on_failure, freeze_all_groups).await?;
+    let groups_with_callbacks_in_flight = await_group_call(timeout, message_on_failure, freeze_all_groups).await?;
 
     let mut status = FreezeStatus::default();
     status.frozen = true;
-    status.draining = draining;
+    status.draining = groups_with_callbacks_in_flight;
     Ok(Json(status))
 }
 
@@ -74,7 +76,7 @@ static UNFREEZE: Operation = Operation {
 };
 
 async fn unfreeze(State(api): Shared, Context { limit: timeout, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
-    of_groups(timeout, "some groups may still be frozen", api.continuity.freeze(false)).await?;
+    await_group_call(timeout, "some groups may still be frozen", api.continuity.freeze(false)).await?;
     edit(&api, timeout, Edit::frozen(None)).await?;
     Ok(Json(FreezeStatus::default()))
 }
@@ -96,17 +98,16 @@ async fn overdue(
     Context { limit: timeout, .. }: Context,
     QueryFirst(query): QueryFirst<OverdueQuery>,
 ) -> Result<Json<OverduePage>, ApiError> {
-    // A token is `group.time.key`, so all zeros is the start of the first group.
-    let token = query.page_token.as_deref().unwrap_or("0.0.0");
+    let token = query.page_token.as_deref().unwrap_or(FIRST_PAGE_TOKEN);
     let from = parse_cursor(token)
-        .filter(|(group, ..)| group.0 < api.tasks.group_count())
+        .filter(|(GroupId(number), ..)| *number < api.tasks.group_count())
         .ok_or_else(|| ApiError::malformed("`page_token` is invalid; start again without it"))?;
 
     // The record of the restore, in this node's copy of the cluster settings, decides which runs are withheld.
     let restore_record = directory::known(&api)?.restored().unwrap_or_default();
     let read_from_raft_groups = api.continuity.overdue(from, restore_record);
     let message_on_failure = "could not list the runs";
-    let (runs, next) = of_groups(timeout, message_on_failure, read_from_raft_groups).await?;
+    let (runs, next) = await_group_call(timeout, message_on_failure, read_from_raft_groups).await?;
 
     let mut page = OverduePage::default();
     for (id, due_ms, withheld) in runs {
@@ -145,9 +146,9 @@ static RESUME_FIRING: Operation = Operation {
     ..Operation::post("/v1/cluster/resume-firing")
 };
 
-/// Ends the hold on all runs that follows a restore from a backup, or a recovery (a rebuild of the cluster from a
-/// surviving node's disk). With `overdue=fail`, the restored runs that should have started by now become failures
-/// instead of being sent.
+/// Resumes all runs, which are on hold after a restore from a backup, or a recovery from a surviving node's disk.
+///
+/// With `overdue=fail`, the runs that should have started by now become failures instead of being sent.
 async fn resume_firing(
     State(api): Shared,
     Context { limit: timeout, .. }: Context,
@@ -159,18 +160,24 @@ async fn resume_firing(
     if query.overdue == Some(OverduePolicy::Fail) {
         let directory = directory::known(&api)?;
         if let Some(held_since_ms) = directory.firing_held_ms {
-            // Runs are on hold after a restore or a recovery. Only a restore stores a `Restored` record, so use the
-            // default record if there is none.
-            let mut restored = directory.restored().unwrap_or_default();
-            // Only tasks created before `at_ms` are affected. After a recovery, that time is 0 or that of an earlier
-            // restore, so advance it to the start of this hold.
-            restored.at_ms = restored.at_ms.max(held_since_ms);
-            restored.fail_before_ms = api.clock.wall_ms();
-            edit(&api, timeout, Edit::restored(&restored)).await?;
+            let fail_overdue_runs = edit_that_fails_overdue_runs(&directory, held_since_ms, api.clock.wall_ms());
+            edit(&api, timeout, fail_overdue_runs).await?;
         }
     }
 
     let end_hold = Edit::HoldFiring(None);
     edit(&api, timeout, end_hold).await?;
     Ok(Json(FiringResumed { firing_held: false }))
+}
+
+/// Builds the edit that fails the runs due before `now_ms`, for all tasks created before the hold on runs began.
+///
+/// Both times are stored in the directory's record of the last restore. If there was no restore, the edit creates it.
+#[inline]
+fn edit_that_fails_overdue_runs(directory: &Directory, held_since_ms: u64, now_ms: u64) -> Edit {
+    let mut restored = directory.restored().unwrap_or_default();
+    // Only tasks created before `at_ms` are affected. A recovery does not set that time, so advance it here.
+    restored.at_ms = restored.at_ms.max(held_since_ms);
+    restored.fail_before_ms = now_ms;
+    Edit::restored(&restored)
 }

@@ -39,6 +39,10 @@ use xcron_types::limits::{
 use xcron_types::problem::Code;
 use xcron_types::tasks::TaskRevision;
 
+/// The two parts of the error for a report whose result is unknown.
+const MAYBE_STORED: &str = "the report may or may not have been stored";
+const SAFE_TO_RESEND: &str = "It is safe to send it again";
+
 /// The shared state of the routes for long jobs.
 pub struct Jobs {
     calls: Arc<dyn JobCalls>,
@@ -136,6 +140,7 @@ async fn cancel_run(
     RunToCancel(fire): RunToCancel,
     TaskInPath(id): TaskInPath,
 ) -> Result<WithEtag<Json<TaskRevision>>, ApiError> {
+    // Hash the run's id into the idempotency key, so that the same key for another run counts as a new request.
     let fire_id = fire.map(|fire| fire.to_string()).unwrap_or_default();
     let key = bind_key_to_request(key, "cancel-run", Condition::None, fire_id.as_bytes());
     let advice = "Retrying may cancel a later run, unless the request had `fire_id` or an Idempotency-Key";
@@ -153,20 +158,25 @@ async fn cancel_run(
 
     let written = match cancelled {
         Ok(Some(revision)) => Ok(revision),
-        Ok(None) if fire.is_some() => Err(ApiError::new(
-            Code::NotRunning,
-            "the task has no open run with this `fire_id`",
-        )),
-        Ok(None) => Err(ApiError::new(
-            Code::NotRunning,
-            "no run of the task is running or waiting for a retry",
-        )),
+        Ok(None) => Err(nothing_to_cancel_error(fire)),
         Err(failed) => Err(error_wording_with_advice("changed", advice.to_owned()).error(failed)),
     };
+    // Record the result in the audit log before an error is returned.
     let revision = audited.end(written)?;
 
     let id = id.id().to_owned();
     Ok(WithEtag(revision, Json(TaskRevision { id, revision })))
+}
+
+/// The error for a cancel that did not find the run `fire` or, if that is `None`, any run.
+#[inline]
+fn nothing_to_cancel_error(fire: Option<FireId>) -> ApiError {
+    let message = if fire.is_some() {
+        "the task has no open run with this `fire_id`"
+    } else {
+        "no run of the task is running or waiting for a retry"
+    };
+    ApiError::new(Code::NotRunning, message)
 }
 
 /// The run to cancel, from `fire_id` in the optional body. `None` means all running and retrying runs.
@@ -224,29 +234,23 @@ async fn report(
     result.map(Json)
 }
 
-/// Validates a job's report, and forwards it to the task's leader. The URL is verified before the body is read, so that
-/// a forged request costs only a signature check.
-///
-/// If several workers have received the same job, each names itself in `claimant` to claim the sole right to run it.
-/// The response tells the worker whether it must stop.
+/// Validates a job's heartbeat or outcome, and forwards it to the task's leader. The response tells the job's worker
+/// whether it must stop.
 async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let jobs = &api.jobs;
     let timeout = request.context.limit;
-    // The ticket identifies the job's attempt. `sender` collects the facts about the reporting worker: its claim, and
-    // whether it is unsure that the work was done.
+
+    // Verify the URL before reading the body, so that a forged request costs only a signature check.
     let (ticket, mut sender) = verify_report_url(api, token)?;
 
     let body: ClaimedReport = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
-    sender.claimant = hash_claimant(body.claimant.as_deref())?;
-    sender.is_in_doubt = body.in_doubt == Some(true);
-    if sender.is_in_doubt && body.status != ReportStatus::Failed {
-        return Err(malformed("`in_doubt` is allowed only with the status `failed`").into());
-    }
+    add_sender_details(&mut sender, &body)?;
     let mut report = validate_report(body, token)?;
 
     let is_heartbeat = report.has_succeeded.is_none();
     jobs.charge_rate_limit(&ticket, if is_heartbeat { "heartbeat" } else { "outcome" })?;
-    // Heartbeats go into the Raft log, and their output must stay out of it.
+
+    // A heartbeat goes into the Raft log, but its output must not. Take the output out, and forward it separately.
     let live_output = if is_heartbeat {
         std::mem::take(&mut report.output)
     } else {
@@ -258,22 +262,39 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
         output::forward_heartbeat_output(api, sender, ticket, live_output).await;
     }
 
-    let uncertainty = "the report may or may not have been stored";
-    let advice = "It is safe to send it again";
-    let result = stored.ok_or_else(|| timed_out(timeout, uncertainty, advice))?;
-    match result {
-        Ok(ReportResult::Handled(response)) => Ok(response),
-        Ok(ReportResult::NeedsUpgrade) => Err(ApiError::malformed(
+    let result = stored.ok_or_else(|| timed_out(timeout, MAYBE_STORED, SAFE_TO_RESEND))?;
+    match result.map_err(failed_report_error)? {
+        ReportResult::Handled(response) => Ok(response),
+        ReportResult::NeedsUpgrade => Err(ApiError::malformed(
             "`claimant` and `in_doubt` are not supported until every node is upgraded: send the report without them",
         )),
-        Err(Failed::NotDone(NotDone::TooMany { limit, retry_after_ms })) => {
-            Err(ApiError::limit_reached(limit, retry_after_ms))
-        }
-        Err(Failed::NotDone(NotDone::Unavailable(cause))) => Err(ApiError::new(
+    }
+}
+
+/// Validates the fields of a report that describe its worker, and copies them to `sender`.
+///
+/// If several workers have received the same job, each names itself in `claimant` to claim the sole right to run it.
+/// `in_doubt` means that the job has failed, but may still have done its work.
+#[inline]
+fn add_sender_details(sender: &mut ReportSender, report: &ClaimedReport) -> Result<(), ApiError> {
+    sender.claimant = hash_claimant(report.claimant.as_deref())?;
+    sender.is_in_doubt = report.in_doubt == Some(true);
+    if sender.is_in_doubt && report.status != ReportStatus::Failed {
+        return Err(malformed("`in_doubt` is allowed only with the status `failed`").into());
+    }
+    Ok(())
+}
+
+/// Converts the failure to store a job's report into an API error.
+#[inline]
+fn failed_report_error(failed: Failed) -> ApiError {
+    match failed {
+        Failed::NotDone(NotDone::TooMany { limit, retry_after_ms }) => ApiError::limit_reached(limit, retry_after_ms),
+        Failed::NotDone(NotDone::Unavailable(cause)) => ApiError::new(
             Code::Unavailable,
             format!("the report was not stored: {cause}. Try again"),
-        )),
-        Err(_) => Err(ApiError::new(Code::Unknown, format!("{uncertainty}. {advice}"))),
+        ),
+        _ => ApiError::new(Code::Unknown, format!("{MAYBE_STORED}. {SAFE_TO_RESEND}")),
     }
 }
 

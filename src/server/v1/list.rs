@@ -155,8 +155,8 @@ async fn list(
     let page = within(limit, find(&api, &filter, from, page_size)).await;
     let page = page.ok_or_else(|| timed_out(limit, "could not read the tasks", "retry"))??;
     let views = page.tasks.iter().map(|(_, view)| view).collect();
-    let mut outcomes = details::outcomes(&api, views, details).await.into_iter();
-    let show = |view: &TaskView| details::task(&api, view, outcomes.next().flatten(), details, visibility);
+    let mut outcomes = details::read_outcomes(&api, views, details).await.into_iter();
+    let show = |view: &TaskView| details::list_entry(&api, view, outcomes.next().flatten(), details, visibility);
     let (json, token) = encode(page, &tokens, show)?;
     Ok(Page(JsonBytes::new(json), token.map(|token| next_page(&uri, &token))))
 }
@@ -351,7 +351,7 @@ impl Filter {
     }
 
     /// The task's place in the order of `due`, if that has it in the filter's range.
-    fn start_of(&self, view: &TaskView) -> Option<DueCursor> {
+    fn position_in_due_order(&self, view: &TaskView) -> Option<DueCursor> {
         let range = self.due_after_ms.unwrap_or(0)..self.due_before_ms.unwrap_or(u64::MAX);
         let is_listed = view.state.life == Life::Pending && view.state.pause.is_none();
         let at_ms = (view.state.next_start_ms()).filter(|at_ms| is_listed && range.contains(at_ms))?;

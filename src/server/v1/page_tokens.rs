@@ -33,11 +33,11 @@ impl<'a> PageTokens<'a> {
         if !self.api.tasks.supports(Feature::NamespaceLists) {
             return format!("{}.{position}", self.checksum());
         }
-        self.sealed(position)
+        self.encrypted_token(position)
     }
 
     /// Returns an encrypted token for a position, regardless of which releases are in the cluster.
-    pub(crate) fn sealed(&self, position: &str) -> String {
+    pub(crate) fn encrypted_token(&self, position: &str) -> String {
         let padded = format!("{position:0$}", position.len().next_multiple_of(BLOCK_BYTES));
         URL_SAFE_NO_PAD.encode(self.api.secret.seal_position(self.list.as_bytes(), padded.as_bytes()))
     }

@@ -55,6 +55,7 @@ async fn list(
     TaskInPath(id): TaskInPath,
     Query(query): Query<PeriodQuery>,
 ) -> Result<Page<Json<PeriodList>>, ApiError> {
+    // An unrecognised name in the query is parsed as `Unknown`.
     if query.state.contains(&PeriodState::Unknown) {
         let names = one_of(&PeriodState::ALL.map(|(name, _)| name));
         return Err(ApiError::malformed(format!("invalid `state`: must be {names}")));
@@ -63,7 +64,8 @@ async fn list(
     let page = within(timeout, api.tasks.periods(id, query))
         .await
         .ok_or_else(|| timed_out(timeout, "could not read the periods", "retry"))?;
-    // `failed_read_error` would report every rejection as a missing task, even if the task only has no periods.
+    // A read is also rejected if the task exists, but has no periods. `failed_read_error` would report that as a
+    // missing task.
     let page = page.map_err(|failed| match failed {
         Failed::Rejected(_) => error_wording("read").error(failed),
         _ => failed_read_error(failed),
@@ -126,7 +128,8 @@ async fn ledgers(
     only_namespace: Option<Namespace>,
     Query(query): Query<PageQuery>,
 ) -> Result<Page<Json<LedgerPage>>, ApiError> {
-    let tokens = PageTokens::new(&api, format!("ledgers {:x} {only_namespace:?}", api.cluster.id()));
+    let token_scope = format!("ledgers {:x} {only_namespace:?}", api.cluster.id());
+    let tokens = PageTokens::new(&api, token_scope);
     let from = match query.token() {
         Some(token) => tokens.read(token, |text| text.parse().ok())?,
         None => Cursor::default(),

@@ -10,7 +10,7 @@ use crate::http::output::WithExtension;
 use crate::http::{ApiError, Context, IdempotencyKey, Json, Operation, Query, Routes};
 use crate::v1::fires::Wanted;
 use crate::v1::paging::incomplete;
-use crate::v1::redrive::failures::{Position, cutoff_ms};
+use crate::v1::redrive::failures::{Position, end_of_past_ms};
 use crate::v1::redrive::writes::RunWrites;
 use crate::v1::writes::{check_note, task_id};
 use crate::{ApiState, Shared};
@@ -235,7 +235,7 @@ async fn by_filter(
     // Runs that fail from now on are left out. Otherwise the pages would never end while the target is down.
     let (start, before_ms) = match token {
         Some(token) => tokens.read(&token, read_position)?,
-        None => (Position::first(wanted), cutoff_ms(api)),
+        None => (Position::first(wanted), end_of_past_ms(api)),
     };
 
     let found = failures::search(api, wanted, &start, before_ms, limit, takes).await;
@@ -251,5 +251,5 @@ async fn by_filter(
 
 fn read_position(text: &str) -> Option<(Position, u64)> {
     let (before_ms, position) = text.split_once('.')?;
-    Some((Position::read(position)?, before_ms.parse().ok()?))
+    Some((Position::parse(position)?, before_ms.parse().ok()?))
 }

@@ -73,12 +73,8 @@ enum ClientKind {
 impl ClientKind {
     /// Identifies the client, to tell whether it omits a field in order to remove it, or because it does not know it.
     ///
-    /// Current clients declare their fields in a header. Older deploy tools are recognised by the shape of their
-    /// requests: `xcron apply` first plans with a dry run, and then writes with the revision from that plan. If the
-    /// plan removes a field, the node sets an extra bit in that revision, the plan mark, by which it recognises the
-    /// write.
-    ///
-    /// `removable_field` is the field that the tool's release knows, but that older clients do not.
+    /// Current clients declare their fields in a header. Older deploy tools do not, so they are recognised by the
+    /// headers and parameters that they are known to send.
     fn of(request: &Incoming) -> Self {
         let headers = &request.parts.headers;
         if let Some(fields) = headers.get(KNOWN_FIELDS_HEADER) {
@@ -86,16 +82,17 @@ impl ClientKind {
         }
 
         let is_conditional = headers.contains_key(IF_MATCH);
+        // An older `xcron apply` always sends an idempotency key and a namespace. It first plans with a dry run.
         let may_be_apply = headers.contains_key("idempotency-key") && has_parameter(request, "namespace=");
         let is_planned_apply = is_plan_or_planned_write(request) && may_be_apply;
 
         match headers.get(USER_AGENT) {
-            // The command `xcron apply` of release 0.3.0 sends no user agent.
+            // `xcron apply` of release 0.3.0 sends no user agent. It knows `period`, so it omits that on purpose.
             None if is_planned_apply => Self::PlannedApply {
                 removable_field: "period",
             },
             None if may_be_apply && is_conditional => Self::ApplyWithoutPlanMark,
-            // The command `xcron apply` of release 0.4.0 sends this user agent.
+            // `xcron apply` of release 0.4.0 sends this user agent, and knows `overdue_after`.
             Some(agent) if agent == "xcron-rust" && is_planned_apply => Self::PlannedApply {
                 removable_field: "overdue_after",
             },
@@ -169,16 +166,18 @@ impl Replacement {
 
         let body = &*self.text();
         // A parse error is not final yet: the body may be invalid only because it lacks the stored `period`.
-        let fields = fields_to_keep(body, &parsed, |field| self.client.knows(field, body));
-        if fields.is_empty() {
+        let kept_fields = fields_to_keep(body, &parsed, |field| self.client.knows(field, body));
+        if kept_fields.is_empty() {
             return Ok((parsed.map_err(read::DefinitionError::into_invalid)?, None));
         }
 
         let stored = call::within(self.timeout, api.tasks.read(id.clone(), Consistency::Linearizable)).await;
-        match stored.ok_or_else(|| call::timed_out(self.timeout, "the task was not updated", "try again"))? {
+        let stored = stored.ok_or_else(|| call::timed_out(self.timeout, "the task was not updated", "try again"))?;
+        match stored {
             Ok(stored) => {
+                // Parse the body again, with the stored values of the kept fields.
                 let (merged_definition, note) =
-                    keeping(&fields, body, &stored.task.definition, id.namespace(), now_ms)?;
+                    keeping(&kept_fields, body, &stored.task.definition, id.namespace(), now_ms)?;
                 Ok((merged_definition, note))
             }
             // The task does not exist, so there is nothing to keep.

@@ -113,7 +113,7 @@ impl<R: Resource, T: JsonSchema> JsonSchema for List<R, T> {
 
 impl ResourceCall {
     pub(super) fn timeout(&self) -> Option<Duration> {
-        self.editor.limit
+        self.editor.timeout
     }
 
     /// Looks up the resource that the request names, as it was before the request.
@@ -137,7 +137,7 @@ impl ResourceCall {
 }
 
 async fn list<R: ApiResource>(State(api): Shared, caller: Editor) -> Result<Json<List<R, R::Response>>, ApiError> {
-    let request = caller.reading(api, String::new()).await?;
+    let request = caller.load_directory_for_read(api, String::new()).await?;
     let resources = request.directory.resources_of::<R>(request.editor.namespace.as_str());
     let mut response: Vec<_> = resources
         .map(|(name, resource)| request.response_with_owner(&request.directory, name, resource))
@@ -151,7 +151,7 @@ async fn get<R: ApiResource>(
     Path(Name(name, _)): Path<Name<R>>,
     caller: Editor,
 ) -> Result<Json<Owned<R::Response>>, ApiError> {
-    let request = caller.reading(api, name).await?;
+    let request = caller.load_directory_for_read(api, name).await?;
     let mut response = request.response_with_owner(&request.directory, &request.name, request.find::<R>()?);
     R::add_status(&request, std::slice::from_mut(&mut response)).await;
     Ok(Json(response))
@@ -166,12 +166,11 @@ async fn put<R: ApiResource>(
     QueryFirst(query): QueryFirst<ResourceQuery>,
     Json(definition): Json<R::Definition>,
 ) -> Result<WithExtension<Json<Owned<R::Response>>, Change>, ApiError> {
-    // Load the newest directory, against which the definition is validated.
-    let request = caller.writing(api, name).await?;
+    let request = caller.load_directory_for_write(api, name).await?;
     let edit = edit_that_stores::<R>(&request, definition)?;
 
-    // `put` commits the edit, or only checks it in a dry run. Both return a copy of the directory with the edit.
-    let edited_directory = request.put(edit, &query).await?;
+    // Even a dry run returns a copy of the directory that includes the edit.
+    let edited_directory = request.commit_or_dry_run(edit, &query).await?;
     let resource = &R::table(&edited_directory)[&request.key()];
     let mut response = request.response_with_owner(&edited_directory, &request.name, resource);
 
@@ -196,7 +195,7 @@ async fn delete<R: ApiResource>(
     caller: Editor,
     Path(Name(name, _)): Path<Name<R>>,
 ) -> Result<Json<Removed>, ApiError> {
-    let request = caller.writing(api, name).await?;
+    let request = caller.load_directory_for_write(api, name).await?;
     request.find::<R>()?;
     Ok(Json(Removed {
         unconfirmed_groups: R::delete(&request).await?,

@@ -45,8 +45,9 @@ async fn list(
     Query(filter): Query<RunFilter>,
     Query(paging): Query<PageQuery>,
 ) -> Result<Page<Json<RunPage>>, ApiError> {
-    let selection = selection(&namespace, &filter)?;
-    let tokens = PageTokens::new(&api, format!("runs {:x} {selection:?}", api.cluster.id()));
+    let selection = parse_filter(&namespace, &filter)?;
+    let token_scope = format!("runs {:x} {selection:?}", api.cluster.id());
+    let tokens = PageTokens::new(&api, token_scope);
     let from = match paging.token() {
         Some(token) => tokens.read(token, |position| URL_SAFE_NO_PAD.decode(position).ok())?,
         None => Vec::new(),
@@ -56,15 +57,18 @@ async fn list(
     let list = list.ok_or_else(|| timed_out(timeout, "could not read the runs", "retry"))?;
     let RunList { found, missing } = list.map_err(|failed| read_error(failed, "task"))?;
 
+    // Runs that ended before `truncated_ms` have been pruned. Tell the client only if it has asked for such runs.
+    let is_range_truncated = found.truncated_ms > selection.since_ms;
+
     let now_ms = api.clock.wall_ms();
     let page = RunPage {
         runs: found
             .runs
             .into_iter()
-            .map(|run| show(run, visibility, now_ms))
+            .map(|run| to_response(run, visibility, now_ms))
             .collect(),
         next_page_token: found.next.map(|next| tokens.token(&URL_SAFE_NO_PAD.encode(next))),
-        truncated_before: (found.truncated_ms > selection.since_ms).then(|| Timestamp::from_millis(found.truncated_ms)),
+        truncated_before: is_range_truncated.then(|| Timestamp::from_millis(found.truncated_ms)),
         incomplete: incomplete(&missing),
     };
 
@@ -73,7 +77,7 @@ async fn list(
 }
 
 /// Validates the query's filter, and converts it to the form in which the groups read their runs.
-fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, ApiError> {
+fn parse_filter(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, ApiError> {
     let kind = match (filter.status, filter.verdict) {
         (None | Some(RunStatus::Finished), verdict) => RunKind::Finished(verdict),
         (Some(RunStatus::Running), None) => RunKind::Running,
@@ -94,6 +98,7 @@ fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, 
     let task = filter.task.as_deref().map(TaskId::parse).transpose();
     let task = task.map_err(|error| ApiError::malformed(format!("invalid `task`: {error}")))?;
 
+    // The index stores only the hashes of labels.
     let hash = |Label { name, value }: &Label| secondary_index::label(name, value);
     Ok(RunSelection {
         namespace: namespace.to_string(),
@@ -107,7 +112,7 @@ fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, 
 }
 
 /// Converts a finished or unfinished run for the response.
-fn show(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, now_ms: u64) -> Run {
+fn to_response(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, now_ms: u64) -> Run {
     // A run's id is derived from one revision of the task's definition, which need not be the current one.
     let (fire, revision, attempts) = match stage {
         RunStage::Finished(outcome) => (outcome.fire, outcome.id_revision(), outcome.attempts),

@@ -23,12 +23,12 @@ pub(super) struct RunReport {
     pub(super) warning: Option<String>,
 }
 
-/// Reads the task after a "run now" write with the stored idempotency key `key`, and warns if an earlier run is still
-/// waiting for a retry.
+/// Gathers the details for the response to a successful "run now" write, by reading the task. `key` is the write's
+/// idempotency key, as the task stores it. The result has a warning if an earlier run is still waiting for a retry.
 ///
-/// With `must_identify`, also looks up the new run, and fails if the task cannot be read. Otherwise a failed read is
+/// With `must_identify`, the result also names the new run, and a failed read is an error. Otherwise a failed read is
 /// only a warning.
-pub(super) async fn describe(
+pub(super) async fn report_after_write(
     api: &ApiState,
     timeout: Option<Duration>,
     id: TaskId,
@@ -39,7 +39,11 @@ pub(super) async fn describe(
 
     match read_task(api, timeout, id).await {
         Ok(view) => Ok(RunReport {
-            run: if must_identify { find(&view, key) } else { None },
+            run: if must_identify {
+                find_started_run(&view, key)
+            } else {
+                None
+            },
             warning: second_run_warning(&view, key),
         }),
         // Replace the read's error, which would wrongly tell the client that nothing was done.
@@ -57,15 +61,13 @@ pub(super) async fn describe(
 /// Warns that the work may be done twice if an earlier run is still waiting for a retry. `key` is the idempotency key
 /// of the "run now" request, whose own run does not count.
 fn second_run_warning(TaskView { task, state }: &TaskView, key: u128) -> Option<String> {
-    // A task with `period` never has two runs for the same work.
-    if state.ledger.is_some() {
+    // A task that tracks which periods are done never has two runs for the same work.
+    let tracks_periods = state.ledger.is_some();
+    if tracks_periods {
         return None;
     }
 
-    let manual_runs = &state.tracking.manual_runs;
-    let waiting = state
-        .retrying()
-        .find(|live| !manual_runs.contains(&(key, live.fire.number)))?;
+    let waiting = state.retrying().find(|live| !was_started_by(state, live.fire, key))?;
 
     let due_at = Timestamp::from_millis(waiting.fire.due_ms);
     let fire_id = state.run(waiting.fire).id(task.id.key());
@@ -77,9 +79,14 @@ fn second_run_warning(TaskView { task, state }: &TaskView, key: u128) -> Option<
     ))
 }
 
+/// Whether the task has recorded that the "run now" request with the idempotency key `key` started `run`.
+fn was_started_by(state: &TaskState, run: FireKey, key: u128) -> bool {
+    state.tracking.manual_runs.contains(&(key, run.number))
+}
+
 /// Returns the run started by the write with the stored idempotency key `key`. Returns `None` if the task's state no
 /// longer identifies that run.
-fn find(view: &TaskView, key: u128) -> Option<StartedRun> {
+fn find_started_run(view: &TaskView, key: u128) -> Option<StartedRun> {
     let (run, revision) = match xcron_core::features::periods::list::started_by(&view.state, key) {
         // The id of a period's run does not depend on the revision.
         Some(run) => (run, 0),
@@ -100,13 +107,13 @@ fn find_manual_run(state: &TaskState, key: u128) -> Option<(FireKey, u32)> {
     let runs = live_runs.chain(ended_runs);
 
     for (run, revision) in runs.clone() {
-        if state.tracking.manual_runs.contains(&(key, run.number)) {
+        if was_started_by(state, run, key) {
             return Some((run, revision));
         }
     }
 
-    // Release 0.2.0 does not fill `manual_runs`. Fall back on `answered`, the keys and times of the task's recent
-    // writes: a manual run is due at the time of the write that started it.
+    // Release 0.2.0 does not record which request started a run. Fall back on the times of the task's recent writes,
+    // because a manual run is due at the time of the write that started it.
     let writes: Vec<_> = state
         .answered
         .iter()
@@ -115,11 +122,10 @@ fn find_manual_run(state: &TaskState, key: u128) -> Option<(FireKey, u32)> {
     match_run_by_write_time(key, &writes, runs.collect())
 }
 
-/// Finds the manual run that is due at the time of the write with the idempotency key `key`. Each of the `runs` comes
-/// with the task revision that its id is derived from. Returns `None` if there is no certain match.
+/// Finds the manual run that is due at the time of the write with the idempotency key `key`. Returns `None` if there is
+/// no certain match.
 ///
-/// `writes` has idempotency keys and times, oldest first. Runs started in the same millisecond are numbered in that
-/// order.
+/// `writes` has idempotency keys and times, oldest first. Each of the `runs` has a revision, which is only passed on.
 fn match_run_by_write_time(key: u128, writes: &[(u128, u64)], mut runs: Vec<(FireKey, u32)>) -> Option<(FireKey, u32)> {
     let &(_, at_ms) = writes.iter().find(|(write_key, _)| *write_key == key)?;
     let simultaneous_keys: Vec<u128> = writes
@@ -131,6 +137,7 @@ fn match_run_by_write_time(key: u128, writes: &[(u128, u64)], mut runs: Vec<(Fir
     runs.retain(|(run, _)| run.trigger == Trigger::Manual && run.due_ms == at_ms);
     runs.sort_unstable();
 
+    // Runs that start in the same millisecond are numbered in order, so the n-th write has started the n-th run.
     let position = simultaneous_keys.iter().position(|write_key| *write_key == key)?;
     // If the counts differ, the match is ambiguous: one write was of another kind, or a run is no longer stored.
     (runs.len() == simultaneous_keys.len()).then(|| runs[position])

@@ -125,7 +125,7 @@ async fn create(
     if written.is_new && has_period {
         notes.extend(Box::pin(notes_on_periods_of_new_task(&api, timeout, &id)).await);
     }
-    notes.extend(burst_note.texts(&api, &id).await);
+    notes.extend(burst_note.finish(&api, &id).await);
     Ok(response(&id, written, notes))
 }
 
@@ -395,7 +395,7 @@ async fn apply_edit(
         run_notes.retain(|note| !notes.contains(note));
         notes.append(&mut run_notes);
     }
-    notes.extend(burst_note.texts(api, &id).await);
+    notes.extend(burst_note.finish(api, &id).await);
     Ok(response(&id, written, notes))
 }
 

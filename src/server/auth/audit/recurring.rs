@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use hyper::StatusCode;
 
 use crate::ApiState;
-use crate::auth::audit::Deed;
+use crate::auth::audit::AuditedAction;
 use crate::auth::audit::trail::Trail;
 use crate::http::call::within;
 use xcron_core::intent::{Intent, Request};
@@ -39,12 +39,12 @@ impl RecurringTrail {
     }
 
     pub(crate) fn record(&self, action: &'static str, id: &TaskId, result: &str) {
-        let deed = Deed {
+        let audited = AuditedAction {
             action: Some(action),
             result: result.to_owned(),
-            ..Deed::unknown(Some(id))
+            ..AuditedAction::unknown(Some(id))
         };
-        self.0.record(StatusCode::OK.as_u16(), &deed);
+        self.0.record(StatusCode::OK.as_u16(), &audited);
     }
 }
 

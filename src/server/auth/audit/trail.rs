@@ -12,7 +12,7 @@ use hyper::StatusCode;
 use hyper::body::Body as _;
 use parking_lot::Mutex;
 
-use crate::auth::audit::{Audit, Change, Deed, Note};
+use crate::auth::audit::{Audit, AuditedAction, Change, RequestDetails};
 use crate::http::error::ApiError;
 use crate::http::problem::ProblemCode;
 use xcron_runtime::clock::Clock;
@@ -38,20 +38,20 @@ pub(crate) struct Trail(Arc<Inner>);
 struct Inner {
     audit: Audit,
     clock: Arc<dyn Clock>,
-    note: Note,
+    details: RequestDetails,
     /// The request's actions that have not been written to the audit log yet.
-    deeds: Mutex<Vec<Deed>>,
+    actions: Mutex<Vec<AuditedAction>>,
     /// Whether dropping the trail without any action logs the request as cancelled.
     logs_cancellation_on_drop: AtomicBool,
 }
 
 impl Trail {
-    pub(crate) fn new(audit: Audit, clock: Arc<dyn Clock>, note: Note) -> Self {
+    pub(crate) fn new(audit: Audit, clock: Arc<dyn Clock>, details: RequestDetails) -> Self {
         Self(Arc::new(Inner {
             audit,
             clock,
-            note,
-            deeds: Mutex::default(),
+            details,
+            actions: Mutex::default(),
             logs_cancellation_on_drop: AtomicBool::new(true),
         }))
     }
@@ -61,7 +61,7 @@ impl Trail {
         CURRENT_TRAIL.try_with(Self::clone).ok()
     }
 
-    /// Runs a handler, and writes one audit entry for each action ([`Deed`]) that it adds to this trail.
+    /// Runs a handler, and writes one audit entry for each [`AuditedAction`] that it adds to this trail.
     ///
     /// If the handler adds no action, the request still gets one entry. On success, its result is `default_result`.
     pub(crate) async fn run_and_log(self, default_result: &str, handler: impl Future<Output = Response>) -> Response {
@@ -70,22 +70,22 @@ impl Trail {
         // Dropping the trail before this point logs the request as cancelled. Now there is a response to log instead.
         self.0.logs_cancellation_on_drop.store(false, Ordering::Relaxed);
 
-        let mut deeds = self.take_unlogged_deeds();
-        if deeds.is_empty() {
-            deeds.push(Deed {
+        let mut actions = self.take_unlogged_actions();
+        if actions.is_empty() {
+            actions.push(AuditedAction {
                 result: result_of_response(&response, default_result).to_owned(),
-                ..Deed::default()
+                ..AuditedAction::default()
             });
         }
 
-        for deed in &mut deeds {
+        for action in &mut actions {
             // An action without a description gets the one that the handler has attached to its response.
-            if deed.what.is_none()
+            if action.what.is_none()
                 && let Some(Change(description)) = response.extensions().get()
             {
-                deed.what = Some(description.clone());
+                action.what = Some(description.clone());
             }
-            self.record(response.status().as_u16(), deed);
+            self.record(response.status().as_u16(), action);
         }
         response
     }
@@ -97,43 +97,45 @@ impl Trail {
 
     /// Adds an action, to be logged when the handler responds or the request is cancelled. Returns the action's index
     /// in the trail.
-    pub(crate) fn note(&self, deed: Deed) -> usize {
-        let mut deeds = self.0.deeds.lock();
-        deeds.push(deed);
-        deeds.len() - 1
+    pub(crate) fn note(&self, action: AuditedAction) -> usize {
+        let mut actions = self.0.actions.lock();
+        actions.push(action);
+        actions.len() - 1
     }
 
     /// Removes and returns the actions that have been noted but not logged yet.
-    pub(crate) fn take_unlogged_deeds(&self) -> Vec<Deed> {
-        std::mem::take(&mut self.0.deeds.lock())
+    pub(crate) fn take_unlogged_actions(&self) -> Vec<AuditedAction> {
+        std::mem::take(&mut self.0.actions.lock())
     }
 
     /// Writes an action to the audit log immediately.
-    pub(crate) fn record(&self, status: u16, deed: &Deed) {
-        self.0.record(status, deed);
+    pub(crate) fn record(&self, status: u16, action: &AuditedAction) {
+        self.0.record(status, action);
     }
 }
 
 impl Inner {
-    fn record(&self, status: u16, deed: &Deed) {
-        let Self { audit, note, clock, .. } = self;
-        audit.record(&audit.0.done, note, status, deed, clock.wall_ms());
+    fn record(&self, status: u16, action: &AuditedAction) {
+        let Self {
+            audit, details, clock, ..
+        } = self;
+        audit.record(&audit.0.done, details, status, action, clock.wall_ms());
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        let mut deeds = std::mem::take(self.deeds.get_mut());
-        if deeds.is_empty() && *self.logs_cancellation_on_drop.get_mut() {
-            deeds.push(Deed::unknown(None));
+        let mut actions = std::mem::take(self.actions.get_mut());
+        if actions.is_empty() && *self.logs_cancellation_on_drop.get_mut() {
+            actions.push(AuditedAction::unknown(None));
         }
-        for deed in &deeds {
-            self.record(NO_ANSWER, deed);
+        for action in &actions {
+            self.record(NO_ANSWER, action);
         }
     }
 }
 
-impl Deed {
+impl AuditedAction {
     /// Creates the audit record of a write whose result is not known yet.
     pub(crate) fn unknown(task: Option<&TaskId>) -> Self {
         Self {
@@ -150,7 +152,7 @@ pub(crate) struct AuditedWrite(Option<(Trail, usize)>);
 impl AuditedWrite {
     pub(crate) fn begin(task: &TaskId) -> Self {
         Self(Trail::current().map(|trail| {
-            let index = trail.note(Deed::unknown(Some(task)));
+            let index = trail.note(AuditedAction::unknown(Some(task)));
             (trail, index)
         }))
     }
@@ -158,9 +160,9 @@ impl AuditedWrite {
     /// Stores the write's result in its audit record, and returns `written` unchanged.
     pub(crate) fn end<T>(self, written: Result<T, ApiError>) -> Result<T, ApiError> {
         if let Some((trail, index)) = self.0
-            && let Some(deed) = trail.0.deeds.lock().get_mut(index)
+            && let Some(action) = trail.0.actions.lock().get_mut(index)
         {
-            result(&written).clone_into(&mut deed.result);
+            result(&written).clone_into(&mut action.result);
         }
         written
     }

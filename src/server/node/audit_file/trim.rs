@@ -10,7 +10,7 @@ use crate::node::audit_file::share_of;
 
 /// Rotates the log at `path`: merges its entries into the `.1` file, which is trimmed to `bytes_max`, and removes
 /// `path`.
-pub(super) fn retire(path: &Path, bytes_max: u64) -> io::Result<()> {
+pub(super) fn rotate(path: &Path, bytes_max: u64) -> io::Result<()> {
     let older = path.with_extension("log.1");
     if !older.exists() {
         return fs::rename(path, older);
@@ -115,11 +115,11 @@ mod tests {
         let quiet = format!("{{\"who\":\"of the first release\"}}\n{}", line("b", 1_000));
         let bytes_max = (quiet.len() + 10 * line("a", 1_000).len()) as u64;
         fs::write(&path, &quiet).expect("writable");
-        retire(&path, bytes_max).expect("renamed");
+        rotate(&path, bytes_max).expect("renamed");
         for round in 10..20 {
             let flood: String = (0..12).map(|n| line("a", round * 100 + n)).collect();
             fs::write(&path, flood).expect("writable");
-            retire(&path, bytes_max).expect("joined");
+            rotate(&path, bytes_max).expect("joined");
         }
         let newest: String = (1_902..1_912).map(|n| line("a", n)).collect();
         let kept = fs::read_to_string(path.with_extension("log.1")).expect("it is there");

@@ -17,9 +17,10 @@ enum Scalar {
     Bool(bool),
 }
 
-/// Converts a JSON filter to a query string, and returns that string with the parsed filter. The string keeps the
-/// client's order of members, because audit entries and the `confirm` tokens that approve a bulk request are made from
-/// it.
+/// Converts a JSON filter to a query string, and returns that string with the parsed filter. For example,
+/// `{"label": ["a", "b"]}` becomes `label=a&label=b`.
+///
+/// The string keeps the client's order of members, because audit entries and confirmation tokens are made from it.
 pub(super) fn parse(json: &RawJson, namespace: &Namespace) -> Result<(String, Filter), ApiError> {
     let invalid = || {
         must_be(
@@ -37,33 +38,48 @@ pub(super) fn parse(json: &RawJson, namespace: &Namespace) -> Result<(String, Fi
     }
 
     for (name, value) in &members {
+        // `None` means that the value has the wrong JSON type.
         let values = parse_values(value.get());
-
-        // Reject empty values, so that a program that forgets to fill one in does not match every task.
-        let is_empty = |value: &Scalar| *value == Scalar::String(String::new());
-        if values.as_ref().is_some_and(|values| values.iter().all(is_empty)) {
-            return Err(malformed(format!("`filter.{name}` must not be empty; omit it to match all tasks")).into());
+        if let Some(values) = &values {
+            reject_empty(name, values)?;
         }
 
-        if name != "namespace" {
+        if name == "namespace" {
+            // The filter may repeat the request's namespace, but cannot choose another.
+            if values != Some(own_namespace()) {
+                let message = "`filter.namespace` must match the request's namespace, which is set in the query string: ?namespace=billing";
+                return Err(Invalid::new(Fault::OtherNamespace, message).into());
+            }
+        } else {
             let values = values.ok_or_else(invalid)?;
             parameters.push(BTreeMap::from([(&**name, values)]));
-        } else if values != Some(own_namespace()) {
-            let message = "`filter.namespace` must match the request's namespace, which is set in the query string: ?namespace=billing";
-            return Err(Invalid::new(Fault::OtherNamespace, message).into());
         }
     }
-
-    let known = query::names::<Filter>();
-    let mut names = members.iter().map(|(name, _)| &**name);
-    if let Some(name) = names.find(|name| *name != "namespace" && !known.contains(name)) {
-        let message = format!("unknown filter {name:?}: expected one of {}", known.join(", "));
-        return Err(ApiError::malformed(message));
-    }
+    reject_unknown_names(members.iter().map(|(name, _)| &**name))?;
 
     let query = query::encode(&parameters);
     let filter = query::parse(&query)?;
     Ok((query, filter))
+}
+
+/// Fails if the member `name` has no value other than empty strings. Otherwise a program that forgets to fill in a
+/// value would match every task.
+fn reject_empty(name: &str, values: &[Scalar]) -> Result<(), ApiError> {
+    let is_empty = |value: &Scalar| *value == Scalar::String(String::new());
+    if values.iter().all(is_empty) {
+        return Err(malformed(format!("`filter.{name}` must not be empty; omit it to match all tasks")).into());
+    }
+    Ok(())
+}
+
+/// Fails if one of the `names` is neither `namespace` nor a parameter of [`Filter`].
+fn reject_unknown_names<'a>(mut names: impl Iterator<Item = &'a str>) -> Result<(), ApiError> {
+    let known = query::names::<Filter>();
+    if let Some(name) = names.find(|name| *name != "namespace" && !known.contains(name)) {
+        let message = format!("unknown filter {name:?}: expected one of {}", known.join(", "));
+        return Err(ApiError::malformed(message));
+    }
+    Ok(())
 }
 
 /// Parses either an array of scalars or a single one.

@@ -26,7 +26,7 @@ const NOTES_MAX: usize = 20;
 
 /// Returns the runs that replacing the calendar `old` by `new` would change, and notes on past dates. `old` is `None`
 /// if the calendar is being created, which changes no runs.
-pub(super) async fn effect(
+pub(super) async fn preview_change(
     api: &ApiState,
     editor: &Editor,
     name: &str,
@@ -37,7 +37,7 @@ pub(super) async fn effect(
         return Ok(Default::default());
     };
 
-    let timeout = editor.limit;
+    let timeout = editor.timeout;
     let reading = read_calendar_tasks(api, editor, name, old, &new);
     let Some(calendar_tasks) = within(timeout, reading).await else {
         return Err(timed_out(timeout, "could not read the calendar's tasks", "retry"));
@@ -48,7 +48,7 @@ pub(super) async fn effect(
     let old = Arc::new(old.clone());
     let new = Arc::new(new);
     let now_ms = api.clock.wall_ms();
-    let compare_runs = move || Ok(compare(&tasks, &old, &new, now_ms));
+    let compare_runs = move || Ok(collect_run_changes(&tasks, &old, &new, now_ms));
 
     let mut effect = offload_if_slow(api, editor.namespace.as_str(), compare_runs).await?;
     effect.truncated |= has_more;
@@ -57,19 +57,20 @@ pub(super) async fn effect(
 
 /// Collects the earliest runs of `tasks` that differ between two versions of a calendar. The result is `truncated` if
 /// there are too many, or if computing their due times takes more steps than one request may use.
-fn compare(tasks: &[Task], old: &Arc<Calendar>, new: &Arc<Calendar>, now_ms: u64) -> CalendarEffect {
-    let dates = old.days.affected_by(&new.days, Day::at(now_ms));
+fn collect_run_changes(tasks: &[Task], old: &Arc<Calendar>, new: &Arc<Calendar>, now_ms: u64) -> CalendarEffect {
+    let affected_dates = old.days.affected_by(&new.days, Day::at(now_ms));
     let mut effect = CalendarEffect::default();
 
-    // Searches for due times count their own steps. Once the budget is spent they find nothing more, so the loop ends
-    // quickly, and `within` returns `None`.
+    // `steps::within` limits the work of all schedule searches in the closure. Once the budget is spent, they find
+    // nothing more, and `within` returns `None`.
     let finished = steps::within(REQUEST_STEPS_MAX, || {
         for task in tasks {
             // `None` means that the task has no valid schedule on business days, so none of its runs change.
-            let task_changes = changes(task, old, new, &dates, now_ms).unwrap_or_default();
+            let task_changes = run_changes_of_task(task, old, new, &affected_dates, now_ms).unwrap_or_default();
             effect.changes.extend(task_changes);
             effect.tasks += 1;
 
+            // Keep only the earliest changes.
             effect.changes.sort_by_key(|change| change.date);
             effect.truncated |= effect.changes.len() > CALENDAR_DRY_RUN_CHANGES_MAX;
             effect.changes.truncate(CALENDAR_DRY_RUN_CHANGES_MAX);
@@ -89,7 +90,7 @@ pub(super) struct CalendarTasks {
     pub(super) notes: Vec<String>,
 }
 
-/// Reads the unfinished tasks that use a calendar, up to the limits on their number and on time.
+/// Reads the unfinished tasks that use a calendar. Stops after `READ_TIME`, or when there are too many tasks.
 ///
 /// Also collects notes on how the change from `old` to `new` affects the past dates of the calendar's tasks.
 pub(super) async fn read_calendar_tasks(
@@ -139,7 +140,7 @@ pub(super) async fn read_calendar_tasks(
 
 /// Lists how one task's runs on `dates` move, appear or disappear if its calendar changes from `old` to `new`. Returns
 /// `None` if the task's schedule does not use business days.
-fn changes(
+fn run_changes_of_task(
     task: &Task,
     old: &Arc<Calendar>,
     new: &Arc<Calendar>,
@@ -149,11 +150,12 @@ fn changes(
     let old_timetable = timetable_with(task, old)?;
     let new_timetable = timetable_with(task, new)?;
 
-    // Only future runs can change. The lower bound is exclusive, so it lies just before the schedule's start.
+    // Only future runs can change. The lower bound is exclusive, so subtract 1 to include a run at the very start.
     let after_ms = now_ms.max(old_timetable.start_ms.saturating_sub(1));
-    let changes = old_timetable
-        .business()?
-        .changes(new_timetable.business()?, dates, (after_ms, old_timetable.end_ms))
+    let old_business_schedule = old_timetable.business()?;
+    let new_business_schedule = new_timetable.business()?;
+    let changes = old_business_schedule
+        .changes(new_business_schedule, dates, (after_ms, old_timetable.end_ms))
         .map(|(date, change, from_ms, to_ms)| RunChange {
             task: task.id.id().to_owned(),
             date: date.date(),

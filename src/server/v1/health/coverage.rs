@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use xcron_core::directory::Directory;
+use xcron_core::features::alerts::rule::Rule;
 use xcron_core::features::overdue::item::command;
 use xcron_core::flow::parts_of;
 use xcron_types::health::{FindingKind, HealthFinding};
 
 /// Notes each of the `namespaces` that has no rule at all.
-pub(super) fn of_namespaces(directory: &Directory, namespaces: &BTreeSet<String>) -> Vec<HealthFinding> {
+pub(super) fn namespaces_without_rules(directory: &Directory, namespaces: &BTreeSet<String>) -> Vec<HealthFinding> {
     let without_rule = namespaces
         .iter()
         .filter(|name| directory.rules_of(name).next().is_none());
@@ -16,20 +17,21 @@ pub(super) fn of_namespaces(directory: &Directory, namespaces: &BTreeSet<String>
     without_rule.map(|name| note(name, message.to_owned())).collect()
 }
 
-/// Returns a note for the first overdue task of each namespace that none of the namespace's alert rules reports. The
-/// operators' rules, which cover the cluster, send these notes, so that somebody still hears of the task.
-pub(super) fn of_overdue_work(directory: &Directory, findings: &[HealthFinding]) -> Vec<HealthFinding> {
+/// Returns a note for each namespace with overdue work that none of its own alert rules reports. The note names the
+/// first such task. Rules that cover the whole cluster send these notes, so that somebody still hears of the task.
+pub(super) fn unreported_overdue_work(directory: &Directory, findings: &[HealthFinding]) -> Vec<HealthFinding> {
     let mut notes: Vec<HealthFinding> = Vec::new();
     for overdue in findings.iter().filter(|finding| finding.kind == FindingKind::Overdue) {
         let Some(namespace) = &overdue.namespace else { continue };
 
-        let is_covered = directory.rules_of(namespace).any(|(name, rule)| {
-            let matches_task = overdue.alert_rules.iter().any(|matching| matching == name);
-            matches_task && rule.when.reports_overdue()
-        });
-        // Without any rule, `of_namespaces` has noted the namespace already.
-        let is_noted = directory.rules.is_empty() || notes.iter().any(|note| note.namespace == overdue.namespace);
-        if is_covered || is_noted {
+        if is_reported_by_a_rule(directory, namespace, overdue) {
+            continue;
+        }
+
+        // If there are no rules at all, the health report already says so for each namespace.
+        let already_has_note =
+            directory.rules.is_empty() || notes.iter().any(|note| note.namespace == overdue.namespace);
+        if already_has_note {
             continue;
         }
 
@@ -46,14 +48,20 @@ pub(super) fn of_overdue_work(directory: &Directory, findings: &[HealthFinding])
     notes
 }
 
+/// Whether one of the namespace's alert rules both matches the task of the `overdue` finding and reports overdue work.
+fn is_reported_by_a_rule(directory: &Directory, namespace: &str, overdue: &HealthFinding) -> bool {
+    directory.rules_of(namespace).any(|(name, rule)| {
+        let matches_task = overdue.alert_rules.iter().any(|matching| matching == name);
+        matches_task && rule.when.reports_overdue()
+    })
+}
+
 /// Returns a note if no alert rule sends the cluster's problems to a channel. Returns `None` if there are no rules at
 /// all, because the report then says so for each namespace.
-pub(super) fn of_cluster(directory: &Directory) -> Option<HealthFinding> {
+pub(super) fn unmonitored_cluster(directory: &Directory) -> Option<HealthFinding> {
     let is_covered = directory.rules.iter().any(|(key, rule)| {
         let (namespace, _) = parts_of(key);
-        let mut channels =
-            (rule.channels.iter()).filter_map(|name| directory.channels.get(&format!("{namespace}/{name}")));
-        rule.covers_cluster(namespace) && channels.any(|channel| rule.sends_incidents(channel.kind))
+        rule.covers_cluster(namespace) && has_incident_channel(directory, namespace, rule)
     });
     if is_covered || directory.rules.is_empty() {
         return None;
@@ -65,6 +73,14 @@ pub(super) fn of_cluster(directory: &Directory) -> Option<HealthFinding> {
     finding.cause = Some("cluster".to_owned());
     finding.command = Some("xcron alert set cluster --cluster --incidents --channel NAME".to_owned());
     Some(finding)
+}
+
+/// Whether the rule sends incidents to at least one existing channel. Other channels get only digests of events.
+fn has_incident_channel(directory: &Directory, namespace: &str, rule: &Rule) -> bool {
+    rule.channels
+        .iter()
+        .filter_map(|name| directory.channels.get(&format!("{namespace}/{name}")))
+        .any(|channel| rule.sends_incidents(channel.kind))
 }
 
 fn note(namespace: &str, message: String) -> HealthFinding {

@@ -34,17 +34,18 @@ const SHOULD_MATCH: &[&str] = &[
     NodeSettings::BACKUP_KEYS,
 ];
 
-/// Returns findings for settings that differ between nodes, and for publicly known keys. Both maps are keyed by node
-/// id. The findings quote no values, because a `read` token may see them. While a node has just restarted
-/// (`is_rolling`), a difference is only a note, so that a script can go on to the next node.
+/// Returns findings for settings that differ between nodes, and for publicly known keys. The findings quote no values,
+/// because a `read` token may see them.
+///
+/// During a rolling restart a difference is only a note, so that a script can go on to the next node.
 pub(super) fn findings(
-    nodes: &BTreeMap<String, NodeSettings>,
-    names: &BTreeMap<String, String>,
-    is_rolling: bool,
+    settings_by_id: &BTreeMap<String, NodeSettings>,
+    names_by_id: &BTreeMap<String, String>,
+    is_rolling_restart: bool,
 ) -> Vec<HealthFinding> {
-    let mut nodes: Vec<_> = nodes
+    let mut nodes: Vec<_> = settings_by_id
         .iter()
-        .map(|(id, node)| (names.get(id).unwrap_or(id).as_str(), node))
+        .map(|(id, node)| (names_by_id.get(id).unwrap_or(id).as_str(), node))
         .collect();
     nodes.sort_by_key(|(name, _)| *name);
 
@@ -53,7 +54,7 @@ pub(super) fn findings(
         findings.extend(guessable_key_finding(&nodes, file));
     }
     for key in MUST_MATCH.iter().chain(SHOULD_MATCH) {
-        findings.extend(disagreement(&nodes, key, is_rolling));
+        findings.extend(disagreement_finding(&nodes, key, is_rolling_restart));
     }
     findings
 }
@@ -66,15 +67,16 @@ fn finding(message: String, is_warning: bool) -> HealthFinding {
     finding
 }
 
-/// Reports the nodes whose key `file` contains a key that anybody can guess. Each line of the file is a key, so this
-/// happens if an operator supplies a PEM file, whose `BEGIN` line is always the same.
+/// Reports the nodes on which the key file `file` contains a publicly known key.
+///
+/// This happens if an operator supplies a PEM file: each line counts as a key, and the `BEGIN` line is always the same.
 fn guessable_key_finding(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFinding> {
     let mut names = Vec::new();
-    let mut is_first_key = false;
+    let mut is_first_key_on_any_node = false;
     for (name, node) in nodes {
         if let Some(position) = node.keys_in(file).iter().position(|key| key.public) {
             names.push(*name);
-            is_first_key |= position == 0;
+            is_first_key_on_any_node |= position == 0;
         }
     }
     if names.is_empty() {
@@ -83,7 +85,7 @@ fn guessable_key_finding(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<
 
     // Decide whether the publicly known key is still in use. Every key in the cluster secret's file grants access, but
     // in a file of encryption keys only the first encrypts new data.
-    let is_in_use = is_first_key || file == NodeSettings::SECRET;
+    let is_in_use = is_first_key_on_any_node || file == NodeSettings::SECRET;
     let advice = if is_in_use {
         PEM_WARNING
     } else {
@@ -96,7 +98,7 @@ fn guessable_key_finding(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<
 
 /// Returns a finding if the nodes have different values for the setting `key`. It is a warning only if the values must
 /// match, and no rolling restart is under way.
-fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str, is_rolling_restart: bool) -> Option<HealthFinding> {
+fn disagreement_finding(nodes: &[(&str, &NodeSettings)], key: &str, is_rolling_restart: bool) -> Option<HealthFinding> {
     let mut nodes_by_value: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for (name, node) in nodes {
         nodes_by_value.entry(comparable(node, key)).or_default().push(name);
@@ -161,7 +163,8 @@ mod tests {
             (value.to_owned(), node)
         });
 
-        let severity = |is_rolling| findings(&nodes.clone().into(), &BTreeMap::new(), is_rolling)[0].severity;
+        let severity =
+            |is_rolling_restart| findings(&nodes.clone().into(), &BTreeMap::new(), is_rolling_restart)[0].severity;
         assert_eq!(
             [true, false].map(severity),
             [FindingSeverity::Note, FindingSeverity::Warning]

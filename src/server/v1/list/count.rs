@@ -44,8 +44,9 @@ async fn count(
 
     let mut counts = TaskCounts::default();
     let count_task = |view: TaskView| {
-        // A list by due time omits the tasks that have no next run.
-        let is_listed = filter.order != ListOrder::Due || filter.start_of(&view).is_some();
+        // Count only what a list would show. A list by due time omits the tasks that have no place in that order, such
+        // as paused or finished ones.
+        let is_listed = filter.order != ListOrder::Due || filter.position_in_due_order(&view).is_some();
         if is_listed {
             counts.total += 1;
             *counts.health.entry(view.state.health().to_string()).or_default() += 1;

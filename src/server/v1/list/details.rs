@@ -22,7 +22,11 @@ const HISTORIES_AT_ONCE: usize = 32;
 
 /// Reads the latest outcomes of each task from its history, oldest first. An entry is `None` if the outcomes in the
 /// task's state are enough, or if the history could not be read.
-pub(super) async fn outcomes(api: &ApiState, views: Vec<&TaskView>, details: ListDetails) -> Vec<Option<Vec<Outcome>>> {
+pub(super) async fn read_outcomes(
+    api: &ApiState,
+    views: Vec<&TaskView>,
+    details: ListDetails,
+) -> Vec<Option<Vec<Outcome>>> {
     let mut outcomes_by_task = vec![None; views.len()];
     let Some(wanted_count) = requested_outcomes(details) else {
         return outcomes_by_task;
@@ -51,8 +55,9 @@ pub(super) async fn outcomes(api: &ApiState, views: Vec<&TaskView>, details: Lis
     outcomes_by_task
 }
 
-/// Builds a task's entry in a list. `outcomes` from its history, if given, replace the few in its state.
-pub(super) fn task(
+/// Builds a task's entry in a list. The entry normally shows the few latest outcomes in the task's state. If given,
+/// `outcomes` from its longer history replace those.
+pub(super) fn list_entry(
     api: &ApiState,
     stored: &TaskView,
     outcomes: Option<Vec<Outcome>>,
@@ -72,6 +77,7 @@ pub(super) fn task(
     }
 
     if let Some(wanted_count) = requested_outcomes(details) {
+        // The outcomes are sorted oldest first, so this keeps the latest ones.
         let surplus = task.outcomes.len().saturating_sub(wanted_count);
         task.outcomes.drain(..surplus);
     }

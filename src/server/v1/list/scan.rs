@@ -5,7 +5,7 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::ApiState;
 use crate::v1::list::Filter;
-use xcron_cluster::router::{Cursor, Failed};
+use xcron_cluster::router::{Cursor, Failed, Page};
 use xcron_core::task::TaskView;
 use xcron_types::id::GroupId;
 
@@ -21,7 +21,8 @@ pub(super) struct Scanned {
     pub(super) failed: Vec<(GroupId, Failed)>,
 }
 
-/// Gives `visit` each matching task, until more than `read_max` of the namespace's tasks have been read.
+/// Calls `visit` with each task that matches the filter, reading several Raft groups concurrently. Stops once more than
+/// `read_max` of the namespace's tasks have been read, whether they match or not.
 pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut visit: impl FnMut(TaskView)) -> Scanned {
     let read_page = async |from: Cursor| (from.group, filter.read(api, from).await);
     let start_of_group = |number| Cursor {
@@ -38,10 +39,14 @@ pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut v
     let mut scanned = Scanned::default();
     let mut tasks_read = 0;
     while let Some((group, page)) = pending_reads.next().await {
-        // A failed read is recorded, and then treated as its group's empty last page.
-        let page = page
-            .map_err(|failed| scanned.failed.push((group, failed)))
-            .unwrap_or_default();
+        let page = match page {
+            Ok(page) => page,
+            Err(failed) => {
+                scanned.failed.push((group, failed));
+                // An empty page has no successor, so the scan moves on to another group.
+                Page::default()
+            }
+        };
         for task in page.tasks {
             if task.task.id.namespace() == filter.namespace.as_str() {
                 tasks_read += 1;

@@ -13,24 +13,24 @@ use xcron_core::task::TaskView;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{LIST_PAGE_BYTES_MAX, SORTED_TASKS_MAX};
 
-type Sorted = Result<StoredPage, ApiError>;
+type PageResult = Result<StoredPage, ApiError>;
 
-pub(super) async fn by_creation(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> Sorted {
+pub(super) async fn by_creation(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> PageResult {
     let sort_key = |view: &TaskView| {
         Some(DueCursor {
             at_ms: view.task.created_ms,
             key: view.task.id.key(),
         })
     };
-    sorted(api, filter, from, page_size, sort_key, Position::Created).await
+    read_sorted_page(api, filter, from, page_size, sort_key, Position::Created).await
 }
 
-pub(super) async fn by_start(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> Sorted {
-    let sort_key = |view: &TaskView| filter.start_of(view);
-    sorted(api, filter, from, page_size, sort_key, Position::Due).await
+pub(super) async fn by_start(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> PageResult {
+    let sort_key = |view: &TaskView| filter.position_in_due_order(view);
+    read_sorted_page(api, filter, from, page_size, sort_key, Position::Due).await
 }
 
-pub(super) async fn by_name(api: &ApiState, filter: &Filter, from: (String, TaskKey), page_size: usize) -> Sorted {
+pub(super) async fn by_name(api: &ApiState, filter: &Filter, from: (String, TaskKey), page_size: usize) -> PageResult {
     let sort_key = |TaskView { task, .. }: &TaskView| {
         let name = match task.definition.name.as_str() {
             "" => task.id.id(),
@@ -39,20 +39,20 @@ pub(super) async fn by_name(api: &ApiState, filter: &Filter, from: (String, Task
         Some((name.to_lowercase(), task.id.key()))
     };
     let position = |(name, key)| Position::Name(name, key);
-    sorted(api, filter, from, page_size, sort_key, position).await
+    read_sorted_page(api, filter, from, page_size, sort_key, position).await
 }
 
 /// Returns the page of tasks with the lowest sort keys from `from` on. Holds only one page in memory during the scan.
 ///
 /// Omits the tasks for which `sort_key_of` returns `None`. `to_position` converts a sort key for use in a page token.
-async fn sorted<P: Ord>(
+async fn read_sorted_page<P: Ord>(
     api: &ApiState,
     filter: &Filter,
     from: P,
     page_size: usize,
     sort_key_of: impl Fn(&TaskView) -> Option<P>,
     to_position: fn(P) -> Position,
-) -> Sorted {
+) -> PageResult {
     let mut page: BTreeMap<P, TaskView> = BTreeMap::new();
     let mut page_bytes = 0;
     // The lowest sort key that did not fit into the page.
@@ -65,6 +65,7 @@ async fn sorted<P: Ord>(
             page.insert(sort_key, task);
         }
 
+        // While the page is too large, evict its last task. That task then starts the next page.
         while (page.len() > page_size || page_bytes > LIST_PAGE_BYTES_MAX)
             && let Some((sort_key, evicted)) = page.pop_last()
         {

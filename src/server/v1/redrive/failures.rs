@@ -51,7 +51,7 @@ impl Position {
         }
     }
 
-    pub(super) fn read(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let (cursor, period) = text.split_once('~').unwrap_or((text, ""));
         Some(Self {
             cursor: read_due(cursor)?,
@@ -68,12 +68,12 @@ pub(super) struct FailurePage {
 
 /// The time that separates past failures from future ones. A test clock stands still, so its current millisecond counts
 /// as past.
-pub(super) fn cutoff_ms(api: &ApiState) -> u64 {
+pub(super) fn end_of_past_ms(api: &ApiState) -> u64 {
     api.clock.wall_ms() + u64::from(api.test_clock.is_some())
 }
 
-/// Reads about `page_size` open failures that match both `filter` and `accepts`, from `start` until `before_ms`. Leaves
-/// out those that are being retried already. Stops early after `SEARCH_TIME`, or if a group cannot be read.
+/// Reads about `page_size` unresolved failed runs, from `start` until `before_ms`. A run must match both `filter` and
+/// `accepts`, and must not be in a retry already. Stops early after `SEARCH_TIME`, or if a group cannot be read.
 pub(super) async fn search(
     api: &ApiState,
     filter: &Wanted,
@@ -101,22 +101,29 @@ pub(super) async fn search(
             .failures_of(&filter.namespace, from.cursor, before_ms, remaining)
             .await;
 
-        // A cursor is a time and a task. One task can fail many periods (days, weeks or months) at the same time, so a
-        // position also names the period. A read from the cursor alone can repeat failures that lie before `start`.
+        // One task can have many failures at the same cursor, so the read can return some that lie before `start`.
         let mut fires = page.fires;
         fires.retain(|fire| {
             filter.includes(fire) && !fire.is_redriven && accepts(&fire.outcome) && Position::of(fire) >= *start
         });
         fires.sort_by_cached_key(Position::of);
-
-        // Keep failures with the same position on one page. The next page starts at a position, and would repeat them.
-        let starts_new_position = |index: &usize| Position::of(&fires[*index]) != Position::of(&fires[*index - 1]);
-        let end = (remaining..fires.len()).find(starts_new_position);
-        let rest = fires.split_off(end.unwrap_or(fires.len()));
+        let rest = fires.split_off(page_end(&fires, remaining));
 
         result.fires.extend(fires);
         result.next = rest.first().map(Position::of).or(page.next.map(Position::at));
         result.unreadable_groups = page.missing;
     }
     result
+}
+
+/// Returns how many of the sorted `failures` go on a page that has `room` for at least one more.
+///
+/// The result exceeds `room` if that keeps failures with the same position together. The next page starts at a
+/// position, so splitting them would put some of them on both pages.
+#[inline]
+fn page_end(failures: &[FailedFire], room: usize) -> usize {
+    let starts_new_position = |&index: &usize| Position::of(&failures[index]) != Position::of(&failures[index - 1]);
+    (room..failures.len())
+        .find(starts_new_position)
+        .unwrap_or(failures.len())
 }

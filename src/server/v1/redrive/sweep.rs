@@ -1,10 +1,10 @@
-//! Selects the runs of a *sweep*: all the requests of one bulk retry, from the first page to the last.
+//! Selects the runs of a bulk retry, which takes one request for each page of runs.
 //!
-//! A sweep reads the open failures, oldest first, and then each group's runs that wait for their next attempt. Its
+//! A bulk retry reads the open failures, oldest first, and then each group's runs that wait for their next attempt. Its
 //! whole state is in the page token, so any node can continue it. It uses only reads that release 0.4.0 serves.
 //!
-//! If the receiver is still down, a failure that the first stage has redriven is a waiting run in the second. The sweep
-//! recognises it, and does not send it again.
+//! If the receiver is still down, a failure that the first stage has redriven is a waiting run in the second. The bulk
+//! retry recognises it, and does not send it again.
 
 use crate::ApiState;
 use crate::v1::fires::Wanted;
@@ -23,30 +23,30 @@ use xcron_types::limits::REDRIVES_MAX;
 /// The number of runs after which a page ends, unless it is a dry run.
 const WRITTEN_PER_PAGE: usize = 250;
 
-/// Where a sweep continues.
+/// Where a bulk retry continues.
 #[derive(Clone, PartialEq)]
 pub(super) enum Stage {
     Failures(Position),
     Waiting(Cursor),
 }
 
-pub(super) struct Sweep<'a> {
+pub(super) struct BulkRetry<'a> {
     pub(super) api: &'a ApiState,
     pub(super) request: &'a RetryRunsRequest,
     pub(super) filter: &'a Wanted,
     pub(super) writes: &'a RunWrites,
-    /// When the sweep's first request arrived. A run that was attempted since then needs no retry.
+    /// When the bulk retry's first request arrived. A run that was attempted since then needs no retry.
     pub(super) began_ms: u64,
 }
 
 #[derive(Default)]
-pub(super) struct SweepPage {
+pub(super) struct CandidatePage {
     pub(super) runs: Vec<Candidate>,
     pub(super) next: Option<Stage>,
     pub(super) unreadable_groups: Vec<Missing>,
 }
 
-/// An unfinished run that matches the sweep's filter.
+/// An unfinished run that matches the bulk retry's filter.
 pub(super) struct Candidate {
     pub(super) task: TaskId,
     pub(super) id: FireId,
@@ -60,7 +60,7 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    pub(super) fn describe(&self) -> RetriedRun {
+    pub(super) fn to_response(&self) -> RetriedRun {
         let mut run = RetriedRun::default();
         self.task.id().clone_into(&mut run.task);
         run.fire_id = self.id.to_string();
@@ -72,9 +72,9 @@ impl Candidate {
     }
 }
 
-impl Sweep<'_> {
-    pub(super) async fn read(&self, stage: Stage) -> SweepPage {
-        let mut page = SweepPage::default();
+impl BulkRetry<'_> {
+    pub(super) async fn read_page(&self, stage: Stage) -> CandidatePage {
+        let mut page = CandidatePage::default();
         page.next = match stage {
             Stage::Failures(from) => self.read_failures(&from, &mut page).await,
             Stage::Waiting(from) => self.read_waiting(from, &mut page).await,
@@ -94,7 +94,7 @@ impl Sweep<'_> {
         self.request.in_doubt
     }
 
-    /// Whether the task remembers the idempotency key with which this sweep retries the run.
+    /// Whether the task remembers the idempotency key with which this bulk retry retries the run.
     fn has_retried(&self, state: &TaskState, run: FireId) -> bool {
         let key = self.writes.idempotency_key_for(run);
         key.is_some_and(|key| state.answer_to(key).is_some())
@@ -106,9 +106,9 @@ impl Sweep<'_> {
 
     /// Adds the unresolved failed runs to the page and, after the last one, the runs that wait for their next attempt.
     /// Returns the start of the next page.
-    async fn read_failures(&self, from: &Position, page: &mut SweepPage) -> Option<Stage> {
-        // Stop at the end of the requested range. Also leave out failures since the bulk retry began, which may be its
-        // own.
+    async fn read_failures(&self, from: &Position, page: &mut CandidatePage) -> Option<Stage> {
+        // Stop at the end of the requested range. Also leave out runs that have failed since the bulk retry
+        // began, because it may have sent them itself.
         let before_ms = self.began_ms.min(self.until_ms());
         let accept_any_outcome = |_: &Outcome| true;
         let failure_page = failures::search(
@@ -136,13 +136,13 @@ impl Sweep<'_> {
 
     /// Adds the runs that wait for their next attempt to the page, until it is full, the time is up or a group cannot
     /// be read. Returns the start of the next page, or `None` after the last task.
-    async fn read_waiting(&self, mut from: Cursor, page: &mut SweepPage) -> Option<Stage> {
+    async fn read_waiting(&self, mut from: Cursor, page: &mut CandidatePage) -> Option<Stage> {
         let ApiState { tasks, clock, .. } = self.api;
         let deadline = clock.monotonic() + SEARCH_TIME;
 
         while page.unreadable_groups.is_empty() && clock.monotonic() < deadline {
-            // Ask the leader: a replica that is cut off would wrongly report that nothing is waiting.
             let group = from.group;
+            // Ask the leader: a replica that is cut off would wrongly report that nothing is waiting.
             let reading = tasks.page_of(
                 &self.filter.namespace,
                 Some(Facet::Retrying),
@@ -171,7 +171,7 @@ impl Sweep<'_> {
             }
             from = task_page.next?;
 
-            // A group on this node may respond without yielding.
+            // Let other async tasks run, because a read from a group on this node may never yield.
             tokio::task::yield_now().await;
         }
         Some(Stage::Waiting(from))
@@ -183,9 +183,10 @@ impl Sweep<'_> {
         let FailedFire { task, outcome, .. } = failed_run;
 
         let omission = if outcome.reason == Reason::WaitingForParent {
+            // The run failed because a task that it depends on had not finished its work.
             Some(OmissionCause::Parent)
         } else if outcome.is_count() {
-            // The entry only counts failures whose runs are no longer stored.
+            // This outcome is only a count of old failures. Their runs are no longer stored, so they cannot be retried.
             Some(OmissionCause::TooOld)
         } else if outcome.is_in_doubt() && !self.includes_runs_in_doubt() {
             // The run may have done its work, so the client must ask for its retry explicitly.
@@ -222,10 +223,12 @@ impl Sweep<'_> {
         let id = state.run(live.fire).id(task.id.key());
         let last_attempt = state.attempts.iter().rfind(|attempt| attempt.fire == live.fire);
 
-        // Neither test is enough alone: nodes' clocks differ, and a task keeps only its latest idempotency keys.
-        let was_attempted = last_attempt.is_some_and(|last| last.at_ms.saturating_sub(last.took_ms) >= self.began_ms);
-        let was_retried = self.has_retried(state, id);
-        if was_attempted || was_retried || live.fire.due_ms >= self.until_ms() {
+        // Detect a repeat both by time and by idempotency key. The time alone is unreliable because nodes' clocks
+        // differ, and the key alone because a task remembers only its latest keys.
+        let last_start_ms = last_attempt.map(|last| last.at_ms.saturating_sub(last.took_ms));
+        let was_attempted = last_start_ms.is_some_and(|start_ms| start_ms >= self.began_ms);
+        let has_key_of_this_retry = self.has_retried(state, id);
+        if was_attempted || has_key_of_this_retry || live.fire.due_ms >= self.until_ms() {
             return None;
         }
 

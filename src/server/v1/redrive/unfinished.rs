@@ -9,8 +9,8 @@ use crate::http::{ApiError, Context, IdempotencyKey, Json, Operation, Routes};
 use crate::v1::fires::Wanted;
 use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::incomplete;
-use crate::v1::redrive::failures::{Position, cutoff_ms};
-use crate::v1::redrive::sweep::{Candidate, Stage, Sweep};
+use crate::v1::redrive::failures::{Position, end_of_past_ms};
+use crate::v1::redrive::sweep::{BulkRetry, Candidate, Stage};
 use crate::v1::redrive::writes::{AT_ONCE, RunWrites};
 use crate::{ApiState, Shared};
 use xcron_types::failures::{OmittedRun, RetryRunsRequest, RetryRunsResponse};
@@ -53,11 +53,11 @@ impl Progress {
     }
 
     /// Parses the output of [`Self::text`]: the start time, the key in hexadecimal and the stage, separated by dots.
-    fn read(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Self> {
         let (began_ms, rest) = text.split_once('.')?;
         let (key, stage) = rest.split_once('.')?;
         let stage = match stage.split_once('.')? {
-            ("f", position) => Stage::Failures(Position::read(position)?),
+            ("f", position) => Stage::Failures(Position::parse(position)?),
             ("w", cursor) => Stage::Waiting(cursor.parse().ok()?),
             _ => return None,
         };
@@ -81,14 +81,14 @@ async fn retry(
     namespace: Namespace,
     Json(request): Json<RetryRunsRequest>,
 ) -> Result<Json<RetryRunsResponse>, ApiError> {
-    let wanted = parse_filter(namespace, &request)?;
-    let tokens = page_tokens(&api, &wanted, &request);
+    let filter = parse_filter(namespace, &request)?;
+    let tokens = page_tokens(&api, &filter, &request);
     let Progress { began_ms, key, stage } = match &request.page_token {
-        Some(token) => tokens.read(token, Progress::read)?,
+        Some(token) => tokens.read(token, Progress::parse)?,
         None => Progress {
-            began_ms: cutoff_ms(&api),
+            began_ms: end_of_past_ms(&api),
             key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
-            stage: Stage::Failures(Position::first(&wanted)),
+            stage: Stage::Failures(Position::first(&filter)),
         },
     };
 
@@ -97,25 +97,26 @@ async fn retry(
         key: Some(key),
         note: None,
     };
-    let sweep = Sweep {
+    let bulk_retry = BulkRetry {
         api: &api,
         request: &request,
-        filter: &wanted,
+        filter: &filter,
         writes: &writes,
         began_ms,
     };
-    let Some(page) = within(timeout, sweep.read(stage)).await else {
+    let Some(page) = within(timeout, bulk_retry.read_page(stage)).await else {
         return Err(timed_out(timeout, "could not read the unfinished runs", "retry"));
     };
 
     let mut response = RetryRunsResponse::default();
     response.incomplete = incomplete(&page.unreadable_groups);
 
+    // Retry the runs batch by batch, until the time for this request is up.
     let deadline = api.clock.monotonic() + WRITE_TIME;
     let mut remaining_runs = &page.runs[..];
     while !remaining_runs.is_empty() {
         let (batch, later) = remaining_runs.split_at(batch_len(remaining_runs));
-        retry_batch(&sweep, batch, &mut response).await;
+        retry_batch(&bulk_retry, batch, &mut response).await;
         remaining_runs = later;
         if api.clock.monotonic() >= deadline {
             break;
@@ -124,7 +125,8 @@ async fn retry(
 
     // If the time ran out, the next page starts at the first run that was not handled.
     let next = remaining_runs.first().map(|run| run.resume_at.clone()).or(page.next);
-    response.next_page_token = next.map(|stage| tokens.sealed(&Progress { began_ms, key, stage }.text()));
+    let progress = next.map(|stage| Progress { began_ms, key, stage });
+    response.next_page_token = progress.map(|progress| tokens.encrypted_token(&progress.text()));
     Ok(Json(response))
 }
 
@@ -134,15 +136,15 @@ fn batch_len(runs: &[Candidate]) -> usize {
     end.unwrap_or(runs.len())
 }
 
-/// Retries `runs` concurrently, as one step of the bulk retry `sweep`. Adds each run to one list of the response:
+/// Retries `runs` concurrently, as one step of `bulk_retry`. Adds each run to one list of the response:
 /// `fires` (retried), `omitted` or `refused`.
-async fn retry_batch(sweep: &Sweep<'_>, runs: &[Candidate], response: &mut RetryRunsResponse) {
+async fn retry_batch(bulk_retry: &BulkRetry<'_>, runs: &[Candidate], response: &mut RetryRunsResponse) {
     let mut selected = Vec::new();
     let mut ids = Vec::new();
     for run in runs {
         match run.omission {
-            Some(cause) => response.omitted.push(OmittedRun::new(run.describe(), cause)),
-            None if sweep.request.dry_run => response.fires.push(run.describe()),
+            Some(cause) => response.omitted.push(OmittedRun::new(run.to_response(), cause)),
+            None if bulk_retry.request.dry_run => response.fires.push(run.to_response()),
             None => {
                 selected.push(run);
                 ids.push((run.task.clone(), run.id));
@@ -150,15 +152,15 @@ async fn retry_batch(sweep: &Sweep<'_>, runs: &[Candidate], response: &mut Retry
         }
     }
 
-    let retry_results = sweep.writes.send(sweep.api, ids).await;
+    let retry_results = bulk_retry.writes.send(bulk_retry.api, ids).await;
     for (run, result) in selected.into_iter().zip(retry_results) {
-        record(response, run, result);
+        add_result(response, run, result);
     }
 }
 
 /// Validates the request's filter. An empty one needs `all`, so that nobody retries everything by mistake.
 ///
-/// Returns the conditions on namespace, label, target and `since`. [`Sweep`] reads `until` from the request itself.
+/// Returns the conditions on namespace, label, target and `since`. [`BulkRetry`] reads `until` from the request itself.
 fn parse_filter(namespace: Namespace, request: &RetryRunsRequest) -> Result<Wanted, ApiError> {
     let filter = FailedFilter {
         verdict: None,
@@ -167,7 +169,8 @@ fn parse_filter(namespace: Namespace, request: &RetryRunsRequest) -> Result<Want
         target: request.target.clone(),
     };
 
-    if filter == FailedFilter::default() && request.until.is_none() && !request.all {
+    let is_empty = filter == FailedFilter::default() && request.until.is_none();
+    if is_empty && !request.all {
         return Err(ApiError::malformed(
             r#"select runs with `label`, `target`, `since` or `until`, or send {"all": true}"#,
         ));
@@ -192,12 +195,12 @@ fn page_tokens<'a>(api: &'a ApiState, wanted: &Wanted, request: &RetryRunsReques
 }
 
 /// Adds the result of one run's retry to the response.
-fn record(response: &mut RetryRunsResponse, run: &Candidate, result: Result<(), ApiError>) {
-    let run = run.describe();
+fn add_result(response: &mut RetryRunsResponse, run: &Candidate, result: Result<(), ApiError>) {
+    let run = run.to_response();
     match result {
         Ok(()) => response.fires.push(run),
-        // Nothing is left to retry: a later run covers this run's work, or the run or its task has changed since the
-        // read.
+        // These errors are not reported, because nothing is left to retry. Either a later run covers this run's work,
+        // or the run or its task has changed since it was read.
         Err(error) if matches!(error.code, Code::Covered | Code::NotFailed | Code::TaskNotFound) => {}
         Err(error) => response.refused.push(RefusedFire {
             fire: FireRef {

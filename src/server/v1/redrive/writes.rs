@@ -33,13 +33,13 @@ impl RunWrites {
         bind_key_to_request(self.key, name, Condition::None, run.to_string().as_bytes())
     }
 
-    /// Retries each of the runs or, if there is a note, resolves it. Returns one result for each run, in the same
-    /// order.
+    /// Retries each of the runs. If `self.note` is set, resolves them instead, which closes their failures without
+    /// running them again. Returns one result for each run, in the same order.
     pub(super) async fn send(&self, api: &ApiState, runs: Vec<(TaskId, FireId)>) -> Vec<Result<(), ApiError>> {
         let error_words = error_wording(if self.note.is_some() { "resolved" } else { "redriven" });
 
-        // Write one run of a task at a time: concurrent writes to its ledger of periods would make each other start
-        // again.
+        // Write only one run of each task at a time. Concurrent writes to a task's record of its periods would
+        // conflict, and have to be repeated.
         let task_locks: BTreeMap<_, _> = runs.iter().map(|(task, _)| (task.key(), Mutex::new(()))).collect();
 
         let writes = runs.into_iter().map(async |(task, run)| {
