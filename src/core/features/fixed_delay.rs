@@ -69,13 +69,13 @@ impl TaskView {
 }
 
 impl<V: View> Batch<'_, V> {
-    /// If the latest operation has ended a scheduled run of a fixed-delay task, makes the next run due one delay later.
-    /// A successful run also marks the task's earlier failures as resolved.
+    /// Starts the delay of a fixed-delay task whose scheduled run has just ended: the next run becomes due one delay
+    /// after that end. If the run succeeded, also resolves the task's earlier failures.
     ///
-    /// Manual runs and requested retries do not count. They can end while the request for the next due time is in
-    /// flight, and moving that time would repeat its work under another id.
+    /// The end of a manual run or of a client's retry starts no delay. The request for the next due time may be in
+    /// flight by then, and moving that due time would send the same work again under another id.
     pub(crate) fn start_fixed_delay(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        let Some(ended) = self.ended_delayed_run(key) else {
+        let Some(ended) = self.newly_ended_fixed_delay_run(key) else {
             return Ok(());
         };
         let Some(task) = self.definition(key)? else {
@@ -84,7 +84,7 @@ impl<V: View> Batch<'_, V> {
 
         let delay_ms = task.definition.schedule.fixed_delay_ms();
         let start_ms = task.definition.bounds.start_ms.unwrap_or(0);
-        // Resolutions are part of a task's tracking state, which a group keeps only once all its replicas support it.
+        // Older releases cannot store resolved failures. Tracking is turned on once every replica is new enough.
         let can_store_resolutions = self.is_tracking()?;
 
         let Some(delay_ms) = delay_ms else { return Ok(()) };
@@ -93,7 +93,7 @@ impl<V: View> Batch<'_, V> {
         };
 
         if let Some(next_due_ms) = &mut state.next_due_ms {
-            // A new leader's clock may be behind. Due times must still increase, because run ids are derived from them.
+            // Run ids are derived from due times, so these must increase even if a new leader's clock is behind.
             let end_ms = ended.at_ms.max(ended.fire.due_ms);
             *next_due_ms = end_ms.saturating_add(delay_ms).max(start_ms);
         }
@@ -107,7 +107,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// The scheduled run that the latest operation has ended, if the task has a fixed delay.
-    fn ended_delayed_run(&self, key: TaskKey) -> Option<Outcome> {
+    fn newly_ended_fixed_delay_run(&self, key: TaskKey) -> Option<Outcome> {
         let loaded = self.loaded_tasks.get(&key)?;
         let state = loaded.state.as_ref()?;
         if !state.has_fixed_delay() {

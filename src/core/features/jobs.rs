@@ -60,28 +60,28 @@ pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredRe
 
     let Some(state) = state else { return STOP };
     let end_reason = match JobStanding::of(state, ticket) {
-        // `Unaccepted` means that the report has overtaken the HTTP 202 with which the receiver accepts the job.
+        // A job is `Unaccepted` if its report arrives before the receiver's HTTP 202 has been recorded.
         JobStanding::Unaccepted | JobStanding::Running => return ACKNOWLEDGE,
         JobStanding::Unknown => return STOP,
         JobStanding::Ended { reason, .. } => reason,
     };
 
-    // This report has ended the job, or repeats the one that did.
-    if reason_of(report) == Some(end_reason) {
+    let has_this_result_ended_job = reason_of(report) == Some(end_reason);
+    if has_this_result_ended_job {
         return ACKNOWLEDGE;
     }
     if is_cancellation(end_reason) || is_run_cancelled(state, ticket) {
         return STOP;
     }
 
-    // A job that has only lost its heartbeat is not told to stop, so that it can still report its result.
-    let is_conclusive = matches!(
+    // The report is late. After a lost heartbeat, the worker may go on, so that it can still report its result.
+    let is_over_for_good = matches!(
         end_reason,
         Reason::JobTimeout | Reason::JobSucceeded | Reason::JobFailed
     );
     let is_still_working = report.has_succeeded.is_none();
     ReportResponse {
-        cancel: is_conclusive && is_still_working,
+        cancel: is_over_for_good && is_still_working,
         late: true,
     }
 }
@@ -118,8 +118,8 @@ pub fn reason_of(report: &StoredReport) -> Option<Reason> {
 /// Returns the operation that stores a job's report, or `None` if there is nothing to store. A report without
 /// `has_succeeded` is a heartbeat.
 ///
-/// A report for a job that has ended is *late*, and is stored only if it contradicts that end. `read_late_report`
-/// returns the one already stored for an attempt.
+/// A report that arrives after its job has ended is late. It is stored only if it contradicts the recorded end, as a
+/// success after a timeout does. `read_late_report` reads the late report that an attempt already has, if any.
 pub fn decide_report<E>(
     view: &TaskView,
     ticket: JobTicket,
@@ -144,13 +144,13 @@ pub fn decide_report<E>(
             Some(JobOp::Finish { ticket, report, ending })
         }
         (JobStanding::Ended { attempt, reason }, _) => {
-            if !contradicts(&report, reason) {
+            if !contradicts_job_end(&report, reason) {
                 return Ok(None);
             }
 
             let attempt = AttemptKey { fire, number: attempt };
             let stored = read_late_report(attempt)?;
-            replaces(&report, stored.as_ref()).then_some(JobOp::Late { key, attempt, report })
+            should_store_late_report(&report, stored.as_ref()).then_some(JobOp::Late { key, attempt, report })
         }
     };
 
@@ -166,7 +166,7 @@ pub(crate) fn attempt_count(state: &TaskState, ticket: &JobTicket) -> u16 {
 
 /// Whether a late report contradicts the reason with which its job ended: it has another result, or shows that a job
 /// which was given up is still working.
-fn contradicts(report: &StoredReport, end_reason: Reason) -> bool {
+fn contradicts_job_end(report: &StoredReport, end_reason: Reason) -> bool {
     match reason_of(report) {
         Some(reported) => reported != end_reason,
         None => matches!(end_reason, Reason::JobTimeout | Reason::HeartbeatLost),
@@ -178,12 +178,14 @@ pub(crate) fn is_time_to_store_heartbeat(job: &LongJob, at_ms: u64) -> bool {
     job.heard_ms.is_none_or(|heard_ms| is_next_heartbeat(heard_ms, at_ms))
 }
 
-/// Whether a late report (one that arrives after its job has ended) should replace the stored one, `kept`. A stored
-/// final report is never replaced.
-pub(crate) fn replaces(report: &StoredReport, kept: Option<&StoredReport>) -> bool {
-    kept.is_none_or(|kept| {
-        kept.has_succeeded.is_none() && (report.has_succeeded.is_some() || is_next_heartbeat(kept.at_ms, report.at_ms))
-    })
+/// Whether to store a `report` that has arrived after its job ended, given the late report that is already `stored`.
+pub(crate) fn should_store_late_report(report: &StoredReport, stored: Option<&StoredReport>) -> bool {
+    let Some(stored) = stored else { return true };
+
+    // A final report is never replaced. A heartbeat gives way to a final report, or to a sufficiently newer heartbeat.
+    let is_heartbeat_stored = stored.has_succeeded.is_none();
+    let is_final_report = report.has_succeeded.is_some();
+    is_heartbeat_stored && (is_final_report || is_next_heartbeat(stored.at_ms, report.at_ms))
 }
 
 fn is_next_heartbeat(stored_ms: u64, at_ms: u64) -> bool {
@@ -199,8 +201,10 @@ pub struct JobWatch {
     pub now_ms: u64,
 }
 
-/// Returns one operation for each job that is past its timeout or heartbeat deadline. The operation ends the job, or
-/// extends the deadline if reports may have been unable to reach a leader.
+/// Returns one operation for each running job that has missed its timeout or heartbeat deadline.
+///
+/// The operation normally ends the job. Shortly after a leader change it extends the deadline instead, because the job
+/// may have had no leader to report to.
 pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -> Vec<JobOp> {
     let reachable_since_ms = watch.since_ms;
     let mut ops = Vec::new();
@@ -211,8 +215,7 @@ pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -
             continue;
         }
 
-        // The operation is ignored if a report moves the expected deadline in the meantime, or if another leader takes
-        // over, which begins a new generation.
+        // `generation` and `expected_ms` make the operation void if the leader or the deadline changes meanwhile.
         let job = OverdueJob {
             key: view.task.id.key(),
             generation: watch.generation,
@@ -220,19 +223,13 @@ pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -
             expected_ms: report_deadline_ms,
         };
 
-        let until_ms = last_chance_ms(running, reachable_since_ms);
+        let until_ms = final_deadline_ms(running, reachable_since_ms);
         if watch.now_ms < until_ms {
             ops.push(JobOp::Extend { job, until_ms });
             continue;
         }
 
-        // Name the limit that had passed at the job's last chance, so that a delayed check gives the same reason.
-        let has_exceeded_timeout = running.deadline_ms() <= until_ms;
-        let reason = if has_exceeded_timeout {
-            Reason::JobTimeout
-        } else {
-            Reason::HeartbeatLost
-        };
+        let reason = missed_limit(running, until_ms);
         let has_succeeded = false;
         ops.push(JobOp::TimeOut {
             job,
@@ -245,8 +242,20 @@ pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -
     ops
 }
 
+/// Which limit a job has missed at `missed_at_ms`: its overall timeout, or else its heartbeat interval.
+///
+/// Callers pass the job's deadline rather than the current time, so that a delayed check gives the same answer.
+fn missed_limit(job: &LongJob, missed_at_ms: u64) -> Reason {
+    let timeout_ms = job.deadline_ms();
+    if timeout_ms <= missed_at_ms {
+        Reason::JobTimeout
+    } else {
+        Reason::HeartbeatLost
+    }
+}
+
 /// The time at which the job is ended unless it reports, given that the leader has been reachable since `since_ms`.
-fn last_chance_ms(job: &LongJob, since_ms: u64) -> u64 {
+fn final_deadline_ms(job: &LongJob, since_ms: u64) -> u64 {
     let silent_ms = job.silent_ms().unwrap_or(u64::MAX);
     if job.accepted_ms >= since_ms {
         return job.deadline_ms().min(silent_ms);
@@ -273,15 +282,16 @@ fn decide_rerun_and_expiry(
     let state = &view.state;
     let definition = &view.task.definition;
 
-    // A run also needs no rerun if a person has resolved it, or if another run or worker has done its work.
-    let is_done = has_succeeded || state.tracking.is_resolved(state.run(fire));
-    let completion = definition.callback.completion();
-    let retry_ms = if !is_done && completion.is_some_and(|completion| completion.rerun) {
+    // A run is resolved if a person has marked it as done, or if another run or worker has done its work.
+    let is_work_done = has_succeeded || state.tracking.is_resolved(state.run(fire));
+    let job_settings = definition.callback.completion();
+    let retry_ms = if !is_work_done && job_settings.is_some_and(|settings| settings.rerun) {
         rerun_ms(view, fire, attempts, at_ms, defaults)
     } else {
         None
     };
 
+    // A finished task is kept longer if it has failures.
     let has_failures = !has_succeeded || !state.failed.is_empty();
     let kept_ms = retention_ms(definition.retention_ms, has_failures, defaults);
 
@@ -296,29 +306,35 @@ fn decide_rerun_and_expiry(
 fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults: JobDefaults) -> Option<u64> {
     let TaskView { task, state } = view;
     let fixed_delay_ms = task.definition.schedule.fixed_delay_ms();
-    // A task that repeats a fixed delay after each run has its own variant of the default policy.
     let default_policy = defaults.retry.for_fixed_delay(fixed_delay_ms);
     let policy = task.definition.retry.unwrap_or(default_policy);
 
-    // The policy takes into account when the next run would start, if that has to wait for this one.
+    // If the task's next run has to wait for this one, the policy needs to know when that run should start.
     let blocks_next_run = fixed_delay_ms.is_none() && is_next_run_queued_behind(state, fire);
+    let waiting_run_start_ms = if blocks_next_run { state.next_start_ms() } else { None };
     let max_age_counts_from_ms = state.aging_since_ms(fire, policy.is_persistent(), at_ms);
     let tried = Tried {
         attempt: attempts,
         due_ms: max_age_counts_from_ms,
-        next_from_ms: if blocks_next_run { state.next_start_ms() } else { None },
+        next_from_ms: waiting_run_start_ms,
         success: &task.definition.callback.success,
     };
 
-    // The key is a hash, which is random enough to spread the retries of jobs that failed together.
-    let random = u64::from_be_bytes(*task.id.key().0.first_chunk()?) ^ at_ms;
+    let jitter_seed = jitter_seed(view, at_ms)?;
 
     // The policy treats a failed job like a request that got no response.
     let no_response = TargetAnswer::None { kind: NoAnswer::Other };
-    match policy.decide(tried, &no_response, at_ms, random) {
+    match policy.decide(tried, &no_response, at_ms, jitter_seed) {
         AttemptResult::Retry { at_ms } => Some(at_ms),
         _ => None,
     }
+}
+
+/// A pseudo-random number that spreads out the retries of jobs that failed together.
+fn jitter_seed(view: &TaskView, at_ms: u64) -> Option<u64> {
+    // A task's key is a hash, so its first eight bytes are random enough.
+    let key_bytes = view.task.id.key().0;
+    Some(u64::from_be_bytes(*key_bytes.first_chunk()?) ^ at_ms)
 }
 
 /// Whether the task's next scheduled run has to wait for the run `fire`, because of `overlap: queue_one`.
@@ -336,41 +352,39 @@ fn retention_ms(own_ms: Option<u64>, has_failed: bool, defaults: JobDefaults) ->
 
 /// Returns the operation that cancels the run `id`. Without an id, it cancels all running and retrying runs and the
 /// rest of a backfill. `None` if no run matches.
-///
-/// The log calls a run a *fire*. Clients name it by its [`FireId`], and the operation by its key within the task.
 pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults: JobDefaults) -> Option<JobOp> {
     let key = view.task.id.key();
     let state = &view.state;
 
-    let mut fires = Vec::new();
+    let mut selected_runs = Vec::new();
     for live in state.live.iter().filter(|live| can_cancel(live)) {
         let is_selected = match id {
             Some(id) => state.run(live.fire).id(key) == id,
             None => is_started_or_backfill(live),
         };
         if is_selected {
-            fires.push(live.fire);
+            selected_runs.push(live.fire);
         }
     }
 
-    // A worker that resumed its heartbeats after its job was given up must be told to stop too.
+    // A worker can resume its heartbeats after its job was ended as lost. Such a worker must be told to stop too.
     for worker in state.tracking.resumed_workers() {
         if id.is_none_or(|id| worker.run.id(key) == id) {
-            fires.push(worker.fire);
+            selected_runs.push(worker.fire);
         }
     }
 
-    if fires.is_empty() {
+    if selected_runs.is_empty() {
         return None;
     }
 
-    // Cancelling its last run finishes the task, which then expires after its retention.
+    // If no other run is left, the task finishes. It then expires after its retention period.
     let has_failures = !state.failed.is_empty();
     let kept_ms = retention_ms(view.task.definition.retention_ms, has_failures, defaults);
     Some(JobOp::Cancel {
         key,
         revision: state.revision,
-        fires,
+        fires: selected_runs,
         stamp,
         expire_ms: stamp.at_ms.saturating_add(kept_ms),
     })

@@ -8,7 +8,8 @@ use crate::apply::fire::{conclude, end_task, finish_if_done, put_back, record_ne
 use crate::apply::write::{answered, is_done};
 use crate::apply::{Batch, LoadedTask, Tally, View};
 use crate::features::jobs::{
-    ACCEPTED, JobStanding, attempt_count, can_cancel, is_current, is_time_to_store_heartbeat, reason_of, replaces,
+    ACCEPTED, JobStanding, attempt_count, can_cancel, is_current, is_time_to_store_heartbeat, reason_of,
+    should_store_late_report,
 };
 use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
 use crate::op::{AttemptResult, FireRef, Reply, Settle, Skipped, Stamp};
@@ -28,11 +29,11 @@ impl<V: View> Batch<'_, V> {
                 settle: attempt,
                 captured: response,
                 terms: time_limits,
-            } => self.accept(attempt, response.as_deref(), *time_limits),
-            JobOp::Heartbeat { ticket, report } => self.heartbeat(ticket, report),
+            } => self.accept_job(attempt, response.as_deref(), *time_limits),
+            JobOp::Heartbeat { ticket, report } => self.apply_heartbeat(ticket, report),
             JobOp::Finish { ticket, report, ending } => self.finish_job(ticket, report, *ending),
             JobOp::Late { key, attempt, report } => self.store_late_report(*key, *attempt, report),
-            // Each new leader has a new generation. Only the current one can tell that a job has not reported.
+            // A former leader may have missed the job's reports, so ignore its decision that the job is overdue.
             JobOp::Extend { job, .. } | JobOp::TimeOut { job, .. } if job.generation != self.group.generation => {
                 Ok(Reply::Stale)
             }
@@ -42,19 +43,24 @@ impl<V: View> Batch<'_, V> {
                 reason,
                 at_ms,
                 ending,
-            } => self.time_out(job, *at_ms, *reason, *ending),
+            } => self.time_out_job(job, *at_ms, *reason, *ending),
             JobOp::Cancel {
                 key,
                 revision,
                 fires,
                 stamp,
                 expire_ms,
-            } => self.cancel_fires(*key, *revision, fires, *stamp, *expire_ms),
+            } => self.cancel_requested_runs(*key, *revision, fires, *stamp, *expire_ms),
         }
     }
 
     /// Records an attempt that got a 202 response, and marks its job as running.
-    fn accept(&mut self, attempt: &Settle, response: Option<&Captured>, terms: JobTerms) -> Result<Reply, V::Error> {
+    fn accept_job(
+        &mut self,
+        attempt: &Settle,
+        response: Option<&Captured>,
+        terms: JobTerms,
+    ) -> Result<Reply, V::Error> {
         let run = &attempt.of;
         if run.generation != self.group.generation {
             return Ok(Reply::Stale);
@@ -73,23 +79,30 @@ impl<V: View> Batch<'_, V> {
     pub(crate) fn settle_job(&mut self, settle: &Settle, standing: JobStanding) -> Result<Reply, V::Error> {
         let recorded_by = (self.group.leader.unwrap_or_default(), self.log_index);
         let (loaded, metrics) = self.load_task(settle.of.key)?;
-        Ok(settle_accepted(loaded, settle, standing, recorded_by, metrics))
+        Ok(record_attempt_of_accepted_job(
+            loaded,
+            settle,
+            standing,
+            recorded_by,
+            metrics,
+        ))
     }
 
     /// Stores a job's heartbeat with its progress, and postpones the time at which the job counts as lost.
     ///
-    /// Replies `Changed` and drops the heartbeat if the job has ended, or has only just had one stored.
-    fn heartbeat(&mut self, ticket: &JobTicket, report: &StoredReport) -> Result<Reply, V::Error> {
+    /// Replies `Changed` and drops the heartbeat if the job has ended, or if the previous heartbeat is too recent.
+    fn apply_heartbeat(&mut self, ticket: &JobTicket, report: &StoredReport) -> Result<Reply, V::Error> {
         let (loaded, metrics) = self.load_task(ticket.key)?;
         let Some(state) = loaded.state.as_mut().filter(|state| is_unfinished(state, ticket)) else {
             return Ok(Reply::Changed);
         };
 
-        let is_first_sign = mark_job_running(state, ticket, report.at_ms, metrics);
+        // A heartbeat can arrive before the receiver's HTTP 202 is recorded. It then starts the job.
+        let has_started_job = mark_job_running(state, ticket, report.at_ms, metrics);
         let reply = store_heartbeat(state, ticket, report);
 
-        // If this heartbeat is the first sign that the job was accepted, stop any retry that is about to be sent.
-        if is_first_sign {
+        // The receiver has the job, so the dispatcher must drop any retry that it is about to send.
+        if has_started_job {
             loaded.refresh_dispatcher();
         }
 
@@ -113,7 +126,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         }
 
-        // A quick job can report its result before its 202 is recorded.
+        // A quick job can finish before the receiver's HTTP 202 is recorded, so it may have to be started first.
         mark_job_running(state, ticket, report.at_ms, metrics);
         let job = end_running_job(loaded, ticket.fire, report.at_ms, reason, ending, metrics);
 
@@ -137,7 +150,13 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Ends a job that has exceeded its timeout or lost its heartbeat, and keeps its last heartbeat as its report.
-    fn time_out(&mut self, job: &OverdueJob, at_ms: u64, reason: Reason, ending: Ending) -> Result<Reply, V::Error> {
+    fn time_out_job(
+        &mut self,
+        job: &OverdueJob,
+        at_ms: u64,
+        reason: Reason,
+        ending: Ending,
+    ) -> Result<Reply, V::Error> {
         let (loaded, metrics) = self.load_task(job.key)?;
         if overdue_run(loaded, job).is_none_or(|live| live.attempts != ending.attempts) {
             return Ok(Reply::Changed);
@@ -150,12 +169,11 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// Cancels the runs in `fires` at a client's request, and asks the workers that still work on them to stop.
+    /// Cancels the runs in `fires` at a client's request, and asks their workers to stop. If no run is left, the task
+    /// finishes and expires at `expire_ms`.
     ///
-    /// If no run is left, the task finishes and expires at `expire_ms`. Replies `Changed` if there is nothing to do.
-    ///
-    /// `stamp` has the request's time and its idempotency key, by which a repeated request is ignored.
-    fn cancel_fires(
+    /// Replies `Changed` if there is nothing to cancel, or if the request that `stamp` identifies was applied before.
+    fn cancel_requested_runs(
         &mut self,
         key: TaskKey,
         revision: u32,
@@ -169,7 +187,7 @@ impl<V: View> Batch<'_, V> {
         };
 
         let is_selected = |live: &LiveFire| can_cancel(live) && fires.contains(&live.fire);
-        // A resumed worker is one that sent a heartbeat again after its job had been given up.
+        // A worker can resume its heartbeats after its job was ended as lost. It must stop too.
         let must_stop = |execution: &Execution| execution.is_resumed() && fires.contains(&execution.fire);
         let has_effect = state.live.iter().any(is_selected) || state.tracking.resumed_workers().any(must_stop);
         let is_repeated_request = is_done(state, stamp);
@@ -178,14 +196,7 @@ impl<V: View> Batch<'_, V> {
         }
 
         // Cancelling removes the jobs, so save their last heartbeats first.
-        let mut heartbeats = Vec::new();
-        for (live, job) in state.running_jobs() {
-            if is_selected(live)
-                && let Some(heartbeat) = last_heartbeat(job)
-            {
-                heartbeats.push((live.fire, live.attempts, heartbeat));
-            }
-        }
+        let heartbeats = last_heartbeats(state, is_selected);
 
         cancel_runs(state, is_selected, (stamp.at_ms, Reason::Cancelled), metrics);
         state.tracking.edit_executions(|execution| {
@@ -200,8 +211,8 @@ impl<V: View> Batch<'_, V> {
         // The dispatcher may be about to send one of the cancelled runs.
         loaded.refresh_dispatcher();
 
-        for (fire, attempts, heartbeat) in heartbeats {
-            self.store_report(key, fire, attempts, heartbeat)?;
+        for (attempt, heartbeat) in heartbeats {
+            self.store_report(key, attempt.fire, attempt.number, heartbeat)?;
         }
         Ok(Reply::Done)
     }
@@ -216,8 +227,8 @@ impl<V: View> Batch<'_, V> {
         mut report: StoredReport,
     ) -> Result<(), V::Error> {
         self.edit_detail(key, AttemptKey { fire, number }, |detail| {
-            // A running job's output is stored in a report without a result. Releases up to 0.4.0 never store such
-            // output, so this step changes nothing when their logs are replayed.
+            // The output of a running job is saved as a report without a result. Keep that output. This is safe when
+            // replaying logs of releases up to 0.4.0, because those never saved such output.
             if let Some(saved) = detail.report.take()
                 && saved.has_succeeded.is_none()
                 && report.output.is_empty()
@@ -258,7 +269,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Stores a report that arrived after its job had ended. The run's outcome stays as it is.
     ///
-    /// Rejects the report with [`Reply::Changed`] if the task is gone, or if the stored late report takes precedence.
+    /// Replies [`Reply::Changed`] and stores nothing if the task is gone, or if an earlier late report must be kept.
     fn store_late_report(
         &mut self,
         key: TaskKey,
@@ -269,7 +280,7 @@ impl<V: View> Batch<'_, V> {
 
         let detail = self.detail(key, attempt.fire, attempt.number)?;
         let stored = detail.and_then(|detail| detail.late_report);
-        if !task_exists || !replaces(report, stored.as_ref()) {
+        if !task_exists || !should_store_late_report(report, stored.as_ref()) {
             return Ok(Reply::Changed);
         }
 
@@ -278,12 +289,14 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Records an attempt whose job was already accepted. Only a successful status other than 202 ends the job. A failed
-/// request does not, because the receiver is known to have the job.
+/// Records the result of a request for a job that the receiver has already accepted.
 ///
-/// `recorded_by` is the leader and the log index. Returns [`Reply::Repeat`] if the attempt is neither new nor ends the
-/// job.
-fn settle_accepted(
+/// A successful response other than HTTP 202 ends the job. A failed request leaves the job running, because the
+/// receiver is known to have it.
+///
+/// `recorded_by` is the leader's id and the log index. Returns [`Reply::Repeat`] if the attempt was recorded before and
+/// does not end the job.
+fn record_attempt_of_accepted_job(
     loaded: &mut LoadedTask,
     attempt: &Settle,
     standing: JobStanding,
@@ -302,13 +315,13 @@ fn settle_accepted(
     let is_running = standing == JobStanding::Running;
 
     let is_new_attempt = record_new_attempt(state, attempt, recorded_by);
-    let mut attempts = attempt_number;
-    if is_running && let Some(live) = live_mut(state, fire) {
-        attempts = live.attempts.max(attempts);
-        live.attempts = attempts;
-    }
+    let attempts = if is_running {
+        raise_attempt_count(state, fire, attempt_number)
+    } else {
+        attempt_number
+    };
 
-    // A response such as HTTP 410 stops the task's future runs, whatever becomes of this job.
+    // Some responses, such as HTTP 410, stop the task's future runs. That is independent of this job's result.
     if attempt.result.ends_task() && state.life == Life::Pending && is_current(state, revision) {
         end_task(state, fire, attempt.at_ms, metrics);
         finish_if_done(state, task_expiry_ms);
@@ -329,6 +342,15 @@ fn settle_accepted(
     if is_new_attempt { Reply::Done } else { Reply::Repeat }
 }
 
+/// Raises the attempt count of the unfinished run `fire` to at least `attempt_number`, and returns the new count.
+fn raise_attempt_count(state: &mut TaskState, fire: FireKey, attempt_number: u16) -> u16 {
+    let Some(run) = unfinished_run_mut(state, fire) else {
+        return attempt_number;
+    };
+    run.attempts = run.attempts.max(attempt_number);
+    run.attempts
+}
+
 fn is_unfinished(state: &TaskState, ticket: &JobTicket) -> bool {
     matches!(
         JobStanding::of(state, ticket),
@@ -337,7 +359,7 @@ fn is_unfinished(state: &TaskState, ticket: &JobTicket) -> bool {
 }
 
 /// Copies a heartbeat's time, progress and message to its job. Replies `Changed` and stores nothing if the job is not
-/// running, or has only just had a heartbeat stored.
+/// running, or if the previous heartbeat is too recent.
 fn store_heartbeat(state: &mut TaskState, ticket: &JobTicket, report: &StoredReport) -> Reply {
     let Some(job) = state.jobs.get_mut(ticket.fire) else {
         return Reply::Changed;
@@ -353,10 +375,10 @@ fn store_heartbeat(state: &mut TaskState, ticket: &JobTicket, report: &StoredRep
         report.message[..end].clone_into(&mut job.message);
     }
 
-    // The run's phase holds the job's next deadline.
+    // The heartbeat has moved the job's next deadline, which is stored in the phase of its run.
     let phase = job.phase();
     let attempts = attempt_count(state, ticket);
-    if let Some(run) = live_mut(state, ticket.fire) {
+    if let Some(run) = unfinished_run_mut(state, ticket.fire) {
         run.attempts = attempts;
         run.phase = phase;
     }
@@ -364,7 +386,7 @@ fn store_heartbeat(state: &mut TaskState, ticket: &JobTicket, report: &StoredRep
     Reply::Done
 }
 
-fn live_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
+fn unfinished_run_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
     state.live.iter_mut().find(|live| live.fire == fire)
 }
 
@@ -372,30 +394,30 @@ fn live_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
 /// deadline has moved since the leader checked it.
 fn overdue_run<'t>(loaded: &'t mut LoadedTask, job: &OverdueJob) -> Option<&'t mut LiveFire> {
     let at_ms = job.expected_ms;
-    live_mut(loaded.state.as_mut()?, job.fire).filter(|live| live.phase == Phase::Running { at_ms })
+    unfinished_run_mut(loaded.state.as_mut()?, job.fire).filter(|live| live.phase == Phase::Running { at_ms })
 }
 
 /// Records the long job that `ticket` identifies as running, and advances the schedule if the job is for the next due
 /// time.
 ///
-/// Returns false if the run is over, or if the job was already *accepted*: its HTTP 202 or a first report is on record.
+/// Returns whether this call has started the job. It has not if the job was started before, or if its run is over.
 pub(crate) fn mark_job_running(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, metrics: &mut Tally) -> bool {
     if JobStanding::of(state, ticket) != JobStanding::Unaccepted {
         return false;
     }
-    let attempts = attempt_count(state, ticket);
 
+    let attempts = attempt_count(state, ticket);
     let run = run_of_ticket(state, ticket);
 
+    // The run is taken out of the task here, and put back below as running.
     let Some(mut unfinished_run) = take_run_or_advance_schedule(state, &run, at_ms, metrics) else {
         return false;
     };
 
-    let time_limits = ticket.terms;
     let job = LongJob {
         fire: ticket.fire,
         revision: ticket.revision,
-        terms: time_limits,
+        terms: ticket.terms,
         accepted_ms: at_ms,
         heard_ms: None,
         progress: None,
@@ -422,12 +444,12 @@ fn take_run_or_advance_schedule(
     take(state, run, after_all_attempts, at_ms, metrics)
 }
 
-/// Converts a ticket (the data in a job's report URL) to a reference to its run, which also says how to advance the
-/// task's schedule past that run.
+/// Converts a job's ticket to a reference to its run. The reference also says which due time the task should have now
+/// (`expected_ms`), and which due times before the run must be recorded as skipped.
 ///
 /// For example, after an outage an hourly task is still due at 08:00 when the leader sends the run for 10:00. The
-/// ticket then expects the due time 08:00, skips two due times, and makes 11:00 the next. If the task has meanwhile
-/// skipped those two, the reference must expect 10:00 and skip none.
+/// ticket then expects 08:00 and skips two due times. If the task has skipped those two in the meantime, the reference
+/// expects 10:00 and skips none.
 fn run_of_ticket(state: &TaskState, ticket: &JobTicket) -> FireRef {
     let has_schedule_moved_on = state.next_due_ms != Some(ticket.expected_ms);
     let (expected_ms, skipped) = if has_schedule_moved_on {
@@ -449,22 +471,15 @@ fn run_of_ticket(state: &TaskState, ticket: &JobTicket) -> FireRef {
     }
 }
 
-/// Builds the ticket (the data that identifies a job in its reports) for an attempt that got a 202 response. The
-/// response can then start the job in the same way as a first report does.
-///
-/// `report` is the dispatcher's account of that attempt.
-fn ticket_of_attempt(report: &Settle, time_limits: JobTerms) -> JobTicket {
-    let Settle {
-        of: run,
-        attempt: attempt_number,
-        ..
-    } = report;
-
+/// Builds the ticket that identifies the job of an `attempt` that got an HTTP 202 response. With it, that response can
+/// start the job in the same way as the job's first report does.
+fn ticket_of_attempt(attempt: &Settle, time_limits: JobTerms) -> JobTicket {
+    let run = &attempt.of;
     JobTicket {
         key: run.key,
         revision: run.revision,
         fire: run.fire,
-        attempt: *attempt_number,
+        attempt: attempt.attempt,
         expected_ms: run.expected_ms,
         skipped: run.skipped,
         next_due_ms: run.next_due_ms,
@@ -500,7 +515,7 @@ fn end_running_job(
         live.phase = Phase::Retrying {
             at_ms: retry_ms,
             reason,
-            // This describes the attempt that has just ended, whose request did reach the receiver.
+            // The last request did reach the receiver, since it started a job.
             is_sent: true,
         };
         put_back(state, live);
@@ -517,7 +532,7 @@ fn end_running_job(
 
 /// The outcome of the run `fire`, whose job has ended at `at_ms` for `reason`.
 fn job_outcome(fire: FireKey, revision: u32, attempts: u16, reason: Reason, at_ms: u64) -> Outcome {
-    // An HTTP status ends a job only if it means success.
+    // `Reason::Http` is always a success here, because a failed request never ends an accepted job.
     let verdict = match reason {
         Reason::JobSucceeded | Reason::Http(_) => Verdict::Delivered,
         _ => Verdict::Failed,
@@ -532,11 +547,28 @@ fn job_outcome(fire: FireKey, revision: u32, attempts: u16, reason: Reason, at_m
         reason,
         is_sent: true,
         at_ms,
-        // The number of task edits that the run's id has outlived. Filled in when the outcome is recorded.
+        // Filled in when the outcome is recorded.
         edits: 0,
         // Set afterwards if the worker says that it cannot tell whether the work was done.
         has_reported_doubt: false,
     }
+}
+
+/// The last heartbeat of each selected running job, with the attempt that it belongs to.
+fn last_heartbeats(state: &TaskState, is_selected: impl Fn(&LiveFire) -> bool) -> Vec<(AttemptKey, StoredReport)> {
+    let mut heartbeats = Vec::new();
+    for (run, job) in state.running_jobs() {
+        if is_selected(run)
+            && let Some(heartbeat) = last_heartbeat(job)
+        {
+            let attempt = AttemptKey {
+                fire: run.fire,
+                number: run.attempts,
+            };
+            heartbeats.push((attempt, heartbeat));
+        }
+    }
+    heartbeats
 }
 
 fn last_heartbeat(job: &LongJob) -> Option<StoredReport> {

@@ -10,7 +10,7 @@ use crate::features::jobs::apply::mark_job_running;
 use crate::features::jobs::ruling::classify_report;
 use crate::op::Reply;
 use crate::op::job::JobTicket;
-use crate::op::tracking::{RuledReport, Ruling};
+use crate::op::tracking::{RuledReport, Ruling, WorkerUpdate};
 use crate::reason::Reason;
 use crate::task::tracking::Execution;
 use crate::task::{Phase, TaskState};
@@ -22,8 +22,8 @@ const FENCE_BITS: u32 = 20;
 impl<V: View> Batch<'_, V> {
     /// Applies a worker's report on a long job.
     ///
-    /// `report.ruling` is the leader's classification of the report, for example that its sender wins the exclusive
-    /// claim to the job. If that no longer holds, replies `Changed`, so that the leader decides again.
+    /// The leader has already classified the report in `report.ruling`. If the task's state now gives another
+    /// classification, this replies `Changed`, so that the leader decides again.
     pub(crate) fn apply_job_report(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
         let ticket = &report.ticket;
         let at_ms = report.at_ms;
@@ -39,24 +39,16 @@ impl<V: View> Batch<'_, V> {
         match report.ruling {
             // This cluster was restored from a backup, and the old cluster started the job after that backup.
             Ruling::StartedBeforeRestore => adopt_job_of_old_cluster(state, ticket, at_ms, metrics),
-            // The job has ended, but the task still has a record of this worker, whose status changes.
-            Ruling::Late(Some(worker)) => {
-                state.tracking.edit(|tracked| {
-                    let execution = &mut tracked.executions[worker.index];
-                    execution.status = worker.status;
-                    if report.has_succeeded.is_some() {
-                        execution.is_in_doubt = false;
-                    }
-                });
-
+            Ruling::Late(Some(update)) => {
+                update_late_worker(state, update, report);
                 // The new status may block or unblock other runs.
                 loaded.refresh_dispatcher();
             }
             Ruling::Current | Ruling::WinsClaim | Ruling::Late(None) | Ruling::Refused => {}
         }
 
-        // Store the report's content, unless the leader found none worth storing, as in a too frequent heartbeat. The
-        // remaining steps need the job that this may begin or end.
+        // `report.job` is `None` if the content is not worth storing, for example because heartbeats are too frequent.
+        // Storing it can start or end the job, so it must precede the step below.
         let is_stored = match &report.job {
             Some(store_op) => self.apply_job_op(store_op)? == Reply::Done,
             None => false,
@@ -64,6 +56,7 @@ impl<V: View> Batch<'_, V> {
 
         match report.ruling {
             Ruling::WinsClaim => return self.grant_claim(report),
+            // An ordinary report has no effect unless it was stored.
             Ruling::Current if !is_stored => return Ok(Reply::Changed),
             Ruling::Late(_) if report.has_succeeded == Some(true) => {
                 let task_expiry_ms = report.expire_ms;
@@ -75,13 +68,13 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// Gives the report's sender the exclusive right to run the job, with a fencing token greater than all earlier ones
-    /// of this Raft group. Replies `Changed` if the job is no longer running.
+    /// Gives the report's sender the exclusive right to run the job, and a fencing token that is greater than all
+    /// earlier tokens of this Raft group. Replies `Changed` if the job is no longer running.
     fn grant_claim(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
         let ticket = &report.ticket;
         let claimant = report.sender.claimant;
 
-        let (row, group_tracking) = self.group_tracking()?;
+        let (row_key, mut group_tracking) = self.group_tracking()?;
 
         // A token has the leader's generation in its high bits, and counts claims in its low bits.
         let first_fence_of_leader = self.group.generation << FENCE_BITS;
@@ -98,32 +91,16 @@ impl<V: View> Batch<'_, V> {
             ..execution_of(state, job)
         };
 
-        // The claim replaces the sender's own earlier record for this run, and supersedes those of other workers.
-        let mut attempt_in_doubt = None;
-        state.tracking.edit(|tracked| {
-            tracked
-                .executions
-                .retain(|old| old.run != winner.run || old.claimant() != claimant);
-            for old in tracked.executions.iter_mut().filter(|old| old.run == winner.run) {
-                old.supersede(report.at_ms);
-                attempt_in_doubt = old.is_in_doubt.then_some(old.attempt);
-            }
-            tracked.add(winner);
-        });
+        let attempt_in_doubt = hand_run_to_winner(state, winner, report.at_ms);
 
-        // The previous worker went silent and may have done part of the work, which deserves an alert.
+        // Raise an alert if the previous worker went silent, because it may have done part of the work.
         if let Some(attempt) = attempt_in_doubt {
             let lost_job = failure(state, ticket.fire, attempt, (report.at_ms, Reason::HeartbeatLost));
             self.raise_takeover(ticket.key, &lost_job)?;
         }
 
-        self.put_row(
-            row,
-            &GroupTracking {
-                fence,
-                ..group_tracking
-            },
-        )?;
+        group_tracking.fence = fence;
+        self.put_row(row_key, &group_tracking)?;
         Ok(Reply::Done)
     }
 
@@ -141,9 +118,14 @@ impl<V: View> Batch<'_, V> {
             end_early(state, outcome, report.expire_ms, metrics);
         }
 
-        // The history, the open failures and the pending `on_result` calls each have a copy of the outcome.
-        let results = state.results.iter_mut().map(|(_, outcome)| outcome);
-        for outcome in state.outcomes.iter_mut().chain(&mut state.failed).chain(results) {
+        // Mark every copy of the outcome: in the history, the open failures and the pending `on_result` calls.
+        let on_result_calls = state.results.iter_mut().map(|(_, outcome)| outcome);
+        for outcome in state
+            .outcomes
+            .iter_mut()
+            .chain(&mut state.failed)
+            .chain(on_result_calls)
+        {
             let is_unsuccessful = outcome.is_undone();
             if outcome.fire == fire && is_unsuccessful {
                 outcome.has_reported_doubt = true;
@@ -151,6 +133,40 @@ impl<V: View> Batch<'_, V> {
         }
         Ok(())
     }
+}
+
+/// Stores the new status of a worker whose `report` has arrived after its job ended.
+fn update_late_worker(state: &mut TaskState, update: WorkerUpdate, report: &RuledReport) {
+    state.tracking.edit(|tracked| {
+        let worker = &mut tracked.executions[update.index];
+        worker.status = update.status;
+
+        // A final report tells the worker's result, which was unknown while the worker was silent.
+        let is_final_report = report.has_succeeded.is_some();
+        if is_final_report {
+            worker.is_in_doubt = false;
+        }
+    });
+}
+
+/// Records `winner` as the worker of its run, and marks the run's other workers as superseded.
+///
+/// If the result of the previous worker is unknown, returns the number of that worker's last attempt.
+fn hand_run_to_winner(state: &mut TaskState, winner: Execution, at_ms: u64) -> Option<u16> {
+    let mut attempt_in_doubt = None;
+    state.tracking.edit(|tracked| {
+        // The winner may have worked on this run before. Its new record replaces the old one.
+        let is_own_record = |old: &Execution| old.run == winner.run && old.claimant() == winner.claimant();
+        tracked.executions.retain(|old| !is_own_record(old));
+
+        // The records are in order of age, so the last one is that of the previous worker.
+        for old in tracked.executions.iter_mut().filter(|old| old.run == winner.run) {
+            old.supersede(at_ms);
+            attempt_in_doubt = old.is_in_doubt.then_some(old.attempt);
+        }
+        tracked.add(winner);
+    });
+    attempt_in_doubt
 }
 
 /// Gives a restored task a run for a job that the old cluster started after the backup, and marks that job as running.

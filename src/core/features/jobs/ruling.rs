@@ -7,7 +7,7 @@ use crate::op::job::{JobOp, JobTicket};
 use crate::op::tracking::{ReportSender, RuledReport, Ruling, TrackingOp, WorkerUpdate};
 use crate::reason::Reason;
 use crate::task::tracking::{Execution, ExecutionStatus};
-use crate::task::{AttemptKey, Life, LongJob, StoredReport, Task, TaskState, TaskView, Trigger};
+use crate::task::{AttemptKey, Life, LiveFire, LongJob, StoredReport, Task, TaskState, TaskView, Trigger};
 use xcron_types::jobs::{ClaimResponse, ReportResponse};
 use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS, LIVE_FIRES_MAX, REPLAYS_MAX};
 
@@ -20,8 +20,9 @@ pub struct ReportDecision {
     pub response: Option<ClaimResponse>,
 }
 
-/// Decides how to handle a job's report, taking into account which worker has claimed the job. `read_late_report`
-/// returns the report, if any, that was stored for an attempt after its job had ended.
+/// Decides what to store for a job's report and how to respond, taking into account which worker has claimed the job.
+///
+/// `read_late_report` reads the report, if any, that was stored for an attempt after its job had ended.
 pub fn decide_claimed<E>(
     view: &TaskView,
     (ticket, sender): (JobTicket, ReportSender),
@@ -35,15 +36,15 @@ pub fn decide_claimed<E>(
     let ruling = classify_report(state, &ticket, sender, report.has_succeeded, report.at_ms);
 
     let mut job_op = match ruling {
-        // A restored cluster first adopts a job that the old cluster started, and stores its report when the leader
-        // decides again.
+        // A refused report is ignored. A report on a job from before a restore is stored in a second pass, once this
+        // cluster has adopted the job.
         Ruling::Refused | Ruling::StartedBeforeRestore => None,
-        // The run's current job belongs to another worker, so this report must not change it.
+        // The sender's job has ended and another worker has the run now, so this report must not change the run.
         Ruling::Late(_) if is_unfinished(JobStanding::of(state, &ticket)) => None,
         _ => decide_report(view, ticket, report.clone(), defaults, read_late_report)?,
     };
 
-    // A job whose work may be done must not be rerun automatically.
+    // The sender cannot tell whether the work was done. A rerun could repeat that work, so drop it.
     if sender.is_in_doubt
         && let Some(JobOp::Finish { ending, .. }) = &mut job_op
     {
@@ -56,7 +57,7 @@ pub fn decide_claimed<E>(
         return Ok(ReportDecision { op: None, response });
     }
 
-    // If this report finishes the task, the task may be left with a failed run, so the longer retention applies.
+    // This report may finish the task and leave a failed run, so use the longer retention for tasks with failures.
     let may_have_failed = true;
     let kept_ms = retention_ms(view.task.definition.retention_ms, may_have_failed, defaults);
     let op = RuledReport {
@@ -81,7 +82,8 @@ fn claim_response(
     ruling: Ruling,
 ) -> Option<ClaimResponse> {
     let must_stop = match ruling {
-        // The claim has yet to be granted, or the job to be adopted by this cluster after a restore from a backup.
+        // The response depends on a step that is not applied yet: granting the claim, or adopting a job after a
+        // restore.
         Ruling::WinsClaim | Ruling::StartedBeforeRestore => return None,
         Ruling::Refused => true,
         Ruling::Current => false,
@@ -91,7 +93,7 @@ fn claim_response(
     let mut response = response(Some(state), ticket, report);
     response.cancel |= must_stop;
 
-    // The owner of an unfinished job always gets its token, and any other worker only if it may go on.
+    // The job's owner always gets its token. Another worker gets its token only if it is not told to stop.
     let owns_job = ruling == Ruling::Current;
     let fencing_token = if owns_job || !response.cancel {
         fencing_token_of(state, ticket, sender)
@@ -118,13 +120,13 @@ fn fencing_token_of(state: &TaskState, ticket: &JobTicket, sender: ReportSender)
     Some(token)
 }
 
-/// Whether a report changes the task's record of workers or its open failures, and so must be committed even if the
-/// report itself is not stored.
+/// Whether a report changes the status of a worker, or resolves an open failure of the task. Such a report needs a log
+/// entry even if its content is not stored.
 fn changes_workers_or_failures(state: &TaskState, ticket: &JobTicket, report: &StoredReport, ruling: Ruling) -> bool {
     let worker_update = match ruling {
         // The sender becomes the job's owner, or a restored cluster adopts the job from the old one.
         Ruling::WinsClaim | Ruling::StartedBeforeRestore => return true,
-        // A report on an unfinished job takes effect only by being stored, and a refused one is ignored.
+        // An ordinary report has no effect besides its content, and a refused report is ignored.
         Ruling::Current | Ruling::Refused => return false,
         // The job has ended. If the task still knows this worker, the ruling has the worker's new status.
         Ruling::Late(worker_update) => worker_update,
@@ -143,6 +145,7 @@ fn changes_workers_or_failures(state: &TaskState, ticket: &JobTicket, report: &S
         return true;
     }
 
+    // The status stays the same, so only a new result counts as a change.
     let is_final_report = report.has_succeeded.is_some();
     is_final_report && !repeats_recorded_result(state, ticket, report)
 }
@@ -153,39 +156,42 @@ fn repeats_recorded_result(state: &TaskState, ticket: &JobTicket, report: &Store
     response(Some(state), ticket, report) == ReportResponse::default()
 }
 
-/// Returns the operation that lets other runs start once a blocking worker has been silent for too long, or `None` if
-/// no worker has.
+/// Returns the operation that stops silent workers from blocking the task's other runs. `None` if no blocking worker
+/// has been silent for too long.
 ///
-/// A job can time out or be cancelled while its worker is still alive. Such a worker can block the task's other runs
-/// while its heartbeats arrive.
-///
-/// One operation covers all of the task's silent workers. If its `not_before_ms` lies ahead, they keep blocking until
-/// then.
+/// A worker can still be alive after its job has timed out or was cancelled. It then blocks other runs for as long as
+/// its heartbeats arrive.
 pub fn decide_release(view: &TaskView, watch: JobWatch) -> Option<TrackingOp> {
-    for worker in &view.state.tracking.executions {
-        let Some(blocks_until_ms) = worker.holds_until_ms() else {
-            continue;
-        };
-        if blocks_until_ms > watch.now_ms {
-            continue;
-        }
+    // One operation releases all of the task's silent workers, so finding one is enough.
+    let silent_since_ms = view
+        .state
+        .tracking
+        .executions
+        .iter()
+        .find_map(|worker| start_of_overlong_silence_ms(worker, watch.now_ms))?;
 
-        // If the silence began before this leader was reachable, heartbeats may have been lost, so allow extra time.
-        let silent_since_ms = blocks_until_ms.saturating_sub(worker.allowed_silence_ms);
-        let not_before_ms = if silent_since_ms < watch.since_ms {
-            watch.since_ms.saturating_add(JOB_TAKEOVER_MS)
-        } else {
-            0
-        };
+    // Heartbeats may have been lost before this leader became reachable. In that case, delay the release.
+    let reachable_since_ms = watch.since_ms;
+    let not_before_ms = if silent_since_ms < reachable_since_ms {
+        reachable_since_ms.saturating_add(JOB_TAKEOVER_MS)
+    } else {
+        0
+    };
 
-        return Some(TrackingOp::Release {
-            key: view.task.id.key(),
-            at_ms: watch.now_ms,
-            not_before_ms,
-        });
+    Some(TrackingOp::Release {
+        key: view.task.id.key(),
+        at_ms: watch.now_ms,
+        not_before_ms,
+    })
+}
+
+/// When a worker that blocks other runs went silent. `None` if it blocks nothing, or still has time to report.
+fn start_of_overlong_silence_ms(worker: &Execution, now_ms: u64) -> Option<u64> {
+    let blocks_until_ms = worker.holds_until_ms()?;
+    if blocks_until_ms > now_ms {
+        return None;
     }
-
-    None
+    Some(blocks_until_ms.saturating_sub(worker.allowed_silence_ms))
 }
 
 /// The running job whose output the sender may write. `None` if the job is not running, or if another worker has
@@ -200,11 +206,8 @@ pub fn job_of_sender(view: &TaskView, ticket: JobTicket, sender: ReportSender, n
 
 /// Classifies a job's report by the state of the job and by who sent it. `has_succeeded` is `None` for a heartbeat.
 ///
-/// A worker *claims* a job by sending a heartbeat with a `claimant`. An *execution* is the task's record of one
-/// worker's work on a run.
-///
-/// A report that comes after its sender's job has ended is *late*: it updates only what is known of that worker and its
-/// result.
+/// A worker claims a job by naming itself as `claimant` in a heartbeat. The task keeps a record, called an execution,
+/// of each worker's work on a run.
 pub(crate) fn classify_report(
     state: &TaskState,
     ticket: &JobTicket,
@@ -217,6 +220,7 @@ pub(crate) fn classify_report(
         return classify_report_on_unfinished_job(state, ticket, sender, has_succeeded, at_ms);
     }
 
+    // The job is no longer running. If the sender had claimed it, the report is simply late.
     if let Some((index, _)) = claimed_execution(state, ticket, sender) {
         return late_ruling(state, ticket, index, has_succeeded, at_ms);
     }
@@ -226,10 +230,12 @@ pub(crate) fn classify_report(
         return Ruling::StartedBeforeRestore;
     }
 
-    // The job has ended, so a new worker can neither claim it nor report in place of the worker that did.
+    // The sender holds no claim. It may neither claim an ended job, nor report on a job that another worker claimed.
     let execution = execution_of_attempt(state, ticket);
-    let was_claimed = execution.is_some_and(|(_, execution)| execution.claim.is_some());
-    if sender.claimant.is_some() && (has_succeeded.is_none() || was_claimed) {
+    let was_claimed_by_other = execution.is_some_and(|(_, execution)| execution.claim.is_some());
+    let uses_claims = sender.claimant.is_some();
+    let is_heartbeat = has_succeeded.is_none();
+    if uses_claims && (is_heartbeat || was_claimed_by_other) {
         return Ruling::Refused;
     }
 
@@ -258,6 +264,7 @@ fn classify_report_on_unfinished_job(
 
     let owner = executions_of(state, ticket).find(|(_, worker)| worker.status == ExecutionStatus::Running);
     let Some((_, owner)) = owner else {
+        // Nobody owns the job yet. A final report needs no claim, because it ends the job.
         let is_heartbeat = has_succeeded.is_none();
         return if is_heartbeat {
             Ruling::WinsClaim
@@ -317,9 +324,8 @@ fn claimed_execution<'s>(
 
 /// The new status of a `worker` that has sent a heartbeat after its job was recorded as ended.
 ///
-/// A worker whose work is still wanted counts as resumed. Otherwise it is told to stop.
-///
-/// Either way, it is assumed to be working until a deadline, which its heartbeats extend.
+/// The worker becomes `Resumed` if its work is still wanted, and `Stopping` otherwise. Both statuses have a deadline
+/// for the worker's next heartbeat.
 fn status_after_late_heartbeat(
     state: &TaskState,
     ticket: &JobTicket,
@@ -328,11 +334,9 @@ fn status_after_late_heartbeat(
 ) -> ExecutionStatus {
     let may_continue = may_continue(state, ticket, worker, at_ms);
 
-    // To save writes, each stored deadline has a margin, and heartbeats within that margin leave it as it is.
+    // Extending the deadline costs a write. So it is extended by an extra margin, and then kept while it suffices.
     let heartbeat_plus_margin_ms = at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS);
-    let needed_deadline_ms = at_ms.saturating_add(worker.allowed_silence_ms);
-    let stored_deadline_ms = worker.holds_until_ms();
-    let deadline_suffices = stored_deadline_ms.is_some_and(|stored_ms| stored_ms > needed_deadline_ms);
+    let deadline_suffices = is_stored_deadline_sufficient(worker, at_ms);
 
     match worker.status {
         // A late heartbeat affects neither the owner of a running job, nor a worker that is known to be done.
@@ -349,10 +353,28 @@ fn status_after_late_heartbeat(
     }
 }
 
-/// Whether a worker may go on at `at_ms`, although its job was given up, for example after lost heartbeats. Its work is
-/// still wanted unless the run was cancelled, no longer needs doing, or is out of time.
+/// Whether the worker's stored deadline leaves it the full allowed silence after a heartbeat at `heartbeat_ms`.
+fn is_stored_deadline_sufficient(worker: &Execution, heartbeat_ms: u64) -> bool {
+    let needed_ms = heartbeat_ms.saturating_add(worker.allowed_silence_ms);
+    worker.holds_until_ms().is_some_and(|stored_ms| stored_ms > needed_ms)
+}
+
+/// Whether a worker may go on at `at_ms`, although its job was ended, for example after lost heartbeats. It may unless
+/// the run was cancelled, has been resolved, or is out of time.
 fn may_continue(state: &TaskState, ticket: &JobTicket, worker: &Execution, at_ms: u64) -> bool {
-    // Find out whether the response to an empty heartbeat would tell the worker to stop.
+    if would_heartbeat_be_told_to_stop(state, ticket, at_ms) || state.tracking.is_resolved(worker.run) {
+        return false;
+    }
+
+    // During a rerun, ignore the old job's deadline. The heartbeat may come from the worker that is doing the rerun,
+    // because workers that make no claim cannot be told apart.
+    let is_being_rerun = state.jobs.running().iter().any(|job| state.run(job.fire) == worker.run);
+    at_ms < worker.deadline_ms || is_being_rerun
+}
+
+/// Whether the response to a heartbeat at `at_ms` would tell the job to stop, as it does after a cancellation or a
+/// timeout.
+fn would_heartbeat_be_told_to_stop(state: &TaskState, ticket: &JobTicket, at_ms: u64) -> bool {
     let heartbeat = StoredReport {
         at_ms,
         has_succeeded: None,
@@ -360,19 +382,10 @@ fn may_continue(state: &TaskState, ticket: &JobTicket, worker: &Execution, at_ms
         message: String::new(),
         output: String::new(),
     };
-    let is_cancelled = response(Some(state), ticket, &heartbeat).cancel;
-    if is_cancelled || state.tracking.is_resolved(worker.run) {
-        return false;
-    }
-
-    // While the job is being rerun, the old deadline does not apply. This same worker may be doing the rerun, which
-    // cannot be told unless its reports identify it.
-    let is_rerun = state.jobs.running().iter().any(|job| state.run(job.fire) == worker.run);
-    at_ms < worker.deadline_ms || is_rerun
+    response(Some(state), ticket, &heartbeat).cancel
 }
 
-/// Whether a task that was restored from a backup can adopt a job that the old cluster started. `ticket` is the data in
-/// the job's report URL.
+/// Whether a task that was restored from a backup can adopt a job that the old cluster started.
 ///
 /// The task must still have the job's schedule, must not have sent this run itself, and must have room for another run.
 fn can_adopt_job(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -> bool {
@@ -397,15 +410,16 @@ fn can_adopt_job(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -
     let is_ahead_of_schedule = ticket.fire.trigger == Trigger::Schedule
         && state.is_recurring()
         && state.next_due_ms.is_some_and(|next_ms| next_ms < ticket.fire.due_ms);
-    // The limit for regular runs, plus that for backfills and requested retries.
+
+    // A task has one limit for regular runs, and another for backfills and requested retries.
     let unfinished_runs_max = LIVE_FIRES_MAX + REPLAYS_MAX;
     let has_room = state.live.len() < unfinished_runs_max;
 
     is_unsent && !is_ahead_of_schedule && has_room
 }
 
-/// Adjusts a ticket (the data in a job's report URL that identifies the job) to the task's current state, so that a
-/// report URL from before a restore or a rerun still finds its job.
+/// Updates the ticket from a job's report URL to match the task's current state. A URL that was issued before a restore
+/// or a rerun then still finds its job.
 fn ticket_for_current_state(
     TaskView { task, state }: &TaskView,
     mut ticket: JobTicket,
@@ -418,19 +432,23 @@ fn ticket_for_current_state(
     }
 
     // A worker that has claimed the rerun of its own job may still report to the earlier attempt's URL.
-    if let Some((_, execution)) = claimed_execution(state, &ticket, sender)
-        && execution.status == ExecutionStatus::Running
-        && let Some(live) = state.live.iter().find(|live| live.fire == execution.fire)
-        && matches!(
-            JobStanding::of(state, &ticket),
-            JobStanding::Ended { .. } | JobStanding::Unknown
-        )
+    if let Some(run) = run_owned_by_sender(state, &ticket, sender)
+        && !is_unfinished(JobStanding::of(state, &ticket))
     {
-        ticket.fire = live.fire;
-        ticket.attempt = live.attempts;
+        ticket.fire = run.fire;
+        ticket.attempt = run.attempts;
     }
 
     ticket
+}
+
+/// The ticket's unfinished run, if the sender holds the claim on the job that is now running for it.
+fn run_owned_by_sender<'s>(state: &'s TaskState, ticket: &JobTicket, sender: ReportSender) -> Option<&'s LiveFire> {
+    let (_, execution) = claimed_execution(state, ticket, sender)?;
+    if execution.status != ExecutionStatus::Running {
+        return None;
+    }
+    state.live.iter().find(|live| live.fire == execution.fire)
 }
 
 /// Takes a ticket back to the task's restored revision, because a restore loses the edits made after the backup.
@@ -443,25 +461,25 @@ fn rewind_to_restored_revision(ticket: &mut JobTicket, state: &TaskState) {
     }
 }
 
-/// Adjusts a ticket (the data in a job's report URL) so that recording its job moves a restored task's schedule past
-/// the due times before the job's run.
+/// Updates a job's ticket after a restore, so that recording the job also skips the due times before the job's run.
 ///
-/// For example, an hourly task is restored as due at 08:00, and the job for 10:00 reports. The results for 08:00 and
-/// 09:00 are unknown, so they count as misfires: due times that passed while no node could run them.
+/// For example, an hourly task is restored as due at 08:00, and then the job for 10:00 reports. The results for 08:00
+/// and 09:00 are unknown, so both due times are skipped as misfires.
 fn skip_due_times_since_backup(ticket: &mut JobTicket, task: &Task, state: &TaskState) {
     if ticket.fire.trigger == Trigger::Schedule
         && let Some(next_ms) = state.next_due_ms
         && next_ms < ticket.fire.due_ms
         && let Ok(Some(timetable)) = task.timetable()
     {
-        // `missed` returns the latest due time in the range, and counts only the earlier ones as `skipped`.
-        let passed = timetable.missed(next_ms, ticket.fire.due_ms - 1);
+        // Count the due times from `next_ms` until just before the run. `skipped` omits the latest of them.
+        let before_run_ms = ticket.fire.due_ms - 1;
+        let passed_count = timetable.missed(next_ms, before_run_ms).skipped + 1;
         ticket.skipped = Skipped {
-            misfires: passed.skipped + 1,
+            misfires: passed_count,
             ..Skipped::default()
         };
 
-        // The schedule is moved only if the task's next due time is still this one.
+        // The skip applies only if the task is still due at `next_ms` when the job is recorded.
         ticket.expected_ms = next_ms;
     }
 }

@@ -31,12 +31,7 @@ impl JobStanding {
             return standing;
         }
 
-        // `expected_ms` was the task's next due time when the run was sent. After an outage, that is earlier than the
-        // run's own, because the due times in between are skipped only when the run is recorded. Another leader may
-        // have skipped them since, so the run is still next with either time.
-        let is_next = fire.trigger == Trigger::Schedule
-            && (state.next_due_ms == Some(ticket.expected_ms) || state.next_due_ms == Some(fire.due_ms));
-        let is_unfinished = is_next || state.live.iter().any(|live| live.fire == fire);
+        let is_unfinished = is_next_scheduled_run(state, ticket) || state.live.iter().any(|live| live.fire == fire);
         if is_unfinished && state.life == Life::Pending && is_current(state, ticket.revision) {
             return Self::Unaccepted;
         }
@@ -58,24 +53,34 @@ impl JobStanding {
     }
 }
 
+/// Whether the ticket's run is the one that the task's schedule has next.
+///
+/// The run can be next under either of two due times. For example, after an outage an hourly task is still due at
+/// 08:00 (`expected_ms`) when the leader sends the run for 10:00 (`fire.due_ms`). The task stays due at 08:00 until
+/// that run is recorded, unless another leader skips ahead to 10:00.
+fn is_next_scheduled_run(state: &TaskState, ticket: &JobTicket) -> bool {
+    ticket.fire.trigger == Trigger::Schedule
+        && (state.next_due_ms == Some(ticket.expected_ms) || state.next_due_ms == Some(ticket.fire.due_ms))
+}
+
 /// Whether runs started under `revision` are still valid: it is the task's current revision, or an earlier one with the
 /// same schedule.
 pub(crate) fn is_current(state: &TaskState, revision: u32) -> bool {
     (state.revision.saturating_sub(state.carried)..=state.revision).contains(&revision)
 }
 
-/// The state of the job that this attempt belongs to: [`JobStanding::Running`] or [`JobStanding::Ended`]. `None` if the
-/// attempt belongs to no accepted job.
+/// Finds the job that an attempt of the run `fire` belongs to, and returns whether it is running or has ended. `None`
+/// if the attempt belongs to no accepted job.
 ///
-/// A run has several jobs if it is rerun. Each ended job covers the attempts up to its own `attempt` that no earlier
-/// job covers.
+/// A run has several jobs if it is rerun. Each ended job stores the number of its last attempt. For example, if two
+/// jobs ended with attempts 2 and 5, then attempts 3 to 5 belong to the second.
 pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, attempt: u16) -> Option<JobStanding> {
     if !state.is_running() && state.jobs.ended().is_empty() {
         return None;
     }
 
-    // An edit may give the new schedule the same due time as an old one. Keep the jobs of the current schedule apart
-    // from those of all earlier ones.
+    // After an edit, the old and the new schedule can each have a run with the same due time. An attempt matches only
+    // jobs from its own side of the edit.
     let is_current_schedule = is_current(state, revision);
     let mut ended_jobs = state
         .jobs
@@ -90,8 +95,7 @@ pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, at
         return live.is_running().then_some(JobStanding::Running);
     }
 
-    // The run is over, and the attempt is beyond all its jobs. Such an attempt still belongs to the last job if it only
-    // resent that job's request, as after a lost HTTP 202.
+    // The run is over, and the attempt came after its last job. It may have been a resend of that job's request.
     let last_job = ended_jobs.next_back()?;
     standing_after_last_job(state, last_job)
 }

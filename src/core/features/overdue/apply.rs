@@ -8,17 +8,15 @@ use crate::auxiliary::{AuxKey, AuxRow};
 use crate::features::overdue::expired::ExpiredFailures;
 use crate::op::alert::OverdueReport;
 use crate::op::{Reply, Resume};
-use crate::task::Life;
 use crate::task::overdue::OverdueMarks;
+use crate::task::{Life, TaskState};
 use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
-    /// Marks overdue work as reported, and queues its alert events.
+    /// Marks overdue work as reported, and queues its alert events. Returns whether the report was applied.
     ///
-    /// Returns false and changes nothing if another overdue report for any of the tasks was applied after the leader
-    /// read that task. The leader's next scan finds the other tasks again.
-    ///
-    /// A task's *marks* record which of its runs have been reported as overdue, and to which alert rules.
+    /// The whole report is dropped if any of its tasks has had another overdue report since the leader read it. The
+    /// leader's next scan then finds the remaining tasks again.
     pub(crate) fn report_overdue(&mut self, report: &OverdueReport) -> Result<bool, V::Error> {
         for (key, marks) in &report.marks {
             let stored = self.load_state(*key)?.and_then(|state| state.overdue.as_ref());
@@ -29,14 +27,7 @@ impl<V: View> Batch<'_, V> {
 
         for (key, marks) in &report.marks {
             let Some(state) = self.state_mut(*key) else { continue };
-
-            // The marks also hold the time at which the task's last timed pause ended. Keep that, because it may have
-            // changed since the leader read the task.
-            let stored: &mut OverdueMarks = state.overdue.get_or_insert_default();
-            let resumed_ms = stored.resumed_ms;
-            stored.clone_from(marks);
-            stored.resumed_ms = resumed_ms;
-            stored.version = marks.version.wrapping_add(1);
+            replace_overdue_marks(state, marks);
 
             // Remember which rules alerted, so that they report the recovery when a later run succeeds.
             let has_runs_left = state.life == Life::Pending;
@@ -55,8 +46,9 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Resumes a task. If the pause had an end time, records when it ended, because the overdue deadline of the runs
-    /// that the pause held back counts from then.
+    /// Resumes a task. If the pause had a planned end, also stores when it ended.
+    ///
+    /// Runs that such a pause has held back become overdue counting from that time, instead of from their due times.
     pub(crate) fn resume_and_note_end(&mut self, resume: &Resume) -> Result<Reply, V::Error> {
         let (loaded, _) = self.load_task(resume.key)?;
         let pause = loaded.state.as_ref().and_then(|state| state.pause.as_ref());
@@ -64,19 +56,22 @@ impl<V: View> Batch<'_, V> {
 
         let reply = self.resume(resume)?;
 
-        // Release 0.3.0 cannot store this time.
+        // Write the time only if the pause has really ended, and no replica runs release 0.3.0, which cannot store it.
         if let Some(planned_end_ms) = planned_end_ms
             && self.replicas_are_newer_than_0_3()?
             && let Some(state) = self.state_mut(resume.key)
             && state.pause.is_none()
         {
-            state.overdue.get_or_insert_default().resumed_ms = planned_end_ms.min(resume.stamp.at_ms);
+            // A client may have resumed the task before the planned end.
+            let actual_end_ms = planned_end_ms.min(resume.stamp.at_ms);
+            let marks = state.overdue.get_or_insert_default();
+            marks.resumed_ms = actual_end_ms;
         }
         Ok(reply)
     }
 
-    /// Adds the open failures (failed runs that still need attention) of a task that expires at `at_ms` to the count of
-    /// its namespace, so that they do not vanish unnoticed.
+    /// If the task expires at `at_ms`, adds its unresolved failures to a counter of its namespace. They would otherwise
+    /// vanish unnoticed with the task.
     pub(crate) fn count_expiring_failures(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
         let Some(state) = self.load_state(key)? else {
             return Ok(());
@@ -88,7 +83,7 @@ impl<V: View> Batch<'_, V> {
         }
 
         let open_failures = state.open_failures();
-        // The state has a copy of the task's id, except in tests.
+        // The id is missing only in states that tests have built.
         let Some(id) = state.extract.id.clone() else {
             return Ok(());
         };
@@ -113,4 +108,16 @@ impl<V: View> Batch<'_, V> {
             count => self.put_row(row.clone(), &ExpiredFailures { count }).map(|()| true),
         }
     }
+}
+
+/// Replaces the task's record of which overdue work was reported with `marks`, and raises the record's version.
+fn replace_overdue_marks(state: &mut TaskState, marks: &OverdueMarks) {
+    let stored: &mut OverdueMarks = state.overdue.get_or_insert_default();
+
+    // Keep the stored `resumed_ms`, because a pause may have ended since the leader read the task.
+    let resumed_ms = stored.resumed_ms;
+    stored.clone_from(marks);
+    stored.resumed_ms = resumed_ms;
+
+    stored.version = marks.version.wrapping_add(1);
 }

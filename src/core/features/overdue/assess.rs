@@ -54,8 +54,8 @@ pub struct Assessment<'a> {
     pub(super) unfinished: Vec<(UnfinishedWork, u64)>,
 }
 
-/// The setting that keeps all runs of a task from being sent, if there is one: a freeze of the cluster (no writes and
-/// no runs), a hold (no runs), or a pause of the task's flow (its group of rate-limited tasks).
+/// The operator's setting that keeps all runs of a task from being sent, if there is one. In order of precedence: the
+/// cluster is frozen, all runs are on hold, or the task's flow is paused.
 fn setting_that_blocks_runs(task: Option<&Task>, directory: &Directory) -> Option<Cause> {
     if directory.is_frozen() {
         return Some(Cause::Frozen);
@@ -68,10 +68,10 @@ fn setting_that_blocks_runs(task: Option<&Task>, directory: &Directory) -> Optio
     }
 
     let Task { id, definition, .. } = task?;
-    let keys = governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
+    let flow_keys = governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
     let is_paused = |key: &&String| directory.flows.get(*key).is_some_and(|limits| limits.pause.is_some());
-    let paused = keys.iter().find(is_paused)?;
-    let (_namespace, flow_name) = parts_of(paused);
+    let paused_key = flow_keys.iter().find(is_paused)?;
+    let (_namespace, flow_name) = parts_of(paused_key);
     Some(Cause::FlowPaused(flow_name.to_owned()))
 }
 
@@ -98,14 +98,14 @@ impl<'a> Assessment<'a> {
     /// restore.
     pub fn new(task: Option<&'a Task>, state: &'a TaskState, context: &'a OverdueContext) -> Self {
         let items = unfinished_work(task, state, context.now_ms);
-        let freeze_hold_or_flow_pause = if items.is_empty() {
+        let blocking_setting = if items.is_empty() {
             None
         } else {
             setting_that_blocks_runs(task, &context.directory)
         };
 
         // By default, a running job may take until the task is due again.
-        let due_after_job_ms = task.map_or(0, |task| first_due_after_job_start_ms(task, state));
+        let job_allowed_until_ms = task.map_or(0, |task| first_due_after_job_start_ms(task, state));
         let earliest_ms = task.map_or(0, |task| task.created_ms).max(context.restored_ms);
         let overdue_after_ms = task.and_then(|task| task.definition.overdue_after_ms);
         let policy = task.and_then(|task| task.definition.retry);
@@ -113,24 +113,18 @@ impl<'a> Assessment<'a> {
 
         let mut unfinished = Vec::with_capacity(items.len());
         for mut item in items {
-            // Replace a general cause by a more helpful one.
-            if let Some(blocking_cause) = &freeze_hold_or_flow_pause
-                && matches!(item.cause, Cause::Queued | Cause::Retrying(_))
-            {
-                item.cause = blocking_cause.clone();
-            }
-
-            // With the persistent retry policy, a run resumes by itself once its receiver works, so nobody needs to
-            // retry it.
-            if is_persistent && let Cause::Retrying(reason) = item.cause {
-                let backoff_end_ms = long_backoff_end_ms(state, item.fire, context.now_ms);
-                item.cause = Cause::Recovering { reason, backoff_end_ms };
-            }
+            refine_cause(
+                &mut item,
+                blocking_setting.as_ref(),
+                is_persistent,
+                state,
+                context.now_ms,
+            );
 
             let since_ms = item.due_ms.max(earliest_ms);
             let deadline_ms = match overdue_after_ms {
                 Some(after_ms) => since_ms.saturating_add(after_ms),
-                None => default_deadline_ms(&item, state, since_ms, due_after_job_ms),
+                None => default_deadline_ms(&item, state, since_ms, job_allowed_until_ms),
             };
             unfinished.push((item, deadline_ms));
         }
@@ -166,35 +160,64 @@ impl<'a> Assessment<'a> {
     }
 }
 
+/// Replaces the general cause `Queued` or `Retrying` of `item` with a more specific one, if there is one.
+///
+/// `blocking_setting` is the freeze, hold or flow pause that stops the task's runs. `is_persistent` says whether the
+/// task has the persistent retry policy.
+fn refine_cause(
+    item: &mut UnfinishedWork,
+    blocking_setting: Option<&Cause>,
+    is_persistent: bool,
+    state: &TaskState,
+    now_ms: u64,
+) {
+    if let Some(blocking_setting) = blocking_setting
+        && matches!(item.cause, Cause::Queued | Cause::Retrying(_))
+    {
+        item.cause = blocking_setting.clone();
+    }
+
+    // A persistent run recovers by itself once its receiver works again, so nobody needs to retry it.
+    if is_persistent && let Cause::Retrying(reason) = item.cause {
+        let backoff_end_ms = long_backoff_end_ms(state, item.fire, now_ms);
+        item.cause = Cause::Recovering { reason, backoff_end_ms };
+    }
+}
+
 /// When `item` becomes overdue if its task sets no `overdue_after`. `u64::MAX` means that it has no deadline for now.
 ///
-/// The allowed time counts from `due_since_ms`. The count restarts when a timed pause ends, and when an excused wait
-/// ends, as for a run that a client has postponed. For queued or running work, it also restarts whenever the task makes
-/// progress by finishing a run or starting a period.
-///
-/// A running job, and the work queued behind it, may take until `due_after_job_ms`: the first due time after the job
-/// began.
-fn default_deadline_ms(item: &UnfinishedWork, state: &TaskState, due_since_ms: u64, due_after_job_ms: u64) -> u64 {
-    let pause_end_or_progress_ms = match item.cause {
-        // A wait for a parent has its own limit, `needs.alert_after`.
-        Cause::Parent { has_alerted: true, .. } => return due_since_ms,
-        Cause::Parent { has_alerted: false, .. } => return u64::MAX,
-        Cause::Paused => state.pause.as_ref().and_then(|pause| pause.until_ms).unwrap_or(0),
-        Cause::Queued | Cause::Running => latest_progress_ms(state).unwrap_or(0),
-        _ => 0,
-    };
+/// A running job, and the work queued behind it, are never overdue before `job_allowed_until_ms`.
+fn default_deadline_ms(item: &UnfinishedWork, state: &TaskState, due_since_ms: u64, job_allowed_until_ms: u64) -> u64 {
+    // A wait for a parent task has its own limit, `needs.alert_after`. It is overdue as soon as that has raised
+    // an alert.
+    if let Cause::Parent { has_alerted, .. } = item.cause {
+        return if has_alerted { due_since_ms } else { u64::MAX };
+    }
 
-    let resumed_ms = state.overdue.as_ref().map_or(0, |marks| marks.resumed_ms);
-    let from_ms = due_since_ms
-        .max(pause_end_or_progress_ms)
-        .max(resumed_ms)
-        .max(item.excused_until_ms);
+    let from_ms = due_since_ms.max(countdown_restart_ms(item, state));
     let deadline_ms = from_ms.saturating_add(DEFAULT_OVERDUE_AFTER_MS);
 
     match item.cause {
-        Cause::Queued | Cause::Running => deadline_ms.max(due_after_job_ms),
+        Cause::Queued | Cause::Running => deadline_ms.max(job_allowed_until_ms),
         _ => deadline_ms,
     }
+}
+
+/// When the countdown to the default deadline of `item` restarts, or 0 if it does not.
+///
+/// Deliberate waits do not make work overdue, so the countdown restarts at the end of a timed pause or a postponement.
+fn countdown_restart_ms(item: &UnfinishedWork, state: &TaskState) -> u64 {
+    let pause_end_or_progress_ms = match item.cause {
+        Cause::Paused => state.pause.as_ref().and_then(|pause| pause.until_ms).unwrap_or(0),
+        // A task that is working through its queue is not stuck.
+        Cause::Queued | Cause::Running => latest_progress_ms(state).unwrap_or(0),
+        _ => 0,
+    };
+    let last_pause_end_ms = state.overdue.as_ref().map_or(0, |marks| marks.resumed_ms);
+
+    pause_end_or_progress_ms
+        .max(last_pause_end_ms)
+        .max(item.excused_until_ms)
 }
 
 /// The time before which neither the task's running jobs nor the runs behind them are overdue by default: the first due
@@ -259,8 +282,8 @@ fn next_run_if_due(state: &TaskState, now_ms: u64) -> Option<UnfinishedWork> {
         return None;
     }
 
-    // A paused recurring task skips its due times on purpose, so they cannot become overdue. The exception is a task
-    // that must process every period (day, week or month), which it tracks in a ledger.
+    // A paused recurring task skips its due times on purpose, so they cannot become overdue. A task with `period` is
+    // different: it must still process every period.
     let is_paused = state.pause.is_some();
     let has_periods = state.ledger.is_some();
     if is_paused && state.is_recurring() && !has_periods {
@@ -272,8 +295,10 @@ fn next_run_if_due(state: &TaskState, now_ms: u64) -> Option<UnfinishedWork> {
     Some(UnfinishedWork::new(fire, state.start_ms(fire), cause))
 }
 
-/// When a client requested this backfill or redrive (retry of a failed run). Used instead of the run's due time, which
-/// is deliberately in the past.
+/// When a client requested the run `live`, which is a backfill or the retry of a failed run. The lateness of such a run
+/// counts from the request, because its due time is in the past on purpose.
+///
+/// The request's time is not stored with the run, so it is estimated once the run has been sent.
 fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
     if let Phase::Queued { at_ms } = live.phase {
         return at_ms;
@@ -286,8 +311,7 @@ fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
         return attempt.at_ms;
     }
 
-    // The first attempt is no longer on record. The best estimate is the last client request that the task answered
-    // before the oldest attempt that is.
+    // The first attempt has dropped out of the history. Use the last client request before the oldest remaining one.
     let oldest_attempt_ms = oldest_attempt.map_or(u64::MAX, |attempt| attempt.at_ms);
     let request_times = state.answered.iter().map(|request| request.at_ms);
     let last_request_ms = request_times.filter(|at_ms| *at_ms <= oldest_attempt_ms).max();

@@ -20,22 +20,20 @@ const TASKS_NAMED: usize = 20;
 const SUMMARIES_MAX: usize = 16;
 
 impl Assessment<'_> {
-    /// At most one finding each for the task's overdue work, its open failures, its retries that are not overdue yet,
-    /// and its schedule.
-    ///
-    /// Retries are only an early warning, so they are left out once any work is overdue.
+    /// The task's entries for the health report. There is at most one of each kind: overdue work, open failures, runs
+    /// that are being retried, and a schedule that is coarser than the task's period.
     pub fn findings(&self) -> Vec<HealthFinding> {
         let overdue: Vec<&UnfinishedWork> = self.overdue().collect();
 
         let mut findings = Vec::new();
-        let runs_known_only_by_count = 0;
-        findings.extend(self.finding(FindingKind::Overdue, &overdue, runs_known_only_by_count));
+        findings.extend(self.finding(FindingKind::Overdue, &overdue));
         findings.extend(self.open_failures());
 
+        // Retries are only an early warning, so they are left out once any work is overdue.
         if overdue.is_empty() {
             let retrying =
                 self.unfinished_because(|cause| matches!(cause, Cause::Retrying(_) | Cause::Recovering { .. }));
-            findings.extend(self.finding(FindingKind::Retrying, &retrying, runs_known_only_by_count));
+            findings.extend(self.finding(FindingKind::Retrying, &retrying));
         }
 
         findings.extend(self.schedule_rarer_than_period());
@@ -53,12 +51,13 @@ impl Assessment<'_> {
         let mut unlisted_count = 0;
 
         for outcome in self.state.listed_failures() {
-            let is_among_failed_periods = outcome.fire.trigger.period().is_some();
-            if is_among_failed_periods {
+            // Failed periods are added separately below.
+            let is_period = outcome.fire.trigger.period().is_some();
+            if is_period {
                 continue;
             }
 
-            // A failure leaves `failed` while a client's retry of it is under way, but is still shown to users.
+            // While a client retries a failure, it is in `listed_failures()` but not in `state.failed`.
             let is_being_retried = !self.state.failed.contains(outcome);
             let cause = if is_being_retried {
                 Cause::RetriedByClient(*outcome)
@@ -67,13 +66,13 @@ impl Assessment<'_> {
             };
             failed_runs.push(UnfinishedWork::new(outcome.fire, outcome.fire.due_ms, cause));
 
-            // One outcome can stand for many old failures.
+            // Old failures are merged into one outcome with a count. Only one of them is listed.
             unlisted_count += outcome.count.saturating_sub(1);
         }
 
         let mut failures = self.failed_periods();
         failures.extend(&failed_runs);
-        self.finding(FindingKind::OpenFailures, &failures, unlisted_count)
+        self.finding_with_unlisted(FindingKind::OpenFailures, &failures, unlisted_count)
     }
 
     /// The periods that count as open failures. Other runs are no longer unfinished once they have failed.
@@ -94,7 +93,8 @@ impl Assessment<'_> {
         Some(self.task_finding(task, "coarse_schedule", message))
     }
 
-    /// For each task that this one needs, its id and the finding to report if it does not exist.
+    /// For each parent task listed in `needs`, returns its id and a finding that says that it is missing. The caller
+    /// checks which parents exist, and reports only the findings of the others.
     pub fn findings_if_parents_are_gone(&self) -> Vec<(String, HealthFinding)> {
         let Some(task) = self.task else { return Vec::new() };
         let has_ended = self.state.life != Life::Pending;
@@ -151,13 +151,25 @@ impl Assessment<'_> {
         }
     }
 
-    /// Builds one finding for `items`, with the details of the oldest. `unlisted` is the number of further runs of
-    /// which the task keeps only a count. `None` if `items` is empty.
-    pub(super) fn finding(&self, kind: FindingKind, items: &[&UnfinishedWork], unlisted: u64) -> Option<HealthFinding> {
+    /// Builds one finding for `items`, with the details of the oldest. `None` if `items` is empty.
+    fn finding(&self, kind: FindingKind, items: &[&UnfinishedWork]) -> Option<HealthFinding> {
+        let unlisted_count = 0;
+        self.finding_with_unlisted(kind, items, unlisted_count)
+    }
+
+    /// Builds one health finding for `items`, with the details of the oldest. `None` if `items` is empty.
+    ///
+    /// The finding's count also includes `unlisted_count` further runs, whose details the task no longer keeps.
+    fn finding_with_unlisted(
+        &self,
+        kind: FindingKind,
+        items: &[&UnfinishedWork],
+        unlisted_count: u64,
+    ) -> Option<HealthFinding> {
         let oldest = items.first()?;
         let id = self.task_id()?;
         let definition = self.task.map(|task| &task.definition);
-        let count = items.len() as u64 + unlisted;
+        let count = items.len() as u64 + unlisted_count;
 
         let advice = oldest.advice(id, self.state);
         let due = local_time(oldest.due_ms, self.task.and_then(|task| task.definition.timezone()));
@@ -233,18 +245,11 @@ impl Bucket {
     }
 
     /// Counts `finding` in the summary of the tasks with the same target and alert rules, instead of listing its task.
-    ///
-    /// Once there are [`SUMMARIES_MAX`] summaries, one more takes all findings that match none of them.
     fn add_to_summary(&mut self, finding: HealthFinding) {
-        let index = self.summary_index(&finding).unwrap_or(self.summaries.len());
-        if index == self.summaries.len() {
-            let mut summary = HealthFinding::new(finding.kind, finding.namespace.as_deref(), "");
-            let is_catch_all = index >= SUMMARIES_MAX;
-            if !is_catch_all {
-                summary.target = finding.target;
-            }
-            self.summaries.push(summary);
-        }
+        let index = match self.summary_index(&finding) {
+            Some(index) => index,
+            None => self.start_summary(finding.kind, finding.namespace.as_deref(), finding.target),
+        };
 
         let summary = &mut self.summaries[index];
         summary.count += finding.count;
@@ -259,20 +264,69 @@ impl Bucket {
         }
     }
 
-    /// The heading and the suggested subcommand for the summaries of the tasks that are not listed.
+    /// Appends an empty summary for the tasks of `target`, and returns its index.
+    ///
+    /// After [`SUMMARIES_MAX`] summaries, the next one has no target. It takes all findings that match no other
+    /// summary.
+    fn start_summary(&mut self, kind: FindingKind, namespace: Option<&str>, target: Option<String>) -> usize {
+        let index = self.summaries.len();
+        let is_catch_all = index >= SUMMARIES_MAX;
+
+        let mut summary = HealthFinding::new(kind, namespace, "");
+        if !is_catch_all {
+            summary.target = target;
+        }
+        self.summaries.push(summary);
+        index
+    }
+
+    /// Subtracts the runs of `finding` from the summary that would count them, if that summary exists.
+    fn subtract_from_summary(&mut self, finding: &HealthFinding) {
+        if let Some(index) = self.summary_index(finding) {
+            let summary = &mut self.summaries[index];
+            summary.count = summary.count.saturating_sub(finding.count);
+        }
+    }
+
+    fn lists_task_of(&self, finding: &HealthFinding) -> bool {
+        self.listed.iter().any(|listed| listed.task == finding.task)
+    }
+
+    /// Lists the task of `finding` by name. If the list overflows, its last task is counted in a summary instead.
+    fn insert(&mut self, finding: HealthFinding) {
+        // A finding without a task is only a count, such as the number of failures of expired tasks.
+        if finding.task.is_none() {
+            self.add_to_summary(finding);
+            return;
+        }
+
+        let key = listing_sort_key(&finding);
+        let position = self.listed.partition_point(|listed| listing_sort_key(listed) < key);
+        self.listed.insert(position, finding);
+
+        if self.listed.len() > TASKS_NAMED
+            && let Some(displaced) = self.listed.pop()
+        {
+            self.add_to_summary(displaced);
+        }
+    }
+
+    /// The heading and the suggested `xcron` subcommand for a summary, which counts the tasks that are not listed by
+    /// name.
     fn summary_texts(&self, kind: FindingKind) -> (&'static str, &'static str) {
         match kind {
             // This kind is about a task's definition rather than its runs.
             FindingKind::Task => ("Further tasks whose schedule is coarser than their period", "task list"),
             FindingKind::Overdue => {
-                // A retry helps only after a failed attempt. The listed tasks serve as a sample of the others.
+                // Suggest a retry only if attempts have failed. Assume that the unlisted tasks are like the
+                // listed ones.
                 let has_failed_attempts = self.listed.iter().any(|finding| finding.reason.is_some());
-                let verb = if has_failed_attempts {
+                let subcommand = if has_failed_attempts {
                     RETRY_MANY
                 } else {
                     "task list --order due"
                 };
-                ("Overdue runs and periods of further tasks", verb)
+                ("Overdue runs and periods of further tasks", subcommand)
             }
             FindingKind::Retrying => ("Runs of further tasks that are being retried", RETRY_MANY),
             FindingKind::ExpiredFailures => (
@@ -292,52 +346,37 @@ impl Bucket {
     }
 }
 
+/// Sorts recurring tasks before one-shots, then older work before newer work, and then by task id.
+fn listing_sort_key(finding: &HealthFinding) -> (bool, Option<Timestamp>, Option<&str>) {
+    let is_one_shot = !finding.recurring;
+    (is_one_shot, finding.since, finding.task.as_deref())
+}
+
 impl WorkSummary {
     /// Adds the finding of one task, or the count of a finding without a task. A task that is already listed
     /// individually is not counted again.
     pub fn add(&mut self, finding: HealthFinding) {
-        self.insert(finding, false);
+        let bucket = self.bucket_for(&finding);
+        if !bucket.lists_task_of(&finding) {
+            bucket.insert(finding);
+        }
     }
 
     /// Like [`Self::add`], for a task that may already be in the count of unlisted tasks. Avoids counting its runs
     /// twice.
     pub fn add_sighting(&mut self, finding: HealthFinding) {
-        self.insert(finding, true);
+        let bucket = self.bucket_for(&finding);
+        if !bucket.lists_task_of(&finding) {
+            bucket.subtract_from_summary(&finding);
+            bucket.insert(finding);
+        }
     }
 
-    /// Lists the task of `finding` by name, or adds it to a summary if the list is full. `may_be_counted` means that a
-    /// summary may include the task already.
-    fn insert(&mut self, finding: HealthFinding, may_be_counted: bool) {
+    /// The bucket for the namespace and kind of `finding`. Creates it if it does not exist yet.
+    fn bucket_for(&mut self, finding: &HealthFinding) -> &mut Bucket {
+        let Self(buckets) = self;
         let namespace = finding.namespace.clone().unwrap_or_default();
-        let bucket = self.0.entry((namespace, finding.kind)).or_default();
-        if bucket.listed.iter().any(|listed| listed.task == finding.task) {
-            return;
-        }
-
-        // Take the task's runs out of the summary first, so that they are not counted twice.
-        if may_be_counted && let Some(index) = bucket.summary_index(&finding) {
-            let summary = &mut bucket.summaries[index];
-            summary.count = summary.count.saturating_sub(finding.count);
-        }
-
-        // A finding without a task is only a count, such as that of the failures of expired tasks.
-        if finding.task.is_none() {
-            bucket.add_to_summary(finding);
-            return;
-        }
-
-        // Recurring tasks come first, and then the oldest work. A task that no longer fits is only counted.
-        let rank = (!finding.recurring, finding.since, &finding.task);
-        let position = bucket
-            .listed
-            .partition_point(|listed| (!listed.recurring, listed.since, &listed.task) < rank);
-        bucket.listed.insert(position, finding);
-
-        if bucket.listed.len() > TASKS_NAMED
-            && let Some(displaced) = bucket.listed.pop()
-        {
-            bucket.add_to_summary(displaced);
-        }
+        buckets.entry((namespace, finding.kind)).or_default()
     }
 
     /// The number of overdue runs and periods in all namespaces.
@@ -349,9 +388,10 @@ impl WorkSummary {
     /// The findings of `only_namespace`, or of all namespaces. Tasks that are not listed individually get a few summary
     /// findings per namespace and kind.
     pub fn findings(&self, only_namespace: Option<&str>) -> Vec<HealthFinding> {
+        let Self(buckets) = self;
         let mut findings = Vec::new();
 
-        for ((namespace, kind), bucket) in &self.0 {
+        for ((namespace, kind), bucket) in buckets {
             if only_namespace.is_some_and(|wanted| wanted != namespace) {
                 continue;
             }
@@ -361,6 +401,7 @@ impl WorkSummary {
             let summaries: Vec<&HealthFinding> = bucket.summaries.iter().filter(|summary| summary.count > 0).collect();
             for &summary in &summaries {
                 let mut finding = summary.clone();
+                // Name the target only if it is needed to tell several summaries apart.
                 finding.message = match &summary.target {
                     Some(target) if summaries.len() > 1 => format!("{heading} at {target}: {}", summary.count),
                     _ => format!("{heading}: {}", summary.count),

@@ -139,24 +139,26 @@ impl UnfinishedWork {
         command(id.namespace(), verb, id.id(), "")
     }
 
-    /// Explains why the item is unfinished, and suggests a command. People paste these commands, so none may repeat
-    /// work that is in doubt, or resolve work that is not done.
+    /// Explains why the item is unfinished, and suggests a command for the operator.
+    ///
+    /// People paste these commands without checking. So a command must never repeat work that may be done already, nor
+    /// mark unfinished work as done.
     pub(super) fn advice(&self, id: &TaskId, state: &TaskState) -> Advice {
         let namespace = id.namespace();
-        let on_task = |verb: &str| command(namespace, verb, id.id(), "");
+        let task_command = |verb: &str| command(namespace, verb, id.id(), "");
         let retry = || self.retry_command(id, state);
         let inspect = || self.inspect_command(id);
 
         let (name, explanation, command) = match &self.cause {
-            Cause::Queued => ("queued", QUEUED.into(), on_task("task explain")),
-            Cause::Running => ("running", RUNNING.into(), on_task("task logs")),
+            Cause::Queued => ("queued", QUEUED.into(), task_command("task explain")),
+            Cause::Running => ("running", RUNNING.into(), task_command("task logs")),
             Cause::Retrying(reason) => (
                 "retrying",
                 format!("being retried after {}", in_words(*reason)),
                 retry(),
             ),
             Cause::Recovering { reason, backoff_end_ms } => ("retrying", recovering(*reason, *backoff_end_ms), retry()),
-            Cause::Paused => ("paused", "the task is paused".into(), on_task("task resume")),
+            Cause::Paused => ("paused", "the task is paused".into(), task_command("task resume")),
             Cause::FlowPaused(flow) => (
                 "flow_paused",
                 "the task's flow is paused".into(),

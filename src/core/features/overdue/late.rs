@@ -71,8 +71,10 @@ impl<'a> FinishedRun<'a> {
         self.period_due_ms().unwrap_or_else(|| self.state.start_ms(self.fire))
     }
 
-    /// When the schedule should have started the period (day, week or month) that this run processes. After an outage,
-    /// that is earlier than the run's own due time. `None` if the run's own due time applies.
+    /// When the period that this run processes was originally due. After an outage, the period gets its run late, so
+    /// this is earlier than the run's own due time.
+    ///
+    /// `None` if the run processes no period, or if its lateness should count from its own due time.
     fn period_due_ms(&self) -> Option<u64> {
         let period_index = self.fire.trigger.period()?.index;
         let period_dates = Dates::of(self.task?)?;
@@ -85,7 +87,7 @@ impl<'a> FinishedRun<'a> {
 
         let due_ms = period_dates.due_ms_within_search_budget(period_index)?;
 
-        // A delay is not lateness if the task did not exist yet, or if a client has chosen another time.
+        // The original due time does not apply if it precedes the task's creation, or if a client has moved it.
         let is_rescheduled_by_client = self.state.is_touched;
         if due_ms < self.created_ms || is_rescheduled_by_client {
             return None;
@@ -111,8 +113,8 @@ struct Episode {
 impl LateWork {
     /// Counts a run that has finished `delay_ms` after its due time. Does nothing if no alert rule matches its task.
     ///
-    /// Similar late runs that follow each other closely form one *episode*, which the health report shows as one
-    /// finding. A recurring task has episodes of its own, and one-shots share those of their target.
+    /// Late runs that follow each other closely are grouped into an episode, which the health report shows as one
+    /// finding. Runs are grouped by task if the task is recurring, and by target otherwise.
     pub fn add(
         &mut self,
         run: &FinishedRun<'_>,
@@ -121,24 +123,17 @@ impl LateWork {
         labels: &[(String, String)],
         directory: &Directory,
     ) {
-        let namespace = run.id.namespace();
-        let mut finding = HealthFinding::new(FindingKind::FinishedLate, Some(namespace), "");
-        finding.alert_rules = matching_rules(directory, run.id, labels);
-        if finding.alert_rules.is_empty() {
+        let Some(finding) = late_finding(run, url, labels, directory) else {
             return;
-        }
+        };
 
-        finding.recurring = run.state.is_recurring();
-        finding.task = finding.recurring.then(|| run.id.id().to_owned());
-        finding.target = Some(event::target(url));
-        finding.has_deadline = run.overdue_after_ms.is_some();
-        finding.cause = Some("finished_late".to_owned());
+        let Self(episodes_by_namespace) = self;
+        let episodes = episodes_by_namespace.entry(run.id.namespace().to_owned()).or_default();
 
-        let episodes = self.0.entry(namespace.to_owned()).or_default();
+        // Take out the matching episode. Continue it if it is recent, and otherwise start a new one in its place.
         let position = episodes.iter().position(|episode| episode.includes(&finding));
-
-        // Continue a recent episode of the same kind. It moves to the end of the list, so that it is evicted last.
-        let mut episode = match position.map(|position| episodes.remove(position)) {
+        let matching_episode = position.map(|position| episodes.remove(position));
+        let mut episode = match matching_episode {
             Some(earlier) if run.finished_ms < earlier.last_ms + EPISODE_GAP_MS => earlier,
             _ => Episode {
                 finding,
@@ -151,6 +146,7 @@ impl LateWork {
         episode.longest_ms = episode.longest_ms.max(delay_ms);
         episode.last_ms = run.finished_ms;
 
+        // The list is in order of last use, so a full list loses its least recent episode.
         if episodes.len() >= FINDINGS_MAX {
             episodes.remove(0);
         }
@@ -165,6 +161,28 @@ impl LateWork {
         });
         self.0.values().flatten().map(Episode::describe).collect()
     }
+}
+
+/// Builds the health finding for a late run, still without a message or a count. `None` if no alert rule matches the
+/// run's task.
+fn late_finding(
+    run: &FinishedRun<'_>,
+    url: &str,
+    labels: &[(String, String)],
+    directory: &Directory,
+) -> Option<HealthFinding> {
+    let mut finding = HealthFinding::new(FindingKind::FinishedLate, Some(run.id.namespace()), "");
+    finding.alert_rules = matching_rules(directory, run.id, labels);
+    if finding.alert_rules.is_empty() {
+        return None;
+    }
+
+    finding.recurring = run.state.is_recurring();
+    finding.task = finding.recurring.then(|| run.id.id().to_owned());
+    finding.target = Some(event::target(url));
+    finding.has_deadline = run.overdue_after_ms.is_some();
+    finding.cause = Some("finished_late".to_owned());
+    Some(finding)
 }
 
 impl Episode {

@@ -37,21 +37,12 @@ impl Assessment<'_> {
         let mut marks = old_marks.clone();
         marks.rules = watching_rules.iter().map(|rule| rule.id).collect();
 
-        // A reminder is due a day after `reminded_ms`, so that starts as the time of the first alert, which may have
-        // been a failure alert long ago. Only one time is stored for all rules, so the first rule's serves as an
-        // approximation.
-        let is_first_report = !self
-            .unfinished
-            .iter()
-            .any(|(item, _)| old_marks.has_reported(item.fire));
-        if is_first_report {
-            let alert_times = overdue
-                .iter()
-                .filter_map(|item| self.failure_alerted_ms(watching_rules[0], item));
-            marks.reminded_ms = alert_times.fold(now_ms, u64::min);
+        // The first reminder is due a day after the first alert. All rules share one time, so use the first rule's.
+        if !self.has_reported_any_work(&old_marks) {
+            marks.reminded_ms = self.first_alert_ms(watching_rules[0], &overdue);
         }
 
-        // Only periods (days, weeks or months that must each be processed) get reminders. Other runs alert once.
+        // Only overdue periods get reminders, because each period must be processed. Other runs alert once.
         let is_reminder_due = marks.reminded_ms + REMINDER_MS <= now_ms && overdue.iter().any(|item| is_period(item));
         let has_new_work = overdue.iter().any(|item| !old_marks.has_reported(item.fire));
         if !is_reminder_due && !has_new_work && marks.rules == old_marks.rules {
@@ -65,17 +56,37 @@ impl Assessment<'_> {
             marks.reminded_ms = now_ms;
         }
 
-        // A run or period stays marked as reported until it finishes, even while it is not overdue, so that another
-        // delay does not raise a second alert.
-        let reported = self
-            .unfinished
-            .iter()
-            .filter(|(item, deadline_ms)| *deadline_ms <= now_ms || old_marks.has_reported(item.fire));
-        marks.set_reported(reported.map(|(item, _)| item.fire));
+        self.mark_overdue_work_as_reported(&old_marks, &mut marks);
         report.marks.push((key, marks));
     }
 
-    /// Adds one event for the overdue work that is new to `rule`, and one for the periods that it must be reminded of.
+    /// Whether `marks` show any of the task's unfinished work as already reported.
+    fn has_reported_any_work(&self, marks: &OverdueMarks) -> bool {
+        self.unfinished.iter().any(|(item, _)| marks.has_reported(item.fire))
+    }
+
+    /// When `rule` first alerted about any of the `overdue` work. That is now, unless it has reported some of
+    /// the work as
+    /// failed before.
+    fn first_alert_ms(&self, rule: &GroupRule, overdue: &[&UnfinishedWork]) -> u64 {
+        let failure_alert_times = overdue.iter().filter_map(|item| self.failure_alerted_ms(rule, item));
+        failure_alert_times.fold(self.context.now_ms, u64::min)
+    }
+
+    /// Records in `marks` that the overdue work has been reported.
+    ///
+    /// Unfinished work that `old_marks` show as reported stays marked even if it is not overdue now. Otherwise another
+    /// delay would raise a second alert for it.
+    fn mark_overdue_work_as_reported(&self, old_marks: &OverdueMarks, marks: &mut OverdueMarks) {
+        let reported = self
+            .unfinished
+            .iter()
+            .filter(|(item, deadline_ms)| *deadline_ms <= self.context.now_ms || old_marks.has_reported(item.fire));
+        marks.set_reported(reported.map(|(item, _)| item.fire));
+    }
+
+    /// Adds up to two events for `rule` to `report`: an alert about the overdue work that the rule has not reported
+    /// yet, and, if `is_reminder_due`, a reminder of the periods that are still overdue.
     fn add_events(&self, rule: &GroupRule, marks: &OverdueMarks, is_reminder_due: bool, report: &mut OverdueReport) {
         let mut newly_overdue = Vec::new();
         let mut still_overdue = Vec::new();
@@ -125,18 +136,12 @@ impl Assessment<'_> {
     /// streak of failures.
     fn failure_alerted_ms(&self, rule: &GroupRule, item: &UnfinishedWork) -> Option<u64> {
         let threshold = rule.when.failed_after?;
-        let raised_alert = |outcome: &Outcome| match outcome.reason {
-            // Missed periods, and runs that a restore leaves in doubt, alert at once.
-            Reason::Missed | Reason::Restored => true,
-            Reason::Cancelled | Reason::Deleted | Reason::Updated => false,
-            // This failure itself counts, even if a later success has reset the streak.
-            _ => outcome.verdict == Verdict::Failed && self.state.consecutive_failures().max(1) >= threshold,
-        };
+        let raised_alert = |outcome: &Outcome| self.has_raised_failure_alert(outcome, threshold);
 
         let alerted_ms = match &item.cause {
             // Waiting too long for a parent task is reported as a failure too.
             Cause::Parent { has_alerted: true, .. } => {
-                // The task records whether the rule has alerted, but not when.
+                // The task records whether the rule has alerted, but not when. Use the current time instead.
                 let has_rule_alerted = self.state.alerted.by(rule.id).is_some();
                 if !has_rule_alerted {
                     return None;
@@ -149,8 +154,7 @@ impl Assessment<'_> {
                 }
                 outcome.at_ms
             }
-            // A failed period that is being retried is no longer `Cause::Failed`, so look for its failure among the
-            // task's outcomes.
+            // The period may have failed and be under retry now. Its failure is then only in the task's history.
             _ if is_period(item) => {
                 let run = item.run(self.state);
                 let mut outcomes = self.state.outcomes.iter();
@@ -166,6 +170,17 @@ impl Assessment<'_> {
         (created_ms <= alerted_ms).then_some(alerted_ms)
     }
 
+    /// Whether `outcome` has raised an alert under a rule that alerts after `threshold` failures in a row.
+    fn has_raised_failure_alert(&self, outcome: &Outcome, threshold: u32) -> bool {
+        match outcome.reason {
+            // Missed periods, and runs that a restore leaves in doubt, alert at once.
+            Reason::Missed | Reason::Restored => true,
+            Reason::Cancelled | Reason::Deleted | Reason::Updated => false,
+            // A later success may have reset the count to 0, but this failure itself still counts as one.
+            _ => outcome.verdict == Verdict::Failed && self.state.consecutive_failures().max(1) >= threshold,
+        }
+    }
+
     /// Builds one alert event for a task's overdue runs and periods, `items`, with the details of the oldest. `None` if
     /// there are none.
     fn event(&self, kind: EventKind, items: &[&UnfinishedWork]) -> Option<AlertEvent> {
@@ -173,8 +188,8 @@ impl Assessment<'_> {
         let task_id = self.task_id()?;
         let count = items.len() as u64;
 
-        // The renderer breaks URLs to prevent link previews. If a flow is named after its URL, suggest `flow list`
-        // instead, which shows the name intact.
+        // Alert messages alter URLs to prevent link previews. That would break the suggested `flow resume` command for
+        // a flow whose name is a URL, so suggest `flow list` instead.
         let mut advice = oldest.advice(task_id, self.state);
         if matches!(&oldest.cause, Cause::FlowPaused(flow) if flow.contains("://")) {
             advice.command = namespace_command(task_id.namespace(), "flow list");

@@ -14,8 +14,10 @@ use crate::task::{FireKey, Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy,
 use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::REPLAYS_MAX;
 
-/// Records an operation's new outcomes in the task's ledger (its record of which periods are done), starts the next
-/// period, and returns the periods that have now succeeded. `first_new_outcome` is an index in `state.outcomes`.
+/// Records the task's new outcomes in its period ledger, and starts the next period. Returns the periods that have now
+/// succeeded.
+///
+/// The new outcomes are `state.outcomes[first_new_outcome..]`.
 pub(super) fn record_outcomes_and_start_next(
     state: &mut TaskState,
     first_new_outcome: usize,
@@ -43,17 +45,23 @@ pub(super) fn record_outcomes_and_start_next(
     // A job whose heartbeats have stopped may still be working, so other periods must wait for it.
     ledger.silent_job = blocking_silent_job(&ledger, state, at_ms);
     if state.life != Life::Deleted {
-        start_next(&mut ledger, state, at_ms);
+        start_next_period(&mut ledger, state, at_ms);
         state.failed = ledger.failures();
     }
 
-    // A new version rejects the operations that the leader decided on the old ledger.
+    // Raise the version, so that operations which the leader based on the old ledger are rejected.
     if ledger != before {
         ledger.version = ledger.version.wrapping_add(1);
     }
     state.ledger = Some(ledger);
 
-    // A finished task becomes pending again when it gets new work, such as a retried period.
+    finish_or_reopen_task(state, at_ms);
+    closed
+}
+
+/// Finishes a task that has no work left. Makes a finished task pending again if it has new work, such as a retried
+/// period.
+fn finish_or_reopen_task(state: &mut TaskState, at_ms: u64) {
     let has_work = state.ledger_has_work() || state.next_due_ms.is_some();
     match state.life {
         Life::Finished if has_work => {
@@ -63,13 +71,12 @@ pub(super) fn record_outcomes_and_start_next(
         Life::Pending => finish_if_done(state, at_ms),
         Life::Finished | Life::Deleted => {}
     }
-
-    closed
 }
 
-/// Closes the periods whose jobs reported success after they had been given up.
+/// Closes and returns the periods whose jobs reported success late, after they had been recorded as failed or
+/// cancelled.
 ///
-/// `before` is a copy of the ledger from the start of this update, which can be iterated while `ledger` changes.
+/// `before` is a copy of the ledger from the start of this update. The loop reads it, so that it can change `ledger`.
 fn close_late_successes(
     ledger: &mut PeriodLedger,
     before: &PeriodLedger,
@@ -89,7 +96,7 @@ fn close_late_successes(
         let run_id = entry.fire().run(any_revision);
         let resolution = state.tracking.resolution(run_id);
         if resolution.is_some_and(|resolution| resolution.by == ResolvedBy::LateSuccess) {
-            closed.extend(close(ledger, entry.run, at_ms));
+            closed.extend(close_period(ledger, entry.run, at_ms));
         }
     }
     closed
@@ -135,19 +142,14 @@ fn is_superseded(ledger: &PeriodLedger, fire: FireKey) -> bool {
 /// Records how a run ended in the ledger entry of its period. Returns the period if the run's success has completed it.
 fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
     let Some(run) = outcome.fire.trigger.period() else {
-        // The outcome may be that of a skipped due time. The next due time then starts the periods that were left out,
-        // so there must be one.
+        // An outcome without a period may be a skipped due time. A later due time must then start its periods.
         ensure_due_time_after_skip(state, &outcome);
         return None;
     };
 
-    // Cancelling one run of a backfill also cancels the backfill's waiting periods.
+    // Cancelling one run of a backfill cancels the whole backfill.
     if outcome.reason == Reason::Cancelled && run.by == StartedBy::Backfill {
-        for entry in ledger.entries.values_mut() {
-            if matches!(entry.stage, Stage::Waiting(_)) && entry.run.by == StartedBy::Backfill {
-                entry.stage = Stage::Failed(failure_without_attempt(entry.run, Reason::Cancelled, outcome.at_ms));
-            }
-        }
+        cancel_waiting_backfill_periods(ledger, outcome.at_ms);
     }
 
     if outcome.verdict == Verdict::Delivered {
@@ -155,7 +157,7 @@ fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Out
         if is_manual_retry {
             state.resolve(outcome.run(), ResolvedBy::Redrive, outcome.at_ms, NO_NOTE);
         }
-        return close(ledger, run, outcome.at_ms);
+        return close_period(ledger, run, outcome.at_ms);
     }
 
     // A failure counts only if this is still the period's current run.
@@ -164,6 +166,15 @@ fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Out
         entry.stage = Stage::Failed(outcome);
     }
     None
+}
+
+/// Marks the periods of a backfill that have not started yet as failed, with the reason `Cancelled`.
+fn cancel_waiting_backfill_periods(ledger: &mut PeriodLedger, at_ms: u64) {
+    for entry in ledger.entries.values_mut() {
+        if matches!(entry.stage, Stage::Waiting(_)) && entry.run.by == StartedBy::Backfill {
+            entry.stage = Stage::Failed(failure_without_attempt(entry.run, Reason::Cancelled, at_ms));
+        }
+    }
 }
 
 /// Adds an extra due time if `outcome` skipped the schedule's final one, because no later due time would start the
@@ -176,13 +187,14 @@ fn ensure_due_time_after_skip(state: &mut TaskState, outcome: &Outcome) {
     }
 }
 
-/// Marks the run's period as succeeded. Returns `None` and changes nothing if the period is already closed (succeeded
-/// or marked as resolved), or if the run belongs to a different round than the period's entry. A new round begins each
-/// time a closed period is run again.
-pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Option<ClosedPeriod> {
+/// Marks the period of `run` as succeeded, and returns its details. Returns `None` and changes nothing if the period is
+/// already closed, or if `run` is outdated.
+pub(super) fn close_period(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Option<ClosedPeriod> {
     if ledger.is_closed(run.index) {
         return None;
     }
+
+    // Running a closed period again begins a new round. A run from another round must not close it.
     if let Some(entry) = ledger.entries.at(run.index)
         && entry.run.round != run.round
     {
@@ -190,7 +202,6 @@ pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Op
     }
 
     let entry = ledger.mark_succeeded(run.index);
-
     let (span_ms, note) = entry.map(|entry| (entry.span_ms, entry.note)).unwrap_or_default();
     Some(ClosedPeriod {
         run,
@@ -203,7 +214,7 @@ pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Op
 /// Marks a period as resolved by a user, which closes it (counts it as done) without a successful run. Returns `None`
 /// if it was already closed.
 pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: u64) -> Option<ClosedPeriod> {
-    let closed = close(ledger, ledger.latest_run(index), at_ms);
+    let closed = close_period(ledger, ledger.latest_run(index), at_ms);
     ledger.set(index, Mark::Resolved);
     closed.map(|closed| ClosedPeriod {
         note: note.to_owned(),
@@ -211,10 +222,10 @@ pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: 
     })
 }
 
-/// Finds a period whose job has lost its heartbeat, and returns the period's index and the job's deadline.
+/// Finds a period whose job has lost its heartbeat but may still be working. Other periods must wait until that job's
+/// deadline.
 ///
-/// The job may still be working, so other periods must wait until that deadline. Retrying the period gives it a new
-/// run, which ends the wait.
+/// A job no longer counts once its period has been retried, because the period then has a different run.
 fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<SilentJob> {
     for job in &state.tracking.executions {
         let may_be_working = job.is_in_doubt && job.status == ExecutionStatus::Silent && job.deadline_ms > at_ms;
@@ -233,9 +244,11 @@ fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> 
     None
 }
 
-/// Queues a run for the oldest period that is ready. Does nothing while another period is about to be sent, a job is
-/// running or has gone silent, or the task has too many unfinished runs.
-fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
+/// Queues a run for the next period that is ready.
+///
+/// Does nothing if the task is busy: it has too many unfinished runs, another period is about to be sent, or a job may
+/// still be working.
+fn start_next_period(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
     // Runs of periods have the same limit as other runs for past dates, such as backfills.
     let has_too_many_runs = state.live.len() >= REPLAYS_MAX;
     let is_busy = has_too_many_runs
@@ -253,14 +266,14 @@ fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
     };
 
     // The run is due no earlier than now, so the time spent waiting counts neither as lateness nor toward `max_age`.
-    let fire = entry.run.fire(entry.not_before_ms.max(at_ms), state.next_number());
+    let due_ms = entry.not_before_ms.max(at_ms);
+    let fire = entry.run.fire(due_ms, state.next_number());
     entry.stage = Stage::Live(fire);
     queue(state, fire, fire.due_ms);
 }
 
-/// The index of the waiting period that can start soonest. Of those that can start at once, the oldest comes first.
-///
-/// A period is ready if neither a parent task nor a pause holds it back.
+/// The index of the waiting period that can start soonest, ignoring those that a parent task or a pause holds back. If
+/// several can start now, the oldest wins.
 fn next_ready_period(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<u32> {
     // With `in_order`, no period may overtake an unfinished one.
     let last_allowed = if ledger.in_order {
@@ -269,8 +282,8 @@ fn next_ready_period(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Op
         u32::MAX
     };
 
-    // Skip the backlog: the compressed tail of a long series of ready periods. An older period of that series is always
-    // among the other entries, and would be chosen first.
+    // A long queue of ready periods has its tail stored in compressed form, as the backlog. There is no need to unpack
+    // that, because the head of the queue would be chosen first.
     let next = ledger
         .entries
         .without_backlog()

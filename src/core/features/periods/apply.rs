@@ -20,7 +20,7 @@ use xcron_types::id::TaskKey;
 use xcron_types::limits::ANSWERED_KEPT;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies a change to a task's ledger: its record of which periods (days, weeks or months) are done.
+    /// Applies a change to a task's ledger, which records the periods that are done.
     ///
     /// Replies `Changed` and does nothing if the task has changed since the leader read it, so that the leader decides
     /// again.
@@ -38,40 +38,14 @@ impl<V: View> Batch<'_, V> {
         if is_repeated_request || !can_consume_due_time(state, &op.change) {
             return Ok(Reply::Changed);
         }
+
+        // Take the ledger out of the state, so that both can be changed at once.
         let Some(mut ledger) = state.ledger.take_if(|ledger| ledger.version == seen_version) else {
             return Ok(Reply::Changed);
         };
 
-        let mut closed = Vec::new();
-        let mut overdue_alerts = Vec::new();
-        match &op.change {
-            // The leader has worked out how an edit, a resume or the schedule's end affects the periods.
-            Change::Review(review) => closed = apply_review(&mut ledger, state, review, at_ms, metrics),
-            // Periods have come due. `OpenRanges` is the same change in compressed form.
-            Change::Open(periods, due_times) => {
-                open_due_periods(&mut ledger, state, Vec::new(), periods, *due_times, at_ms, metrics);
-            }
-            Change::OpenRanges(ranges, periods, due_times) => {
-                open_due_periods(&mut ledger, state, ranges.unpack(), periods, *due_times, at_ms, metrics);
-            }
-            // After a restore or an import, the old cluster may have run any period that is due.
-            Change::PutInDoubt(periods) => {
-                add_periods(&mut ledger, state, periods, at_ms, metrics);
-                put_in_doubt(&mut ledger, state, at_ms, metrics);
-                ledger.handled_restore_epoch = latest_restore.epoch;
-                ledger.is_imported = false;
-            }
-            // A client has asked to run these periods.
-            Change::Start(entries) => add_requested_periods(&mut ledger, state, entries, op.stamp, generation),
-            Change::Resolve(index, note) => {
-                let run = ledger.latest_run(*index);
-                closed.extend(resolve(&mut ledger, *index, note, at_ms));
-                state.resolve(run.identity(), ResolvedBy::Person, at_ms, note);
-            }
-            // The leader has checked whether the tasks that these periods wait for are done.
-            Change::Parents(updates) => overdue_alerts = update_parent_statuses(&mut ledger, updates),
-        }
-
+        let ChangeEffects { closed, overdue_alerts } =
+            change_ledger(&mut ledger, state, op, generation, &latest_restore, metrics);
         ledger.version = ledger.version.wrapping_add(1);
         state.ledger = Some(ledger);
 
@@ -82,6 +56,7 @@ impl<V: View> Batch<'_, V> {
             self.record_restore_time_once(restore_row, latest_restore, at_ms)?;
         }
 
+        // Raise a single alert, with the first text and the number of overdue periods.
         if let Some(text) = overdue_alerts.first() {
             self.raise_overdue(op.key, text, overdue_alerts.len() as u64, at_ms)?;
         }
@@ -106,8 +81,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Updates the task's ledger (its record of which periods are done) after `op`. Called after every operation that
-    /// may affect the ledger. The outcomes that `op` added to the task begin at the index `first_new_outcome`.
+    /// Brings the task's period ledger up to date after `op` has been applied: records new outcomes, and starts the
+    /// next period. The outcomes that `op` added are `state.outcomes[first_new_outcome..]`.
     pub(crate) fn advance_ledger(
         &mut self,
         key: TaskKey,
@@ -117,15 +92,16 @@ impl<V: View> Batch<'_, V> {
         let (loaded, metrics) = self.load_task(key)?;
         let Some(state) = &mut loaded.state else { return Ok(()) };
 
-        let at_ms = time_of(op, state);
+        let at_ms = operation_time_ms(op, state);
         request_catch_up_if_resumed_or_rescheduled(state, op, at_ms);
 
         let outcomes_before = state.outcomes.len();
         let succeeded_periods = record_outcomes_and_start_next(state, first_new_outcome, at_ms, metrics);
 
-        // That step adds outcomes only by cancelling runs whose periods are done or have a newer run. Notify the
-        // dispatcher, which may be about to send one of them.
-        loaded.refreshes_dispatcher |= state.outcomes.len() > outcomes_before;
+        // The step above adds outcomes only when it cancels runs. The dispatcher may be about to send one of those.
+        let has_cancelled_runs = state.outcomes.len() > outcomes_before;
+        loaded.refreshes_dispatcher |= has_cancelled_runs;
+
         self.store_closed_periods(key, succeeded_periods)
     }
 
@@ -154,17 +130,17 @@ impl<V: View> Batch<'_, V> {
         key: TaskKey,
         periods: impl IntoIterator<Item = ClosedPeriod>,
     ) -> Result<(), V::Error> {
-        // The ledger may be in use, or be left over from a deleted task.
+        // `any_ledger` also finds the ledger that a deleted task has left behind.
         let ledger = self.state_mut(key).and_then(|state| state.any_ledger());
         let first_index = ledger.map_or(0, |ledger| ledger.first);
 
         for closed in periods {
-            // A client can run a period from before the ledger's first one, but the list omits it once it is closed.
+            // A client can run a period that precedes the ledger's first one. The list does not show those once closed.
             if closed.run.index < first_index {
                 continue;
             }
 
-            // The rows form a ring buffer, in which an old period must not overwrite a newer one.
+            // The rows form a ring buffer, so several periods share one row. Never overwrite a newer period.
             let row = ClosedPeriod::row(key, closed.run.index);
             let stored = self.row::<ClosedPeriod>(&row)?;
             if stored.is_none_or(|stored| stored.run.index <= closed.run.index) {
@@ -176,11 +152,61 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Whether the due time that `change` consumes is still pending and the task is not paused. Always true for a change
-/// that consumes no due time.
-///
-/// Only a change that *opens* periods, by adding those that have come due to the task's ledger, consumes a due time. If
-/// it consumes several, the earliest is checked.
+/// The results of a change to a ledger that must be stored outside the task's state.
+struct ChangeEffects {
+    /// The periods that the change has closed.
+    closed: Vec<ClosedPeriod>,
+    /// The text of an alert for each period that has now waited too long for a parent task.
+    overdue_alerts: Vec<String>,
+}
+
+/// Applies the change in `op` to the task's `ledger` and `state`. `generation` is that of the current leader.
+fn change_ledger(
+    ledger: &mut PeriodLedger,
+    state: &mut TaskState,
+    op: &PeriodOp,
+    generation: u64,
+    latest_restore: &RestoredLedgers,
+    metrics: &mut Tally,
+) -> ChangeEffects {
+    let at_ms = op.stamp.at_ms;
+
+    let mut closed = Vec::new();
+    let mut overdue_alerts = Vec::new();
+    match &op.change {
+        // The leader has worked out how an edit, a resume or the schedule's end affects the periods.
+        Change::Review(review) => closed = apply_review(ledger, state, review, at_ms, metrics),
+        // Periods have come due. `OpenRanges` is the same change in compressed form.
+        Change::Open(periods, due_times) => {
+            open_due_periods(ledger, state, Vec::new(), periods, *due_times, at_ms, metrics);
+        }
+        Change::OpenRanges(ranges, periods, due_times) => {
+            open_due_periods(ledger, state, ranges.unpack(), periods, *due_times, at_ms, metrics);
+        }
+        // After a restore or an import, the old cluster may have run any period that is due.
+        Change::PutInDoubt(periods) => {
+            add_periods(ledger, state, periods, at_ms, metrics);
+            put_in_doubt(ledger, state, at_ms, metrics);
+            ledger.handled_restore_epoch = latest_restore.epoch;
+            ledger.is_imported = false;
+        }
+        // A client has asked to run these periods.
+        Change::Start(entries) => add_requested_periods(ledger, state, entries, op.stamp, generation),
+        // A person has marked this period as done.
+        Change::Resolve(index, note) => {
+            let run = ledger.latest_run(*index);
+            closed.extend(resolve(ledger, *index, note, at_ms));
+            state.resolve(run.identity(), ResolvedBy::Person, at_ms, note);
+        }
+        // The leader has checked whether the tasks that these periods wait for are done.
+        Change::Parents(updates) => overdue_alerts = update_parent_statuses(ledger, updates),
+    }
+
+    ChangeEffects { closed, overdue_alerts }
+}
+
+/// Whether the due time that `change` uses up is still pending, and the task is not paused. Always true for a change
+/// that uses up no due time.
 fn can_consume_due_time(state: &TaskState, change: &Change) -> bool {
     let (Change::Open(_, Some(consumed)) | Change::OpenRanges(_, _, Some(consumed))) = change else {
         return true;
@@ -194,7 +220,8 @@ fn can_consume_due_time(state: &TaskState, change: &Change) -> bool {
         return state.next_due_ms == Some(consumed.due_ms);
     }
 
-    // A pause or an edit has turned the due time into a stored run.
+    // The schedule is past this due time, because a pause or an edit has queued a run for it. That run must
+    // still exist.
     let fire = FireKey::scheduled(consumed.due_ms);
     state.live.iter().any(|live| live.fire == fire)
 }
@@ -212,41 +239,47 @@ fn reply_after_applying(change: &Change) -> Reply {
 }
 
 /// When `op` happened. Replicas must not read a clock, so the time comes from the operation or from the task's state.
-fn time_of(op: &Op<'_>, state: &TaskState) -> u64 {
-    let stamped_ms = match op {
-        Op::Period(op) => op.stamp.at_ms,
-        Op::Ledger(op) => op.stamp.at_ms,
-        Op::Resume(resume) => resume.stamp.at_ms,
-        Op::Tracking(op) => match **op {
-            TrackingOp::Release { at_ms, .. } => at_ms,
-            TrackingOp::Report(ref report) => report.at_ms,
-            _ => 0,
-        },
-        _ => 0,
-    };
-    if stamped_ms != 0 {
-        return stamped_ms;
+fn operation_time_ms(op: &Op<'_>, state: &TaskState) -> u64 {
+    match timestamp_ms(op) {
+        // `op` has no time, or 0. It is applied already, so the latest activity of the task is that of `op`.
+        None | Some(0) => latest_activity_ms(state),
+        Some(at_ms) => at_ms,
     }
-
-    // `op` is applied already, so the task's newest outcome, attempt or answered client request has its time.
-    let outcome_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
-    let attempt_ms = state.attempts.last().map_or(0, |attempt| attempt.at_ms);
-    let write_ms = state.answered.last().map_or(0, |write| write.at_ms);
-    outcome_ms.max(attempt_ms).max(write_ms)
 }
 
-/// If `op` has resumed the task or changed its schedule, asks the leader to review the task's periods, and to start
-/// those of past due times at once instead of at the next due time.
-///
-/// The request is stored in the metadata of the task's ledger (its record of which periods are done). A ledger in the
-/// format of release 0.3.0 has none, and waits for the next due time.
+/// The time that the leader has written into `op`. `None` for operations whose time is read from the task's state.
+fn timestamp_ms(op: &Op<'_>) -> Option<u64> {
+    match op {
+        Op::Period(op) => Some(op.stamp.at_ms),
+        Op::Ledger(op) => Some(op.stamp.at_ms),
+        Op::Resume(resume) => Some(resume.stamp.at_ms),
+        Op::Tracking(op) => match **op {
+            TrackingOp::Release { at_ms, .. } => Some(at_ms),
+            TrackingOp::Report(ref report) => Some(report.at_ms),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// The time of the task's newest outcome, attempt or client request. 0 if it has none.
+fn latest_activity_ms(state: &TaskState) -> u64 {
+    let outcome_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
+    let attempt_ms = state.attempts.last().map_or(0, |attempt| attempt.at_ms);
+    let request_ms = state.answered.last().map_or(0, |request| request.at_ms);
+    outcome_ms.max(attempt_ms).max(request_ms)
+}
+
+/// If `op` has resumed the task or changed its schedule, asks the leader to start the task's past periods at once. They
+/// would otherwise wait for the next due time. The request is stored in the ledger's metadata.
 fn request_catch_up_if_resumed_or_rescheduled(state: &mut TaskState, op: &Op<'_>, at_ms: u64) {
     let Some(ledger) = &mut state.ledger else { return };
+    // A ledger written by release 0.3.0 has no metadata, so its periods wait for the next due time.
     let Some(metadata) = &mut ledger.metadata else { return };
 
     let catches_up = match op {
         Op::Resume(_) => true,
-        // A task that has only now got its `period` waits for its first due time, as a new task does.
+        // If this same edit has added `period`, the task waits for its first due time, as a new task does.
         Op::ChangeSchedule(..) => !metadata.was_period_added_or_removed_by(state.revision),
         _ => false,
     };
@@ -254,15 +287,15 @@ fn request_catch_up_if_resumed_or_rescheduled(state: &mut TaskState, op: &Op<'_>
     if catches_up && state.pause.is_none() {
         metadata.review_requested_ms = Some(at_ms);
         metadata.catches_up_at_once = true;
-        // A new version rejects the operations that the leader decided without this request.
+        // Raise the version, so that operations which the leader decided before this request are rejected.
         ledger.version = ledger.version.wrapping_add(1);
     }
 }
 
 /// Adds the periods that have come due to the ledger, and moves the schedule past their `due_times`, if any.
 ///
-/// `due_periods` has the periods to run, the missed periods and the ledger's new position. An operation may carry the
-/// periods to run separately, in compressed form. They then arrive as `unpacked_entries`.
+/// The periods to run are those in `due_periods.entries` and in `unpacked_entries`. The latter are the periods that the
+/// operation carried in compressed form.
 fn open_due_periods(
     ledger: &mut PeriodLedger,
     state: &mut TaskState,
@@ -295,28 +328,26 @@ fn consume_due_times(
     if let Some(advance) = due_times.schedule_advance {
         advance_schedule(state, due_times.due_ms, advance);
     } else {
-        // A pause or an edit has queued a run for this due time, so the schedule is past it already.
-        state
-            .live
-            .retain(|run| run.fire != FireKey::scheduled(due_times.due_ms));
+        // The schedule is past this due time already, because a pause or an edit has queued a run for it. Drop
+        // that run.
+        let queued_run = FireKey::scheduled(due_times.due_ms);
+        state.live.retain(|run| run.fire != queued_run);
     }
 
     if starts_any_period {
         state.begun += 1;
     } else {
-        let skipped_count = 1;
-        skip(
-            state,
-            due_times.due_ms,
-            skipped_count,
-            Reason::NothingDue,
-            at_ms,
-            metrics,
-        );
-
-        // `skip` has counted the due time as past for a second time.
-        state.dues_past -= skipped_count;
+        record_nothing_due(state, due_times.due_ms, at_ms, metrics);
     }
+}
+
+/// Records a skipped run for the due time `due_ms`, which had no period to start. The schedule must be past it already.
+fn record_nothing_due(state: &mut TaskState, due_ms: u64, at_ms: u64, metrics: &mut Tally) {
+    let count = 1;
+    skip(state, due_ms, count, Reason::NothingDue, at_ms, metrics);
+
+    // `skip` adds the due time to `dues_past`, but it was already counted when the schedule moved past it.
+    state.dues_past -= count;
 }
 
 /// Moves the task's next due time on from `due_ms`.
@@ -329,8 +360,8 @@ fn advance_schedule(state: &mut TaskState, due_ms: u64, advance: ScheduleAdvance
     state.forget_move();
 }
 
-/// Adds the periods (days, weeks or months) that have come due to the ledger, which records their states. Those that
-/// get no run are *missed*, and are reported together as one failure.
+/// Adds the periods that have come due to the ledger. Those in `due_periods.missed` get no run, and are reported
+/// together as one failure.
 fn add_periods(
     ledger: &mut PeriodLedger,
     state: &mut TaskState,
@@ -345,7 +376,7 @@ fn add_periods(
         ledger.set(*index, Mark::Missed);
     }
 
-    // Record how far the schedule has got: the first period that is not due yet, and the end of the one before it.
+    // `next` is the first period that is not due yet, and `end_ms` is when the period before it ends.
     if let Some(position) = due_periods.new_position {
         ledger.next = position.next;
         ledger.end_ms = position.end_ms;
@@ -355,12 +386,14 @@ fn add_periods(
         ledger.missed_ms = at_ms;
         let unsent_run = ledger.first_run(*oldest);
         let failure = failure_without_attempt(unsent_run, Reason::Missed, at_ms);
-        record_failure(state, failure, due_periods.missed.len(), metrics);
+        record_combined_failure(state, failure, due_periods.missed.len(), metrics);
     }
 }
 
-/// Applies a review (the period changes that the leader computed after an edit, a resume, a calendar change or the end
-/// of the schedule) to the task's period ledger. Returns the periods that it closed as skipped.
+/// Applies a review to the task's ledger, and returns the periods that it has closed as skipped.
+///
+/// A review lists the changes to periods that follow from an edit, a resume, a calendar change or the end of the
+/// schedule. The leader computes it.
 fn apply_review(
     ledger: &mut PeriodLedger,
     state: &mut TaskState,
@@ -386,15 +419,17 @@ fn add_possibly_done_periods(ledger: &mut PeriodLedger, state: &mut TaskState, r
         ledger.insert(entry.clone());
     }
 
-    // These periods came due while the task was running without recording periods. They share one alert.
+    // These periods came due while the task had no `period`, so its plain runs may have done them. They share
+    // one alert.
     if let Some(oldest) = review.in_doubt.iter().find_map(Entry::failure) {
-        record_failure(state, oldest, review.in_doubt.len(), metrics);
+        record_combined_failure(state, oldest, review.in_doubt.len(), metrics);
     }
 
-    // These days off became workdays afterwards: for example a Sunday, after Monday's period has covered the weekend.
-    // Each gets its own alert, which names the covering period.
+    // These past days off have been changed to workdays. Another period may have covered them, as Monday's run covers
+    // a Sunday. Each gets its own alert, which names that other period.
     for missed in review.late_workdays.iter().filter_map(Entry::failure) {
-        record_failure(state, missed, 1, metrics);
+        let period_count = 1;
+        record_combined_failure(state, missed, period_count, metrics);
     }
 }
 
@@ -414,7 +449,7 @@ fn clear_review_request(ledger: &mut PeriodLedger, has_schedule_ended: bool) {
 }
 
 /// Records a single outcome for `count` failed periods starting with `oldest`, so that they raise only one alert.
-fn record_failure(state: &mut TaskState, oldest: Outcome, count: usize, metrics: &mut Tally) {
+fn record_combined_failure(state: &mut TaskState, oldest: Outcome, count: usize, metrics: &mut Tally) {
     let outcome = Outcome {
         count: count as u64,
         revision: state.revision,
@@ -425,8 +460,10 @@ fn record_failure(state: &mut TaskState, oldest: Outcome, count: usize, metrics:
 
 /// Stops every unfinished period after a restore or an import, because the old cluster may have run it.
 ///
-/// Each becomes a failure that is *in doubt*, which runs again only if a client names it.
+/// Each period is marked as failed with an unknown result. It runs again only if a client asks for that specific
+/// period.
 fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, metrics: &mut Tally) {
+    // Remove the unfinished runs of all periods.
     let period_runs: Vec<_> = state
         .live
         .extract_if(.., |live| live.fire.trigger.period().is_some())
@@ -436,18 +473,17 @@ fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, me
         state.end_job(live.fire, live.attempts, Reason::HeartbeatLost);
     }
 
-    // Only unfinished periods have an entry. The old cluster's attempts are unknown, so the failure lists none.
+    // `entries` holds only unfinished periods. Their failures list no attempts, because the old cluster's are unknown.
     for entry in ledger.entries.values_mut() {
         entry.stage = Stage::Failed(failure_without_attempt(entry.run, Reason::Restored, at_ms));
     }
 
     if let Some(oldest) = ledger.entries.values().find_map(Entry::failure) {
-        record_failure(state, oldest, ledger.entries.len(), metrics);
+        record_combined_failure(state, oldest, ledger.entries.len(), metrics);
     }
 }
 
-/// Adds the periods that a client has asked to run. A period that was already done begins a new round, which gives its
-/// run a new `webhook-id`.
+/// Adds the periods that a client has asked to run to the ledger.
 fn add_requested_periods(
     ledger: &mut PeriodLedger,
     state: &mut TaskState,
@@ -456,6 +492,8 @@ fn add_requested_periods(
     generation: u64,
 ) {
     for mut entry in entries.iter().cloned() {
+        // Running a finished period again needs a new `webhook-id`, or the receiver would drop it as a duplicate. That
+        // id is derived from the round number.
         if ledger.is_closed(entry.run.index) {
             let unique_seed = [generation, ledger.version.into(), stamp.at_ms];
             entry.run.round = new_round(unique_seed);
@@ -463,7 +501,7 @@ fn add_requested_periods(
         ledger.insert(entry);
     }
 
-    // The response to the request names only one run.
+    // The response to the client can name only one run, so remember the first.
     state.remember_period_for_response(stamp, entries.first().map(|entry| entry.run));
 }
 

@@ -8,14 +8,15 @@ use crate::task::{Life, Outcome, Task, TaskState};
 use xcron_schedule::steps;
 
 /// The number of gaps between due times whose median is judged, so that weekends and holidays do not count.
-const GAPS: usize = 7;
+const SAMPLED_GAPS: usize = 7;
 /// Runs that end this close together were started by one due time.
 const SAME_DUE_MS: u64 = 12 * 3_600_000;
 
-/// Detects an edit that has made the schedule coarser than the task's period, and returns the usual number of periods
-/// for each due time. For example, that is 7 for daily periods whose schedule has become weekly.
+/// Detects an edit that has made the task due less often than once per period. Returns the usual number of periods for
+/// each due time: for example 7, if a task with daily periods now has a weekly schedule.
 ///
-/// `None` if the schedule keeps up with the periods, or if the task has already run this way.
+/// `None` if the schedule keeps up with the periods. Also `None` if the coarse schedule looks intended, because the
+/// task has run since the edit, or ran several periods at once before it.
 pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
     let is_unedited = state.revision == 1;
     if state.life != Life::Pending || state.ledger.is_none() || is_unedited {
@@ -32,8 +33,8 @@ pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
     }
 
     // Give up if the schedule takes too many steps to search.
-    let periods = steps::quickly(|| periods_per_due(task, state.next_due_ms?))??;
-    (periods > 1).then_some(periods)
+    let median = steps::quickly(|| median_periods_per_due_time(task, state.next_due_ms?))?;
+    median.filter(|periods| *periods > 1)
 }
 
 /// Whether `runs` show that the schedule was coarse already, so that each due time started several periods in a row.
@@ -46,19 +47,20 @@ fn usually_ran_several_periods_at_once(runs: &[&Outcome]) -> bool {
     short_gaps > 0 && 2 * short_gaps >= runs.len() - 1
 }
 
-/// The median number of periods between consecutive due times, from `first_due_ms` on.
-fn periods_per_due(task: &Task, first_due_ms: u64) -> Option<usize> {
+/// The median number of periods between consecutive due times, over the next few due times from `first_due_ms` on.
+fn median_periods_per_due_time(task: &Task, first_due_ms: u64) -> Option<usize> {
     let dates = Dates::of(task)?;
     let timetable = dates.timetable.as_ref()?;
-    let dues = successors(Some(first_due_ms), |due_ms| timetable.next_after(*due_ms));
-    let indexes: Vec<u32> = dues.take(GAPS + 1).map(|due_ms| dates.period_at(due_ms)).collect();
+    let due_times = successors(Some(first_due_ms), |due_ms| timetable.next_after(*due_ms)).take(SAMPLED_GAPS + 1);
+    let period_indexes: Vec<u32> = due_times.map(|due_ms| dates.period_at(due_ms)).collect();
 
-    let periods_between = |pair: &[u32]| {
-        (pair[0] + 1..=pair[1])
-            .filter(|index| dates.is_in_calendar(*index))
-            .count()
-    };
-    let mut gaps: Vec<usize> = indexes.windows(2).map(periods_between).collect();
-    gaps.sort_unstable();
-    gaps.get(gaps.len() / 2).copied()
+    // Periods that the task's calendar excludes, such as holidays, do not count.
+    let count_periods = |after: u32, last: u32| (after + 1..=last).filter(|index| dates.is_in_calendar(*index)).count();
+    let mut counts: Vec<usize> = period_indexes
+        .windows(2)
+        .map(|pair| count_periods(pair[0], pair[1]))
+        .collect();
+
+    counts.sort_unstable();
+    counts.get(counts.len() / 2).copied()
 }

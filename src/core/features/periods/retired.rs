@@ -14,7 +14,7 @@
 
 use crate::apply::failures::cancel_runs;
 use crate::apply::{Batch, Tally, View};
-use crate::features::periods::advance::{close, resolve};
+use crate::features::periods::advance::{close_period, resolve};
 use crate::features::periods::ledger::{Entry, Stage};
 use crate::op::job::JobTicket;
 use crate::op::ledger::Action;
@@ -197,7 +197,7 @@ impl<V: View> Batch<'_, V> {
         let run = ledger.latest_run(index);
         let closed = match note {
             Some(note) => resolve(ledger, index, note, at_ms),
-            None => close(ledger, run, at_ms),
+            None => close_period(ledger, run, at_ms),
         };
 
         // The retention of a deleted task's ledger starts again with each period that is closed.
